@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from ._client.cache import CachedResult
     from ._client.schedules import Schedule
     from ._client.stream import Stream
+    from ._inspect.objects import mark_client
     from ._local.scoring import NodeLoad
     from ._runner.per_runner import per_runner
     from .cluster import Cluster, current_cluster
@@ -119,6 +120,7 @@ _HOMES = {
     "TaskSimulation": "simulation",
     "grid": "simulation",
     "per_runner": "_runner.per_runner",
+    "mark_client": "_inspect.objects",
     "Task": "tasks",
     "task": "tasks",
     "workflow": "tasks",
@@ -342,6 +344,7 @@ __all__ = [
     "get_context",
     "grid",
     "loads",
+    "mark_client",
     "per_runner",
     "scenes",
     "task",

@@ -549,7 +549,7 @@ class Call:
         traceparent: str | None = None,
         inputs: list[tuple[Future[Any], int, str]] | None = None,
         key: str | None = None,
-        cache: tuple[bytes, bytes, int] | None = None,
+        cache: tuple[tuple[bytes, bytes, bytes], int] | None = None,
     ) -> Future[Any]:
         """Queues a task and returns at once; a refusal arrives as the future's exception.
 
@@ -702,14 +702,14 @@ class Client:
         token: int,
         entry: _Written | None = None,
         blame: _Blame | None = None,
-    ) -> tuple[str, list[JournalEntry], bool]:
+    ) -> tuple[str, list[JournalEntry], int]:
         """Writes an entry or the blame for the attempt with that fencing token, and returns the
         entry that counts unless it is the step that was written. Without either, returns all
         entries. The text is ``live``, ``replaced``, or ``cleans_up`` for a cancelled attempt. The
-        flag says whether its children are identified by value."""
+        number is the version of the digests of its children; see ``_serialization.calls``."""
     def workflow(
         self, task_id: bytes, token: int, change: object
-    ) -> tuple[str, list[JournalEntry], tuple[bytes, int, int, _Retries, bool, int] | None]:
+    ) -> tuple[str, list[JournalEntry], tuple[bytes, int, int, _Retries, bool, int, bool] | None]:
         """Like ``journal``, with a ``Change`` of ``_runner.workflow.log``. Also returns the fields
         of ``WorkflowStatus``."""
     def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:

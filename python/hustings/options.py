@@ -359,7 +359,7 @@ class TaskOptions:
     """If it fails, its arguments are kept with it, so that it can be run again (``hustings
     retry``). False: they are gone with its outcome."""
     own_options: bool = _flag()
-    """Where this has no ``retries``, ``timeout``, ``backoff``, ``limit`` or rules for retries,
+    """If a call sets no ``retries``, ``timeout``, ``backoff``, ``limit`` or rules for retries,
     those of the function's own ``@task(...)`` count, as nodes registered it: for calls by its name.
     """
     key: str | None = _option(None, check_key, _as_it_is)
@@ -421,12 +421,24 @@ class TaskOptions:
         other = object.__new__(TaskOptions)
         vars(other).update(vars(self))
         _keep(other, given)
+        # Other values need no record, since nothing takes them for unset.
+        if unset := {x for x in given if getattr(other, x) in (_DECLARED[x][0], {}, {"cpu": 1})}:
+            vars(other)[_EXPLICIT] = unset.union(vars(self).get(_EXPLICIT, ()))
         return other
+
+    def _explicit_fields(self) -> dict[str, list[str]]:
+        """Return the field of ``TaskSpec`` that names the options which a call has set."""
+        names = sorted(_FIELDS.get(name, name) for name in vars(self).get(_EXPLICIT, ()))
+        return {"explicit_fields": names} if names else {}
+
+    def __getstate__(self) -> dict[str, Any]:
+        # Earlier releases refuse an attribute that they lack.
+        return {name: x for name, x in vars(self).items() if name != _EXPLICIT}
 
     def to_json(self, call_digest: bytes = b"", lineage: Mapping[str, Any] | None = None) -> str:
         """Those that are not as by default, and ``lineage``, as fields of ``TaskSpec``."""
         told: dict[str, Any] = {"call_digest": list(call_digest)} if call_digest else {}
-        for name, value in vars(self).items():
+        for name, value in self.__getstate__().items():
             default, _, travel = _DECLARED[name]
             if value != default:
                 told.update(travel(name, value))
@@ -439,6 +451,10 @@ class TaskOptions:
 _DECLARED = {
     f.name: (f.default, f.metadata["check"], f.metadata["travel"]) for f in fields(TaskOptions)
 }
+_EXPLICIT = "_explicit"
+_FIELDS = {f.name: f"{f.name}_ms" for f in fields(TaskOptions) if "Duration" in str(f.type)}
+"""The fields of ``TaskSpec`` that are not named like their options."""
+_FIELDS["keep_arguments"] = "drop_arguments"
 _NEEDS = ("slots", "labels", "resources")
 
 

@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::LateInputs.level();
+pub const LATEST_LEVEL: u32 = Feature::StableDigests.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -52,6 +52,10 @@ pub enum Feature {
     CacheSlices,
     /// A failed task keeps the values of inputs that succeed after it.
     LateInputs,
+    /// Digests that do not depend on the version of Python or of a library.
+    StableDigests,
+    /// A task records the options that its call has set to zero.
+    ExplicitFields,
 }
 
 impl Feature {
@@ -71,6 +75,7 @@ impl Feature {
             SharedRunners => 11,
             Requeueing | FairEviction | CacheSlices => 12,
             LateInputs => 13,
+            StableDigests | ExplicitFields => 14,
         }
     }
 

@@ -21,12 +21,12 @@ use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::messages::Event;
 use hustings_core::proto;
 use hustings_core::record::{Record, RecordKind};
-use hustings_core::registry::OwnOptions;
 use hustings_core::scheduler::demand::Demand;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
 use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
+use hustings_core::task::Declaration;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -280,7 +280,7 @@ impl Node {
         &self,
         name: String,
         source: FunctionSource,
-        options: OwnOptions,
+        options: Declaration,
     ) -> Result<()> {
         self.parts().functions.set_options(name.clone(), options);
         self.register(name, source)

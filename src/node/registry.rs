@@ -4,10 +4,11 @@ use crate::platform::time_zones::TIME_ZONES;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::FunctionHash;
-use hustings_core::registry::{OwnOptions, Registry};
+use hustings_core::registry::Registry;
 use hustings_core::scheduler::calendar::Plan;
 use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
 use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
+use hustings_core::task::Declaration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,7 +19,7 @@ pub struct OwnFunctions {
     schedules: Mutex<Vec<Arc<Schedule>>>,
     /// When this node's code was loaded, in milliseconds since 1970.
     since_ms: u64,
-    options: Mutex<BTreeMap<String, OwnOptions>>,
+    options: Mutex<BTreeMap<String, Declaration>>,
     allow_pickle: bool,
 }
 
@@ -68,9 +69,9 @@ impl OwnFunctions {
     }
 
     /// Sets the task options that a function declares for itself.
-    pub(crate) fn set_options(&self, name: String, own: OwnOptions) {
+    pub(crate) fn set_options(&self, name: String, own: Declaration) {
         let mut options = self.options.lock().unwrap_or_else(PoisonError::into_inner);
-        match own == OwnOptions::default() {
+        match own == Declaration::default() {
             true => drop(options.remove(&name)),
             false => drop(options.insert(name, own)),
         }

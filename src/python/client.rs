@@ -956,16 +956,17 @@ impl Call {
         traceparent: Option<String>,
         inputs: Option<Vec<(Py<Future>, u32, String)>>,
         key: Option<String>,
-        cache: Option<(Bound<'_, PyBytes>, Bound<'_, PyBytes>, u64)>,
+        cache: Option<([Bound<'_, PyBytes>; 3], u64)>,
     ) -> PyResult<Future> {
         self.home.client.check(py, "client")?;
         let (mut task, mut attachments) = (self.task.clone(), Attachments::default());
         if let Some(key) = &key {
             task.key.clone_from(key);
         }
-        if let Some((digest, modules, code)) = cache {
-            let [digest, modules] = [digest, modules].map(|x| Bytes::copy_from_slice(x.as_bytes()));
-            task.cache = Some(Box::new(CachedCall { digest, modules, code }));
+        if let Some((parts, code)) = cache {
+            let [digest, stable_digest, modules] =
+                parts.map(|x| Bytes::copy_from_slice(x.as_bytes()));
+            task.cache = Some(Box::new(CachedCall { digest, stable_digest, modules, code }));
         }
         // The journal of a parent keeps the outcomes of its children.
         task.reserves_outcome = task.parent.is_none() && task.keep_ms == 0;

@@ -37,7 +37,7 @@ pub(super) type Written<'py> =
 /// The fields of `Blame` in `proto/`.
 pub(super) type Blamed = (Bytes, Bytes, Bytes);
 /// `live`, `replaced` or `cleans_up`, as the attempt stands; entries; and whether its children are identified by value.
-pub(super) type Answer = (&'static str, Vec<JournalEntry>, bool);
+pub(super) type Answer = (&'static str, Vec<JournalEntry>, u8);
 
 /// A step, a sleep or a wait, as the cluster has it.
 #[pyclass(frozen, module = "hustings._core")]
@@ -153,7 +153,8 @@ pub(super) fn ask(
     let task_id = id_bytes(task.to_bytes());
     let request = StepsRequest { task_id, token, store, blame, ..StepsRequest::default() };
     let (status, entries, last) = send(py, home, task, request, upload.flatten().as_ref())?;
-    Ok((status, entries, last.children_by_value))
+    let digests = if last.stable_digests { 2 } else { last.children_by_value.into() };
+    Ok((status, entries, digests))
 }
 
 /// Sends a request until it is answered completely. Returns how the attempt stands, the entries, and the rest of the

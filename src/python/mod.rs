@@ -119,6 +119,7 @@ mod _core {
             Feature::Schedules,
             Feature::ManyParts,
             Feature::SharedGlobals,
+            Feature::ExplicitFields,
             Feature::Bundles,
             Feature::Workflows,
         ];

@@ -9,11 +9,11 @@ use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, proc
 use super::task_list::TaskList;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, TaskId};
-use hustings_core::proto::{Registered, TaskSpec};
-use hustings_core::registry::OwnOptions;
+use hustings_core::proto::TaskSpec;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
+use hustings_core::task::Declaration;
 use hustings_node::client::messages::InjectFaultsRequest;
 use hustings_node::client::words;
 use hustings_node::load::OwnScore;
@@ -38,7 +38,7 @@ pub(super) struct Node {
     /// Taken by `bind`.
     options: Mutex<Option<NodeOptions>>,
     /// Functions registered before `bind`.
-    early: Mutex<Vec<(String, FunctionSource, OwnOptions)>>,
+    early: Mutex<Vec<(String, FunctionSource, Declaration)>>,
     early_schedules: Mutex<Vec<Schedule>>,
     own_score: Option<Arc<OwnScore>>,
     running: OnceLock<Arc<Running>>,
@@ -96,20 +96,7 @@ impl Node {
     ) -> PyResult<()> {
         let raise = |problem: String| errors::raise(py, Error::config("own", problem));
         let own: TaskSpec = serde_json::from_str(own).map_err(|e| raise(e.to_string()))?;
-        let own = OwnOptions::from_proto(Registered {
-            workflow: own.workflow.then(|| own.clone()),
-            retries: own.retries,
-            concurrency: own.concurrency,
-            is_coroutine: own.is_coroutine,
-            timeout_ms: own.timeout_ms,
-            backoff_ms: own.backoff_ms,
-            retry_on: own.retry_on,
-            no_retry_on: own.no_retry_on,
-            max_backoff_ms: own.max_backoff_ms,
-            limit: own.limit.map(|limit| *limit),
-            ..Registered::default()
-        })
-        .map_err(raise)?;
+        let own = Declaration::new(own).map_err(raise)?;
         check_fork(py, self.generation, "node")?;
         let source = function_source(py, reference, pickled)?;
         match self.running.get() {

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 /// `retries`, `backoff_ms`, `max_backoff_ms`, `retry_on` and `no_retry_on`.
 type Retries = (u32, u64, u64, Vec<String>, Vec<String>);
-/// The fields of `WorkflowStatus` in `proto/`.
-type Status = (Bytes, u32, u64, Retries, bool, u64);
+/// The fields of `WorkflowStatus` in `proto/`, and `stable_digests` of its response.
+type Status = (Bytes, u32, u64, Retries, bool, u64, bool);
 pub(super) type Answer = (&'static str, Vec<JournalEntry>, Option<Status>);
 
 /// The fields of `WorkflowChange` in `proto/`, and `suspends` of its request.
@@ -86,6 +86,7 @@ pub(super) fn ask(
             retries,
             status.is_sent,
             status.cleanup_grace_ms,
+            last.stable_digests,
         )
     });
     Ok((standing, entries, status))

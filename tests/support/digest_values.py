@@ -106,7 +106,7 @@ LIBRARIES = [
     "pandas.Categorical(['a'])",
     "pandas.MultiIndex.from_tuples([(1, 'a')])",
     "pandas.date_range('2026', periods=2, tz='UTC', unit='s')",
-    "pandas.Timestamp('2026-01-02')",
+    "pandas.Timestamp('2026-01-02').as_unit('s')",
     "polars.DataFrame({'a': [1, None], 'b': ['x', 'y'], 'c': [[1.5], []]})",
     "polars.Series('a', [datetime.date(2026, 1, 2)])",
     "pyarrow.table({'a': [1, None], 'b': ['x', 'y'], 'c': [[1.5], []]})",

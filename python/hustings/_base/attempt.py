@@ -87,7 +87,7 @@ class Attempt:
     began_as_task: bool = False
     task_key: str = ""  # the idempotency key for its first step
     children: dict[bytes, int] | None = None  # the number of equal calls, by digest
-    children_by_value: bool | None = None
+    child_digests: int | None = None  # their version, once that is known
     failed_children: list[tuple[str, BaseException]] | None = None
     clusters: set[Any] | None = None  # those that its threads submit to
     freed_slots: set[FreedSlot] | None = None

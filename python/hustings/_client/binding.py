@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from .. import _core
 from .._base.tracing import carrying
 from .._serialization import input_classes, typed
-from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of
+from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of, stable_digest
 from .._serialization.portable import PortableFunction
 from ..errors import TaskNotRegisteredError
 from ..options import TaskOptions, Variants, task_id_bytes
@@ -169,9 +169,9 @@ class Bound:
         """Serialize a call, and return its send function and payload."""
         cluster = self.cluster
         is_child = cluster._is_nested
-        by_value = is_child and parent.task.has_children_by_value(cluster._client)
+        version = parent.task.child_digests(cluster._client) if is_child else 0
         payload, snapshot, inputs, digest = self._encoder.encode(
-            args, kwargs, series, is_child, by_value
+            args, kwargs, series, is_child, version
         )
         if self._by_name is not None and (known := registration_of(self._by_name)):
             known.warn_if_changed()
@@ -189,7 +189,7 @@ class Bound:
             if is_child:
                 # Other clients compare the digest of a call with an id, so it has the globals.
                 has_id = call._options.task_id is not None
-                lineage = _describe_child(call, b"" if by_value and has_id else digest)
+                lineage = _describe_child(call, b"" if version and has_id else digest)
             else:
                 lineage = self._describe_id(call, snapshot, (args, kwargs), has_inputs=bool(inputs))
             send = _sender(cluster, call, self._codec, snapshot, bundle, expected, digest, lineage)
@@ -229,7 +229,12 @@ class Bound:
         # Without pickle the nodes run their own code, whatever this script has.
         has_code = function is not None and self.cluster._allow_pickle
         version = self.cluster._project_code.version_for(function, snapshot) if has_code else 0
-        return {"value_digest": list(by_value), "code_version": version}
+        stable = stable_digest(function, snapshot, arguments, has_inputs=has_inputs)
+        return {
+            "value_digest": list(by_value),
+            "stable_digest": list(stable),
+            "code_version": version,
+        }
 
     def schedule(
         self,
@@ -244,7 +249,7 @@ class Bound:
         client = self.cluster._client
         function, _ = _function_hashes(self.cluster, call, self._codec, snapshot)
         bundle = None if self._shipping is None else self._shipping.part_at(client)
-        options = call._options.to_json(digest, {})
+        options = call._options.to_json(digest, call._options._explicit_fields())
         bound = client.call(
             _name_at(self.cluster, call), function, self._codec, options, (bundle, None)
         )
@@ -275,7 +280,7 @@ def _sender(
     """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
     function, plain = _function_hashes(cluster, call, codec, snapshot, expected)
-    fields = options.to_json(digest, {**lineage, **call._hints()})
+    fields = options.to_json(digest, {**lineage, **call._hints(), **options._explicit_fields()})
     bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
     classes = () if snapshot is None else snapshot.classes
     on_sent = functools.partial(input_classes.note, classes) if classes else None

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
 from .._serialization import future_arguments
-from .._serialization.caching.keys import CallKeys, Modules, of_module_state
+from .._serialization.caching.keys import CallKeys, Modules, of_module_state, short_hash
 from .._serialization.caching.loaded import HEAD_BYTES, PARTIAL
 from .._serialization.calls import Series
 from ..errors import ConfigError
@@ -60,7 +59,7 @@ class CachedCalls:
         series: Series | None,
         *,
         has_inputs: bool,
-    ) -> tuple[bytes, bytes, int]:
+    ) -> tuple[tuple[bytes, bytes, bytes], int]:
         """Return the fields of ``CachedCall``. The cluster adds the values of futures."""
         key, listed = b"", b""
         if has_inputs:
@@ -69,7 +68,9 @@ class CachedCalls:
                 ascii(paths).encode(),
                 future_arguments.replace(call, [(x, None) for x in paths]),
             )
-        key += self._calls.of(*call, snapshot, None if series is None else series.digests)
+        released, stable = self._calls.of(
+            *call, snapshot, None if series is None else series.digests
+        )
         around = b""
         if not self._is_named:
             modules, listed = _modules_of_parent() or self._project.modules()
@@ -84,7 +85,8 @@ class CachedCalls:
             if self._project.earlier_work is not None:
                 self._project.earlier_work.replace(self._name, code)
             self._code = code
-        return hashlib.blake2b(key + around, digest_size=16).digest(), listed, self._code
+        stable = b"" if stable == released else short_hash(key + stable + around)
+        return (short_hash(key + released + around), stable, listed), self._code
 
     def _state_digest(self, expected: object) -> bytes:
         written = () if self._state is None else self._state.written_places()

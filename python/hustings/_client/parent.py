@@ -64,9 +64,9 @@ class ParentTask:
         """Return the workflow whose own code calls; ``None`` elsewhere, also in its steps."""
         return None
 
-    def has_children_by_value(self, client: Client) -> bool:
-        """Return True if neither globals nor layouts count for the identity of a child."""
-        return False
+    def child_digests(self, client: Client) -> int:
+        """Return the version of the digests of children; see ``_serialization.calls``."""
+        return 0
 
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
         """Return the ``TaskSpec`` fields that make a call a child of the task."""

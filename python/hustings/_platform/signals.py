@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import _thread
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
@@ -111,15 +113,22 @@ class SignalWaiter:
 def on_step_timeout(handler: Callable[..., None]) -> Callable[[], object]:
     """Handle the signal of ``send_step_timeout``; return what restores the earlier handler.
 
-    SIGALRM belongs to the timeout of the task. SIGURG is ignored by default, so it may come late.
+    SIGALRM belongs to the timeout of the task, and Go's runtime sends itself SIGURG. Python ignores
+    SIGXFSZ, so it may come late.
     """
-    before = set_handler(signal.SIGURG, handler)
-    return lambda: set_handler(signal.SIGURG, signal.SIG_DFL if before is None else before)
+    before = set_handler(signal.SIGXFSZ, handler)
+    return lambda: set_handler(signal.SIGXFSZ, before or signal.SIG_IGN)
 
 
 def send_step_timeout(thread: int) -> None:
     """Interrupt the main thread, also in a system call."""
-    signal.pthread_kill(thread, signal.SIGURG)
+    signal.pthread_kill(thread, signal.SIGXFSZ)
+
+
+def native(name: str) -> Any:
+    """Return a function of ``_thread`` for threads of the system. gevent's are for greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
 
 
 def stop_until_killed() -> None:

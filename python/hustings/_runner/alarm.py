@@ -3,9 +3,7 @@ blocks run and the traceback says where it was. If it goes on, the node kills it
 
 from __future__ import annotations
 
-import _thread
 import signal
-import threading
 import time
 from collections.abc import Callable
 from types import FrameType, TracebackType
@@ -86,7 +84,8 @@ def on_cancel(_signal: int, _frame: FrameType | None) -> Any:
             take_cancellation(_attempt)
         else:
             # `threading` takes locks, which the interrupted code may hold.
-            _thread.start_new_thread(_signal_later, (_token,))
+            thread = signals.native("get_ident")()
+            signals.native("start_new_thread")(_signal_later, (_token, thread))
 
 
 def take_cancellation(attempt: Attempt) -> bool:
@@ -95,12 +94,12 @@ def take_cancellation(attempt: Attempt) -> bool:
     return not knew
 
 
-def _signal_later(token: int) -> None:
+def _signal_later(token: int, thread: int) -> None:
     global _overdue
     time.sleep(CANCEL_AFTER_S)
     if token == _token:
         _overdue = token
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
+        signal.pthread_kill(thread, signal.SIGUSR1)
 
 
 def call_within(seconds: float, fn: Callable[[], R]) -> R:

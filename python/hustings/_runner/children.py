@@ -14,11 +14,12 @@ from typing import Any
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._core import Client
+from .._serialization.calls import BY_VALUE, STABLE, WITH_GLOBALS
 from . import branches, running
 
 _lock = threading.Lock()
 _upgraded: Client | None = None
-"""The last client whose cluster had the feature level of children by value."""
+"""The last client whose cluster had the feature level of stable digests."""
 
 
 def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) -> dict[str, Any]:
@@ -34,7 +35,8 @@ def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) 
         None if is_stream else key,
         has_own_id=has_own_id,
         survives=survives,
-        is_by_value=bool(attempt.children_by_value),
+        is_by_value=bool(attempt.child_digests),
+        has_stable_key=attempt.child_digests == STABLE,
     )
 
 
@@ -55,22 +57,23 @@ def describe_parent(
     return {"parent": parent, "task_id": list(key), "renew": True}
 
 
-def are_by_value(client: Client) -> bool:
-    """Return False if the running task identifies its children as earlier releases did: because it
-    has such children, or because the cluster has such nodes."""
+def digest_version(client: Client) -> int:
+    """Return the version of the digests that identify the running task's children. It is an earlier
+    one if the task has such children, or if the cluster has such nodes."""
     global _upgraded
-    attempt = running.find()
-    if attempt is None or attempt.workflow is not None:
-        return attempt is not None
-    if attempt.children_by_value is None:
+    if (attempt := running.find()) is None:
+        return WITH_GLOBALS
+    if attempt.workflow is not None:
+        return STABLE if attempt.workflow.run.log.has_stable_digests else BY_VALUE
+    if attempt.child_digests is None:
         is_known = _upgraded is client and attempt.number == 1 and not attempt.is_replay
         asking = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
-        standing, _, found = ("live", [], True) if is_known else client.journal(*asking)
+        standing, _, found = ("live", [], STABLE) if is_known else client.journal(*asking)
         if standing == "replaced":  # it would not find the children of the attempt that counts
             raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
-        attempt.children_by_value = found
-        _upgraded = client if found else _upgraded
-    return bool(attempt.children_by_value)
+        attempt.child_digests = found
+        _upgraded = client if found == STABLE else _upgraded
+    return attempt.child_digests
 
 
 def _journal_id(attempt: Attempt) -> bytes:

@@ -10,12 +10,12 @@ import os
 import sys
 import warnings
 from collections.abc import Mapping
-from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from .._base.attempt import Attempt
+from .._inspect.modules import checksum, imported_checksum
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
 from .._serialization import edits, names
@@ -38,8 +38,6 @@ _stale: dict[str, tuple[int, list[str]]] = {}
 """The same for the last bundle, by its name."""
 _same = ""
 """The last bundle whose files this process has."""
-_loaded: dict[str, tuple[ModuleSpec | None, list[bytes] | None]] = {}
-"""The source of each module as it was imported, if that is known. A reload gives a new spec."""
 
 
 def _node() -> str:
@@ -97,19 +95,13 @@ def require_same_files(name: str, content: Any) -> None:
 
 def _has_source(module: str, bundle: Bundle) -> bool:
     """Return True if this process has, or would import, the bundle's version of a module."""
-    from .._serialization.shipping.project import is_edited
-
+    wanted = checksum(bundle.source_of(module))
     with contextlib.suppress(ImportError, OSError, ValueError):
         spec = importlib.util.find_spec(module)
         if spec is not None and spec.origin is not None:
-            # By lines, since Git on Windows changes their endings.
-            lines = Path(spec.origin).read_bytes().splitlines()
-            imported = spec if module in sys.modules else None
-            known, loaded = _loaded.get(module, (None, None))
-            if imported is None or loaded is None or (known is not None and known is not spec):
-                loaded = None if imported and is_edited(spec) else lines
-            _loaded[module] = imported, loaded
-            return loaded == bundle.source_of(module).splitlines()
+            if module in sys.modules:
+                return imported_checksum(spec) == wanted
+            return checksum(Path(spec.origin).read_bytes()) == wanted
     return False
 
 

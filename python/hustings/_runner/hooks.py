@@ -60,10 +60,10 @@ class _RunningTask(parent.ParentTask):
         attempt = self.attempt()
         return None if attempt is None else attempt.workflow
 
-    def has_children_by_value(self, client: Client) -> bool:
-        from .children import are_by_value
+    def child_digests(self, client: Client) -> int:
+        from .children import digest_version
 
-        return are_by_value(client)
+        return digest_version(client)
 
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
         from .children import describe_child

@@ -9,7 +9,6 @@ import importlib
 import os
 import pickle
 import sys
-import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
 bundle: Any = None
 """The content of the bundle that this process uses. The tasks that it submits get it too."""
 finder: Finder | None = None
-_began_at = time.time()
 initializer = ""
 """The initializer of this process, as ``pack_initializer`` has written it."""
 
@@ -72,7 +70,7 @@ def use_bundle(name: str, content: Any, client: int | None) -> None:
     if finder is None:
         from . import shipped
 
-        finder, has_dropped = shipped.install(name, content, client, _began_at)
+        finder, has_dropped = shipped.install(name, content, client)
         bundle = content
         if has_dropped:
             set_up.cache_clear()

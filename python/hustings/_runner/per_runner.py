@@ -20,7 +20,9 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from .._base.imports import asyncio
 from .._client import current
-from .._serialization.capture import changes, digest
+from .._inspect.digests.released import digest
+from .._inspect.signatures import signature_of
+from .._serialization.capture import changes
 from .._serialization.unpickling import home
 from .leftovers.variables import Initializing
 from .limits import NODE, here
@@ -226,7 +228,7 @@ def _key_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> 
         module = home() if fn.__module__ == "__main__" else fn.__module__
         # Lambdas, and the closures of one factory, share their name.
         content = changes.content_of(fn).digest if "<" in fn.__qualname__ else b""
-        signature = inspect.signature(fn, follow_wrapped=False)
+        signature = signature_of(fn, follow_wrapped=False)
         _described[fn] = (module, fn.__qualname__, content), signature
     name, signature = _described[fn]
     if not (args or kwargs or signature.parameters):

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from .._serialization.capture import changes, digest
+from .._inspect import modules
+from .._inspect.code import cell_value, scan, used_globals
+from .._inspect.digests.released import digest
+from .._inspect.modules import is_installed
+from .._serialization.capture import changes
 from .._serialization.capture.reach import globals_behind
-from .._serialization.names import is_installed
-from .._serialization.pickling import dumps, global_names
+from .._serialization.pickling import dumps
 from .._serialization.unpickling import script_globals
 from . import messages
 
@@ -45,15 +48,7 @@ def _version(value: Any) -> bytes | int:
 
 
 def _is_own(module: str | None) -> bool:
-    found = sys.modules.get(module or "")
-    return module == "__main__" or found is None or not is_installed(found)
-
-
-def _words(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            yield from _words(inner)
+    return module not in sys.modules or modules.is_own(module)  # the first was sent by value
 
 
 class _Places(dict[str, Callable[[], Any]]):
@@ -119,16 +114,16 @@ class _Places(dict[str, Callable[[], Any]]):
         is_own = _is_own(module)
         for name, cell in zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=True):
             # Of a library's decorator only the wrapped function counts, not its caches.
-            if is_own or changes.is_code(digest.contents_of(cell)):
-                self._add(f"{place}/{name}", functools.partial(digest.contents_of, cell))
+            if is_own or changes.is_code(cell_value(cell)):
+                self._add(f"{place}/{name}", functools.partial(cell_value, cell))
         if not is_own:
             return
         # IPython's autoreload replaces these in place.
         for name in ("__code__", "__defaults__", "__kwdefaults__"):
             self._add(f"{place}/{name}", functools.partial(getattr, fn, name))
-        for name in global_names(fn.__code__):
+        for name in used_globals(fn.__code__, fn.__globals__):
             self._add_item(module, fn.__globals__, name)
-        for word in _words(fn.__code__):
+        for word in sorted(scan(fn.__code__).words):
             self._words.add(word)
             self._follow(word, sys.modules.get(word))  # an import inside the function
 

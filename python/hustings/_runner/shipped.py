@@ -5,15 +5,14 @@ from __future__ import annotations
 import filecmp
 import importlib
 import importlib.util
-import math
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from typing import Any
 
+from .._inspect.modules import checksum, imported_checksum, spec_of
 from .._serialization.shipping.bundle import Bundle
 from . import host_files, preemption
 from .interpreter import process_state
@@ -105,10 +104,10 @@ class Finder:
         return os.path.relpath(here, self.root / self.manifest.folder) if is_shipped else None
 
 
-def install(name: str, content: Any, client: int | None, imported_at: float) -> tuple[Finder, bool]:
+def install(name: str, content: Any, client: int | None) -> tuple[Finder, bool]:
     """Unpack a bundle and use it from now on.
 
-    Also returns True if modules were dropped that this process has imported since ``imported_at``,
+    Also returns True if modules were dropped that this process has imported,
     because the script has other versions of them.
     """
     bundle = Bundle(memoryview(content))
@@ -117,7 +116,7 @@ def install(name: str, content: Any, client: int | None, imported_at: float) -> 
     tops = {module.partition(".")[0] for module in manifest.modules} - manifest.namespaces.keys()
     loaded = [x for x in sys.modules if x in manifest.modules or x.partition(".")[0] in tops]
     # All go, since one may hold objects of another. With data files, they must lie beside these.
-    is_dropped = manifest.folder is not None or any(stale_modules(bundle, imported_at))
+    is_dropped = manifest.folder is not None or any(stale_modules(bundle))
     for module in loaded if is_dropped else ():
         _forget(module)
     finder = Finder(copy, bundle)
@@ -142,14 +141,9 @@ def _forget(name: str) -> None:
         delattr(sys.modules[parent], last)
 
 
-def stale_modules(bundle: Bundle, imported_at: float = math.inf) -> Iterator[str]:
-    """Yield the imported modules whose files differ from the bundle's, or have changed since
-    ``imported_at``."""
+def stale_modules(bundle: Bundle) -> Iterator[str]:
+    """Yield the imported modules that were not imported from the bundle's sources."""
     for name in sorted(bundle.manifest.modules.keys() & sys.modules.copy().keys()):
-        is_same = False
-        with suppress(OSError, TypeError):
-            path = Path(getattr(sys.modules[name], "__file__", None))  # type: ignore[arg-type]
-            is_old = path.stat().st_ctime < imported_at
-            is_same = is_old and path.read_bytes() == bundle.source_of(name)
-        if not is_same:
+        spec = spec_of(name)
+        if spec is None or imported_checksum(spec) != checksum(bundle.source_of(name)):
             yield name

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Mapping, Sized
 from typing import TYPE_CHECKING, Any
 
 from .._core import Client, Future
+from .._inspect.digests.released import digest
+from .._inspect.digests.released.layout import call_by_value
 from ..errors import PayloadTooLargeError
 from . import future_arguments, input_classes, parts
-from .capture import digest
-from .capture.layout import call_by_value
 from .capture.watch import begin_loop
 from .codec import encode_call
 from .parts import bring, forget
@@ -19,6 +19,8 @@ from .repeated import ArgumentPickler, Pickled, pickle_whole
 if TYPE_CHECKING:
     from .capture.script import CallPacker, Checked, FunctionSnapshot
 
+WITH_GLOBALS, BY_VALUE, STABLE = range(3)
+"""The versions of a child's digest: the first, and those of the feature levels 10 and 14."""
 Inputs = list[tuple[Future[Any], int, str]]
 """The futures among the arguments, each with its position and name."""
 EncodedCall = tuple[bytes, "FunctionSnapshot | None", Inputs | None, bytes]
@@ -35,7 +37,7 @@ class Series:
         self.seen: set[tuple[int, int]] | None = set() if is_fixed else None
         self.identity = object() if is_fixed else None
         self.pickler: ArgumentPickler | None = None
-        self.digests: dict[Any, tuple[Any, bytes]] | None = {} if is_fixed else None
+        self.digests: dict[Any, tuple[Any, Any]] | None = {} if is_fixed else None
         begin_loop()
 
 
@@ -86,10 +88,10 @@ class CallEncoder:
         kwargs: dict[str, Any],
         series: Series | None,
         is_child: bool,
-        by_value: bool = False,
+        version: int = WITH_GLOBALS,
     ) -> EncodedCall:
         """Encode a call. Only a child task and a task with a chosen id get a digest, by which the
-        cluster recognizes a repeated call. ``by_value``: globals and layouts do not count."""
+        cluster recognizes a repeated call. ``version``: that of a child's digest."""
         checked = futures = inputs = None
         pickle_call = self._pickle
         if series is not None:
@@ -107,7 +109,7 @@ class CallEncoder:
                     raise
             if futures:
                 # Stored digests of children and of calls with an id lack these classes.
-                with_classes = self._is_cached or not (self._has_id or (is_child and not by_value))
+                with_classes = self._is_cached or not (self._has_id or (is_child and not version))
                 payload, snapshot, inputs = self._encode_without(
                     futures, (args, kwargs), checked, pickle_call, with_classes=with_classes
                 )
@@ -118,8 +120,13 @@ class CallEncoder:
             return payload, snapshot, inputs, b""
         if futures:
             args, kwargs = _with_names((args, kwargs), as_asked=is_child)
-        if by_value and not self._has_id:
-            return payload, snapshot, inputs, _digest_of_child(self._function, args, kwargs)
+        if version and not self._has_id:
+            return (
+                payload,
+                snapshot,
+                inputs,
+                _digest_of_child((self._function, args, kwargs), version),
+            )
         return payload, snapshot, inputs, digest_of(self._function, snapshot, args, kwargs)
 
     def encode_payload(
@@ -192,10 +199,28 @@ def digest_of(
     return digest.call(function, {} if snapshot is None else snapshot.used, args, kwargs)
 
 
-def _digest_of_child(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
-    from .capture.by_value import ValueDigester
+def _digest_of_child(call: tuple[Any, ...], version: int) -> bytes:
+    from .._inspect.digests.released.by_value import ValueDigester
+    from .._inspect.digests.stable import Digester
 
-    return ValueDigester().of((function, args, kwargs))
+    return (Digester() if version == STABLE else ValueDigester()).of(call)
+
+
+def stable_digest(
+    function: Callable[..., Any] | None,
+    snapshot: FunctionSnapshot | None,
+    call: future_arguments.Call,
+    *,
+    has_inputs: bool,
+) -> bytes:
+    """Like :func:`digest_of`, but only code depends on the version of Python."""
+    from .._inspect.digests.stable import Digester
+
+    call = _with_names(call, as_asked=False) if has_inputs else call
+    try:
+        return Digester().of((function, *call, {} if snapshot is None else snapshot.used_stable))
+    except RecursionError:  # the other digests identify it
+        return b""
 
 
 def digest_by_value(

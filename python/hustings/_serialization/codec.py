@@ -179,14 +179,11 @@ def _parts_of(path: str, value: Any) -> list[tuple[str, Any]]:
 
 def _parts_of_function(path: str, fn: FunctionType) -> list[tuple[str, Any]]:
     """Return a function's closure variables, globals, defaults and attributes."""
-    import dis
+    from .._inspect.code import scan
 
     cells = zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=False)
     parts = [(f"{path}: its variable {n!r}", c.cell_contents) for n, c in cells if _is_set(c)]
-    names = dict.fromkeys(
-        i.argval for i in dis.get_instructions(fn.__code__) if i.opname == "LOAD_GLOBAL"
-    )
-    found = [n for n in names if n in fn.__globals__]
+    found = [n for n in scan(fn.__code__).globals if n in fn.__globals__]
     parts += [(f"{path}: the global {n!r}", fn.__globals__[n]) for n in found]
     parts += [(f"{path}: default {i}", d) for i, d in enumerate(fn.__defaults__ or ())]
     parts += [(f"{path}: default of {k!r}", d) for k, d in (fn.__kwdefaults__ or {}).items()]

@@ -8,17 +8,14 @@ from __future__ import annotations
 import os
 import sys
 import time
-import zlib
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 
 from .._base.warning import warn
-from .caching.loaded import import_times
+from .._inspect.modules import checksum_of, import_times, own_files, spec_of
 from .portable import reloaded_sources
 
 SINCE = "HUSTINGS_EDITS_SINCE"
 """For the runners of a local cluster: when that was started."""
-_NOT_OWN = sys.stdlib_module_names | {"hustings", "__main__", "__mp_main__"}
 
 Versions = dict[str, tuple[float, int]]
 """For each module: when its file was written, and its checksum."""
@@ -45,7 +42,7 @@ def accept() -> float:
     """In the script: note that its runners shall have the present files. Return the time."""
     now = time.time()
     for name, at, checksum in _written_after(0, sys.modules.copy()):
-        _accepted[name] = _attribute(name, "__spec__"), at, checksum
+        _accepted[name] = spec_of(name), at, checksum
     return now
 
 
@@ -53,7 +50,7 @@ def warn_if_newer(edited: Versions) -> None:
     """In the reader of a result: warn of those modules that it has in an earlier version."""
     for name in sorted((edited.keys() & _accepted.keys()) - reloaded_sources().keys()):
         (spec, own_at, own), (at, checksum) = _accepted[name], edited[name]
-        if at > own_at and checksum != own and spec is _attribute(name, "__spec__"):
+        if at > own_at and checksum != own and spec is spec_of(name):
             warn(
                 f"{name} was edited after this script imported it. Runners that imported it since "
                 "have the new version, so results may mix both; run the script again, or use "
@@ -62,18 +59,4 @@ def warn_if_newer(edited: Versions) -> None:
 
 
 def _written_after(moment: float, modules: Iterable[str]) -> Iterator[tuple[str, float, int]]:
-    for name in (x for x in modules if x.partition(".")[0] not in _NOT_OWN):
-        path = _attribute(name, "__file__")
-        if type(path) is str and path.endswith(".py") and "-packages" not in path:
-            with suppress(OSError):
-                if (at := os.stat(path).st_mtime) > moment:
-                    with open(path, "rb") as file:
-                        yield name, at, zlib.crc32(file.read())
-
-
-def _attribute(module: str, name: str) -> object:
-    try:
-        # An ordinary lookup would load a lazy module.
-        return object.__getattribute__(sys.modules.get(module), name)
-    except AttributeError:
-        return None
+    return ((x.name, at, checksum_of(x.name)) for x, at in own_files(modules) if at > moment)

@@ -56,6 +56,6 @@ def for_calls(
 
 
 def _digest(initializer: Callable[..., object], initargs: Sequence[Any]) -> str:
-    from .capture.digest import digest
+    from .._inspect.digests.released.digest import digest
 
     return digest((unwrap(initializer), tuple(initargs))).hex()

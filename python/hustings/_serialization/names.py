@@ -14,6 +14,8 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from .._base.pinning import pin_module
+from .._inspect.modules import is_installed as is_installed
+from .._inspect.modules import is_installed_path as is_installed_path
 from .._platform.references import name_in_os
 
 if TYPE_CHECKING:
@@ -163,30 +165,6 @@ def sentinel_name(value: object) -> tuple[str, str] | None:
 MAX_SENTINELS = 1024
 _sentinels: dict[int, tuple[object, tuple[str, str] | None]] = {}
 """Answers by ``id``. The objects are kept, so that no other one gets their ``id``."""
-
-
-@functools.cache
-def _installed_folders() -> tuple[str, ...]:
-    import site
-    import sysconfig
-
-    paths = sysconfig.get_paths()
-    folders = [paths[name] for name in ("stdlib", "platstdlib", "purelib", "platlib", "scripts")]
-    return tuple({*folders, site.getusersitepackages()})
-
-
-def is_installed(module: ModuleType) -> bool:
-    """Returns True if the module belongs to Python or an installed package, not to the user."""
-    file = getattr(module, "__file__", None)
-    if file is None or module.__name__.partition(".")[0] == "hustings":
-        return True
-    return is_installed_path(str(file))
-
-
-def is_installed_path(file: str) -> bool:
-    """Return True if the file lies among those of Python or of installed packages."""
-    is_in_site = not {"site-packages", "dist-packages"}.isdisjoint(file.split("/"))
-    return is_in_site or file.startswith(_installed_folders())
 
 
 pin_module(__name__, "hustings.names")

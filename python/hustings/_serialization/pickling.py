@@ -18,20 +18,13 @@ import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
 from .._base.pinning import pin_module
 from .._base.seeds import process_generator_name
+from .._inspect.code import globals_in_texts, scan, used_globals
+from .._inspect.modules import is_installed
+from .._inspect.signatures import annotations_of
 from .._platform import HAS_PROCESSES
 from .._platform.references import name_in_os
 from . import exceptions, typing_objects, unpickling
-from .names import (
-    can_be_imported,
-    data_of_task,
-    find,
-    here,
-    is_installed,
-    is_task,
-    named,
-    sentinel_name,
-    unwrap,
-)
+from .names import can_be_imported, data_of_task, find, here, is_task, named, sentinel_name, unwrap
 
 DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""
@@ -211,7 +204,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
             "__doc__": fn.__doc__,
             "__defaults__": fn.__defaults__,
             "__kwdefaults__": fn.__kwdefaults__,
-            "__annotations__": typing_objects.annotations_of(fn),
+            "__annotations__": annotations_of(fn),
         }
         if parameters := getattr(fn, "__type_params__", ()):
             state["__type_params__"] = parameters
@@ -220,7 +213,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
 
     def _globals_of(self, fn: FunctionType) -> tuple[Any, dict[str, Any]]:
         """Returns the globals that the function will have, and the values to add to them."""
-        used = global_names(fn.__code__)
+        used = used_globals(fn.__code__, fn.__globals__)
         kind = self._globals.get(id(fn.__globals__))
         if kind is None:
             kind = self._globals[id(fn.__globals__)] = self._kind_of(fn.__globals__)
@@ -245,8 +238,6 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
 
 
 def _named_in_text(fn: FunctionType) -> list[str]:
-    from .state.bytecode import globals_in_texts
-
     return globals_in_texts(fn.__code__, fn.__globals__)
 
 
@@ -385,31 +376,19 @@ def is_small(value: Any) -> bool:
     return True
 
 
-@functools.lru_cache(maxsize=4096)
 def global_names(code: CodeType) -> tuple[str, ...]:
     """Returns the globals that code refers to, also in nested functions."""
-    import dis
-
-    names = dict.fromkeys(
-        i.argval for i in dis.get_instructions(code) if i.opname in _GLOBAL_OPERATIONS
-    )
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            names.update(dict.fromkeys(global_names(inner)))
-    return tuple(names)
-
-
-_GLOBAL_OPERATIONS = ("LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME")
+    return tuple(scan(code).globals)
 
 
 def _submodules(fn: FunctionType, values: Iterable[str]) -> list[str]:
     """Returns modules that a function reaches through a package, as in ``os.path``."""
-    used = global_names(fn.__code__)
+    used = used_globals(fn.__code__, fn.__globals__)
     packages = [x for x in map(fn.__globals__.get, used) if isinstance(x, ModuleType)]
     packages = [x for x in packages if hasattr(x, "__path__")]
     if not packages:
         return []
-    words = set(_words(fn.__code__))
+    words = scan(fn.__code__).words
     loaded = list(sys.modules)
     return [
         name
@@ -418,13 +397,6 @@ def _submodules(fn: FunctionType, values: Iterable[str]) -> list[str]:
         if name.startswith(package.__name__ + ".")
         and words.issuperset(name[len(package.__name__) + 1 :].split("."))
     ]
-
-
-def _words(code: CodeType) -> Iterable[str]:
-    yield from code.co_names
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            yield from _words(inner)
 
 
 def dumps_result(value: Any, share: Any = None) -> bytes:

@@ -7,6 +7,7 @@ import sys
 import typing
 from typing import Any
 
+from .._inspect.signatures import annotations_of
 from . import unpickling
 from .names import can_be_imported
 
@@ -49,24 +50,6 @@ def _reduce_type_variable(value: Any) -> Any:
         return functools.partial(make, bound=bound, default=value.__default__), (name, *constraints)
     except Exception:
         return typing.TypeVar, (name,)
-
-
-def annotations_of(owner: Any) -> dict[str, Any]:
-    """Returns the annotations of a function or class. Those that cannot be evaluated are text."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations
-
-        try:
-            return get_annotations(owner)
-        except Exception:
-            known, texts = (
-                get_annotations(owner, format=x) for x in (Format.FORWARDREF, Format.STRING)
-            )
-            return {
-                k: texts[k] if isinstance(x, typing.ForwardRef) else x for k, x in known.items()
-            }
-    else:
-        return dict(owner.__annotations__)
 
 
 def evaluate_annotations(cls: type, attributes: dict[str, Any]) -> None:

@@ -503,6 +503,7 @@ def _submit(arguments: argparse.Namespace) -> int:
     args, kwargs = submit.parse_call(submit.read_arguments(arguments.args or ["[]"]))
     options = submit.check(arguments)
     with _connect(arguments) as cluster:
+        options = submit.fit_to_level(options, cluster._client.status()["feature_level"])
         return submit.run(cluster.options(**options), arguments, args, kwargs)
 
 

@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
+from .. import _core
 from .._base.text_file import decode_text, read_text
 from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
@@ -51,20 +52,20 @@ def check(arguments: argparse.Namespace) -> dict[str, Any]:
         raise ConfigError(f"--count {count}: give 1 to {MAX_COUNT}")
     if rate is not None and not 0 < rate <= MAX_RATE:
         raise ConfigError(f"--rate {rate}: give more than 0 and at most {MAX_RATE:.0f} per second")
-    options = {
-        "retries": arguments.retries or 0,
-        "timeout": arguments.task_timeout,
-        "idempotent": arguments.idempotent,
-        "codec": "json",
-        "own_options": True,
-    }
-    if arguments.retries == 0:
-        # Where a task has 0, what its function declares counts; so it gets one that nothing uses.
-        options |= {"retries": 1, "no_retry_on": BaseException}
+    given = {"retries": arguments.retries, "timeout": arguments.task_timeout}
+    options = {name: value for name, value in given.items() if value is not None}
+    options |= {"idempotent": arguments.idempotent, "codec": "json", "own_options": True}
     try:
         check_options(options)
     except (TypeError, ValueError) as error:
         raise ConfigError(f"--{str(error).replace('timeout=', 'task-timeout=', 1)}") from None
+    return options
+
+
+def fit_to_level(options: dict[str, Any], level: int) -> dict[str, Any]:
+    """Earlier releases take 0 retries for unset, so there a task gets one that nothing uses."""
+    if options.get("retries") == 0 and level < _core.FEATURE_LEVELS["ExplicitFields"]:
+        return options | {"retries": 1, "no_retry_on": BaseException}
     return options
 
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from .. import _core
 from .._client import current
+from .._inspect.signatures import signature_of
 from ..errors import HustingsError
 from ..future import Deadline
 from ..history.members import quorum_text
@@ -94,7 +95,7 @@ class Callbacks:
         if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
             raise TypeError(f"{kind}: a function with yield would never run; give a plain one")
         try:
-            inspect.signature(fn).bind(None)
+            signature_of(fn).bind(None)
         except TypeError:
             raise TypeError(f"{kind}: give a function of one argument, the leadership") from None
         except ValueError:  # it has no signature

@@ -54,11 +54,10 @@ pub(super) struct Digest(u128);
 
 impl Digest {
     pub(super) fn of(task: &TaskSpec) -> Self {
-        if task.call_digest.is_empty() {
+        let digests = [&task.stable_digest, &task.value_digest, &task.call_digest];
+        let Some(call) = digests.into_iter().find(|digest| !digest.is_empty()) else {
             return Digest(payload_digest(task));
-        }
-        let call =
-            if task.value_digest.is_empty() { &task.call_digest } else { &task.value_digest };
+        };
         Digest(xxh3_128_with_seed(call, xxh3_64(task.function_name.as_bytes())))
     }
 

@@ -9,12 +9,12 @@ use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::messages::{Effect, Finished, Progress, Refusal, ToClient, ToWorker};
 use crate::outbox::Outbox;
-use crate::registry::OwnOptions;
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
+use crate::task::Declaration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,16 +87,14 @@ impl Scheduler {
         if is_old && !may_renew && !state.knows(spec.id) {
             return Err(Refusal::IdExpired);
         }
-        let own_options = spec.own_options;
+        let (own_options, explicit) = (spec.own_options, spec.explicit);
         let spec = self.with_declared(now, state, spec);
         let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
         };
         let mut spec = fit_to_nodes(state, limits, without_unused_code(state, spec));
-        if !state.supports(Feature::Reservations) && spec.has_hints() {
-            Arc::make_mut(&mut spec).clear_hints();
-        }
+        spec.fit_to_level(state.level());
         check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
@@ -138,7 +136,7 @@ impl Scheduler {
             else {
                 return Err(self.unknown_function(now, state, &spec.function));
             };
-            let spec = Arc::new(TaskSpec { function, own_options, ..(*spec).clone() });
+            let spec = Arc::new(TaskSpec { function, own_options, explicit, ..(*spec).clone() });
             return self.admit(now, state, (brought, brought_bytes), spec);
         };
         if hash == spec.function.hash {
@@ -156,9 +154,7 @@ impl Scheduler {
         mut spec: Arc<TaskSpec>,
     ) -> Arc<TaskSpec> {
         let declared = self.declared(&spec.function);
-        if spec.own_options
-            || (!spec.workflow && declared.is_some_and(|own| own.workflow.is_some()))
-        {
+        if spec.own_options || (!spec.workflow && declared.is_some_and(|own| own.0.workflow)) {
             spec = self.with_own_options(&spec);
         }
         self.with_concurrency(spec, || {
@@ -172,16 +168,17 @@ impl Scheduler {
         is_supported: impl FnOnce() -> bool,
     ) -> Arc<TaskSpec> {
         if let Some(own) =
-            self.declared(&spec.function).filter(|own| own.is_coroutine && spec.concurrency == 0)
+            self.declared(&spec.function).filter(|own| own.0.is_coroutine && spec.concurrency == 0)
         {
+            let shares = !spec.explicit.has("concurrency") && is_supported();
             let spec = Arc::make_mut(&mut spec);
             (spec.is_coroutine, spec.concurrency) =
-                (true, if is_supported() { own.concurrency } else { 0 });
+                (true, if shares { own.0.concurrency } else { 0 });
         }
         spec
     }
 
-    fn declared(&self, FunctionRef { name, hash }: &FunctionRef) -> Option<&OwnOptions> {
+    fn declared(&self, FunctionRef { name, hash }: &FunctionRef) -> Option<&Declaration> {
         if *hash != FunctionHash(0) {
             return None;
         }
@@ -192,9 +189,11 @@ impl Scheduler {
     fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
         let registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
         let name = &spec.function.name;
-        let mut own = registries.map(|registry| registry.own_options(name));
-        let own = own.find(|own| *own != OwnOptions::default()).unwrap_or_default();
-        Arc::new(own.complete(spec))
+        let mut call = TaskSpec { own_options: false, ..spec.clone() };
+        if let Some(own) = { registries }.find_map(|registry| registry.declared(name)) {
+            own.fill(&mut call);
+        }
+        Arc::new(call)
     }
 
     /// Resolves the function of a task. Returns the hash of a function that a client sent, or 0 for the function that

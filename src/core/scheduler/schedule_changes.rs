@@ -33,8 +33,9 @@ impl Scheduler {
             })
         };
         match change {
-            ScheduleChange::Put(schedule, functions) => {
+            ScheduleChange::Put(mut schedule, functions) => {
                 schedule.check()?;
+                schedule.task.fit_to_level(state.level());
                 Plan::new(&schedule.pace, self.schedules.time_zones())?;
                 if schedule.task.has_blobs() && !state.lists_uploads() {
                     return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \

@@ -2,7 +2,7 @@
 
 use super::ClusterState;
 use super::active::{
-    ActiveTask, FailedOn, fingerprint, fingerprint_as, former_fingerprint, spec_bytes,
+    ActiveTask, FailedOn, fingerprint, fingerprint_as, has_fingerprint, spec_bytes,
 };
 use super::command::{DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
 use super::history::{Step, StepKind};
@@ -219,7 +219,7 @@ impl ClusterState {
             .or_else(|| self.journals.has_child(task).then_some(fingerprint));
         // Older clients send no digest of the call. Their tasks are compared by payload.
         let was_same = |known: u64| {
-            known == former_fingerprint(spec)
+            has_fingerprint(spec, known, self.level())
                 || known == fingerprint_as(spec, spec.compared_function())
         };
         let is_same =

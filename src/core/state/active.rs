@@ -367,8 +367,35 @@ impl Counters {
     }
 }
 
-/// A hash of the call. A submission with a known id must have the same one.
+/// The part of a fingerprint that a stable digest determines. The other half lets a released client join the task.
+const STABLE_HALF: u64 = u32::MAX as u64;
+
+/// A hash of the call. A submission with a known id must match it.
 pub fn fingerprint(spec: &TaskSpec) -> u64 {
+    match stable_digest(spec) {
+        0 => released_fingerprint(spec),
+        stable => {
+            (released_fingerprint(spec) & !STABLE_HALF)
+                | (fingerprint_by(spec, stable) & STABLE_HALF)
+        }
+    }
+}
+
+/// True if `known` is the fingerprint of the same call, by whichever release it was submitted.
+pub(super) fn has_fingerprint(spec: &TaskSpec, known: u64, level: u32) -> bool {
+    let compared = if stable_digest(spec) == 0 { !STABLE_HALF } else { STABLE_HALF };
+    known == released_fingerprint(spec)
+        || known == former_fingerprint(spec)
+        || (crate::feature::Feature::StableDigests.exists_at(level)
+            && (known ^ fingerprint(spec)) & compared == 0)
+}
+
+fn stable_digest(spec: &TaskSpec) -> u128 {
+    spec.given_id.as_ref().map_or(0, |given| given.stable)
+}
+
+/// The fingerprint that the same call had below feature level 14.
+fn released_fingerprint(spec: &TaskSpec) -> u64 {
     match spec.given_id.as_deref() {
         Some(given) if given.by_value != 0 => fingerprint_by(spec, given.by_value),
         _ => former_fingerprint(spec),
@@ -376,7 +403,7 @@ pub fn fingerprint(spec: &TaskSpec) -> u64 {
 }
 
 /// The fingerprint that the same call had below feature level 9.
-pub(super) fn former_fingerprint(spec: &TaskSpec) -> u64 {
+fn former_fingerprint(spec: &TaskSpec) -> u64 {
     fingerprint_by(spec, spec.given_id.as_ref().map_or(0, |given| given.call))
 }
 

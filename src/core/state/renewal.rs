@@ -2,7 +2,7 @@
 //! gets an id derived from the old one. So all clients that submit the same id meet at the same new task.
 
 use super::ClusterState;
-use super::active::{fingerprint, former_fingerprint};
+use super::active::has_fingerprint;
 use crate::ids::TaskId;
 use crate::task::{GivenId, Outcome, TaskSpec};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl ClusterState {
             return !matches!(done.finished.outcome, Outcome::Value(_));
         }
         match self.retention().fingerprint(id) {
-            Some(known) => known == fingerprint(spec) || known == former_fingerprint(spec),
+            Some(known) => has_fingerprint(spec, known, self.level()),
             None if self.journals.has_child(id) => true,
             None => {
                 let memory_ms = self.rules.map_or(u64::MAX, |rules| rules.id_memory_ms);
@@ -87,6 +87,20 @@ mod tests {
     use crate::task::FunctionRef;
 
     const ID: TaskId = TaskId(7);
+
+    #[test]
+    fn stable_digests_decide_only_if_both_calls_have_one() {
+        let spec = |(call, stable)| {
+            let given_id = Some(Box::new(GivenId { call, stable, ..GivenId::default() }));
+            TaskSpec { given_id, ..(*submission(call)).clone() }
+        };
+        let joins = |stored, again| {
+            let known = crate::state::active::fingerprint(&spec(stored));
+            has_fingerprint(&spec(again), known, crate::feature::LATEST_LEVEL)
+        };
+        assert!(joins((1, 0), (1, 7)) && joins((1, 7), (1, 0)) && joins((1, 7), (2, 7)));
+        assert!(!joins((1, 0), (2, 7)) && !joins((1, 7), (2, 0)) && !joins((1, 7), (1, 8)));
+    }
 
     fn submission(call: u128) -> Arc<TaskSpec> {
         let function = FunctionRef { name: "f".into(), hash: FunctionHash(0) };

@@ -77,6 +77,7 @@ impl TaskSpec {
             keep_ms: spec.keep_ms,
             drop_arguments: spec.drop_arguments,
             own_options: spec.own_options,
+            explicit: super::ExplicitFields::from_names(&spec.explicit_fields),
             given_id,
             inputs: (spec.inputs.into_iter().map(Input::from_proto))
                 .collect::<Result<_, _>>()
@@ -143,6 +144,8 @@ impl TaskSpec {
             keep_ms: self.keep_ms,
             drop_arguments: self.drop_arguments,
             own_options: self.own_options,
+            explicit_fields: self.explicit.names(),
+            stable_digest: digest_bytes(given_id.map_or(0, |given| given.stable)),
             call_digest: digest_bytes(call),
             value_digest: digest_bytes(given_id.map_or(0, |given| given.by_value)),
             code_version: self.code_version(),
@@ -234,6 +237,7 @@ impl GivenId {
         Ok(Some(Box::new(GivenId {
             call: digest("call_digest", &spec.call_digest)?,
             by_value: digest("value_digest", &spec.value_digest)?,
+            stable: digest("stable_digest", &spec.stable_digest)?,
             code_version: spec.code_version,
             renew: spec.renew,
             renews: optional_id(&spec.renews)?,
@@ -245,13 +249,15 @@ impl CachedCall {
     fn from_proto(call: &pb::CachedCall) -> Result<Box<Self>, String> {
         // Copied, so that a queued task does not keep its whole message in memory.
         let modules = Bytes::copy_from_slice(&call.modules);
+        let stable = digest("cache.stable_digest", &call.stable_digest)?;
         let digest = digest("cache.digest", &call.digest)?;
-        Ok(Box::new(CachedCall { digest, modules, code: call.code }))
+        Ok(Box::new(CachedCall { digest, stable, modules, code: call.code }))
     }
 
     fn to_proto(&self) -> pb::CachedCall {
         pb::CachedCall {
             digest: digest_bytes(self.digest),
+            stable_digest: digest_bytes(self.stable),
             modules: self.modules.clone(),
             code: self.code,
         }
@@ -292,6 +298,7 @@ impl Parent {
             key: (!parent.key.is_empty()).then(|| Key::from_bytes(&parent.key)).transpose()?,
             survives: parent.survives,
             is_by_value: parent.is_by_value,
+            has_stable_key: parent.has_stable_key,
         }))
     }
 
@@ -303,6 +310,7 @@ impl Parent {
             key: self.key.map(Key::to_bytes).unwrap_or_default(),
             survives: self.survives,
             is_by_value: self.is_by_value,
+            has_stable_key: self.has_stable_key,
         }
     }
 }

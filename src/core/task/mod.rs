@@ -5,6 +5,7 @@
 
 mod attempt;
 mod checks;
+mod declaration;
 mod encoding;
 mod interner;
 mod options;
@@ -17,6 +18,7 @@ mod spec;
 
 pub use attempt::{Assignment, Ended, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
+pub use declaration::{Declaration, ExplicitFields};
 pub use encoding::{digest, digest_bytes, id_bytes, task_id};
 pub(crate) use encoding::{function_hash, function_hash_to_proto};
 pub use interner::Interner;

@@ -1,7 +1,7 @@
 //! A task as its client submitted it.
 
 use super::retries::DEFAULT_MAX_BACKOFF_MS;
-use super::{Codec, DedupKey, Limit, Payload, RetryRules, Timing};
+use super::{Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, Timing};
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
 use crate::state::journal::entry::Key;
@@ -54,6 +54,7 @@ pub struct TaskSpec {
     pub drop_arguments: bool,
     /// Options that the task does not set come from the registration of its function. Always false in the log.
     pub own_options: bool,
+    pub explicit: ExplicitFields,
     /// Present if the client chose the id itself. Boxed, because most ids are random.
     pub given_id: Option<Box<GivenId>>,
     /// Tasks that must finish before this one starts.
@@ -98,6 +99,8 @@ const _: () = assert!(size_of::<TaskSpec>() <= 304);
 pub struct CachedCall {
     /// Of code and arguments, without the values of inputs.
     pub digest: u128,
+    /// Takes the place of `digest`, which then only finds stored results; 0: both are the same.
+    pub stable: u128,
     /// Tells the runner which modules the digest stands for.
     pub modules: Bytes,
     /// A hash of the code alone.
@@ -142,6 +145,8 @@ pub struct Parent {
     pub survives: bool,
     /// The key identifies the call alone. Earlier releases derived it from the function's globals too.
     pub is_by_value: bool,
+    /// `key` is made from a stable digest.
+    pub has_stable_key: bool,
 }
 
 impl TaskSpec {
@@ -168,6 +173,7 @@ impl TaskSpec {
             keep_ms: 0,
             drop_arguments: false,
             own_options: false,
+            explicit: ExplicitFields::default(),
             given_id: None,
             inputs: Vec::new(),
             memory: 0,
@@ -287,10 +293,27 @@ impl TaskSpec {
         self.reserves_outcome || self.given_id.as_deref().is_some_and(has_digests)
     }
 
-    pub(crate) fn clear_hints(&mut self) {
-        self.reserves_outcome = false;
-        if let Some(given) = &mut self.given_id {
-            (given.by_value, given.code_version) = (0, 0);
+    fn has_stable_digest(&self) -> bool {
+        self.given_id.as_ref().is_some_and(|given| given.stable != 0)
+            || self.cache.as_ref().is_some_and(|call| call.stable != 0)
+    }
+
+    /// Clears the fields that a cluster at `level` lacks, and that the task can do without.
+    pub(crate) fn fit_to_level(self: &mut Arc<Self>, level: u32) {
+        if !Feature::Reservations.exists_at(level) && self.has_hints() {
+            let spec = Arc::make_mut(self);
+            spec.reserves_outcome = false;
+            spec.given_id
+                .iter_mut()
+                .for_each(|given| (given.by_value, given.code_version) = (0, 0));
+        }
+        if !Feature::StableDigests.exists_at(level) && self.has_stable_digest() {
+            let spec = Arc::make_mut(self);
+            spec.given_id.iter_mut().for_each(|given| given.stable = 0);
+            spec.cache.iter_mut().for_each(|call| call.stable = 0);
+        }
+        if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
+            Arc::make_mut(self).explicit = ExplicitFields::default();
         }
     }
 
@@ -308,6 +331,12 @@ impl TaskSpec {
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.has_stable_digest()
+                || self.parent.as_ref().is_some_and(|x| x.has_stable_key) =>
+            {
+                Feature::StableDigests.level()
+            }
+            _ if !self.explicit.is_empty() => Feature::ExplicitFields.level(),
             _ if self.concurrency > 0 => Feature::SharedRunners.level(),
             _ if self.workflow || self.parent.as_ref().is_some_and(|parent| parent.is_by_value) => {
                 Feature::Workflows.level()
@@ -379,6 +408,8 @@ pub struct GivenId {
     pub call: u128,
     /// Like `call`, but equal for arrays that differ only in their layout; 0: the call has none.
     pub by_value: u128,
+    /// Like `call`, but equal in all versions of Python and of libraries; 0: the call has none.
+    pub stable: u128,
     /// A hash of the client's own modules; 0: unknown.
     pub code_version: u32,
     /// See [`crate::state::renewal`].

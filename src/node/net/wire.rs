@@ -6,12 +6,13 @@ use hustings_core::error::Error;
 use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use hustings_core::load::Load;
 use hustings_core::messages::{NodeStatus, Progress, Refusal};
-use hustings_core::registry::{OwnOptions, Registry};
+use hustings_core::registry::Registry;
 use hustings_core::state::command::Member;
 use hustings_core::state::needs;
 pub(crate) use hustings_core::state::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
 use hustings_core::state::schedules::Schedule;
 use hustings_core::task;
+use hustings_core::task::Declaration;
 pub use hustings_core::task::id_bytes;
 use hustings_core::values::ValueStatus;
 use std::collections::BTreeMap;
@@ -68,11 +69,11 @@ pub(crate) fn registry_out(registry: &Registry) -> pb::Registry {
 
 pub(crate) fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
     let options = registry.functions.iter().map(|function| {
-        let own = OwnOptions::from_proto(function.clone()).map_err(Status::invalid_argument)?;
+        let own = Declaration::from_proto(function.clone()).map_err(Status::invalid_argument)?;
         Ok((function.name.clone(), own))
     });
     let mut options: BTreeMap<_, _> = options.collect::<Result<_, Status>>()?;
-    options.retain(|_, own| *own != OwnOptions::default());
+    options.retain(|_, own| *own != Declaration::default());
     let functions = registry.functions.into_iter().map(|function| {
         check_name("registry.name", &function.name).map_err(Status::invalid_argument)?;
         let hash = FunctionHash::from_bytes(&function.hash)

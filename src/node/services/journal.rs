@@ -109,6 +109,7 @@ impl AttemptRequest {
         };
         let journal = self.journal(state);
         response.children_by_value = state.has_children_by_value(&live.spec);
+        response.stable_digests = state.has_stable_digests(&live.spec);
         response.workflow = workflow::status(state, &live.spec, log_ms);
         let entry_out = |entry: &Entry| entry_out(state, journal, entry, log_ms);
         match &self.change {

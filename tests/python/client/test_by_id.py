@@ -20,7 +20,7 @@ import pytest
 import hustings as hs
 import sample_tasks
 from harness import eventually
-from hustings._serialization.capture import digest
+from hustings._inspect.digests.released import digest
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ LAYERS = [
     "_core _base.durations",
     "errors",
     "_base _platform",
-    "_serialization",
+    "_inspect _serialization",
     "options config loads certs bench_tasks",
     "history",
     "replay viz.style history.events",  # EventLog.replay() makes a replay of itself

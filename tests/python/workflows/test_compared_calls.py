@@ -17,7 +17,7 @@ from hustings._serialization import plain_errors
 
 COMMON = """
 import collections, dataclasses, decimal, functools, random, sqlite3, threading, typing
-import numpy as np, pandas as pd, pydantic
+import numpy as np, pandas as pd, pydantic, hustings as hs
 def f(a, b=1, *more, **named): pass
 def deep(n): return [deep(n - 1)] if n else []
 class Customer:
@@ -41,6 +41,7 @@ EQUAL = [
     ("step(f, ['ab'] * 70_000)", "step(f, [''.join('ab') for _ in range(70_000)])"),
     ("step(f, np.eye(300))", "step(f, np.eye(300).T)"),
     ("step(f, pd.DataFrame(dict(a=[1], b=[2])))", "step(f, pd.DataFrame(dict(a=[1])).assign(b=2))"),
+    ("step(f, hs.mark_client(Customer)(1))", "step(f, hs.mark_client(Customer)(2))"),
     ("step(f, BankClient(1))", "step(f, BankClient(2))"),
     ("step(random.randint, 1, 6); random.random()", "step(random.randint, 1, 6)"),
     (
@@ -64,6 +65,8 @@ DIFFERENT = [
     ("step(f, {1: 2}.values())", "step(f, {1: 3}.values())"),
     ("step(f, np.arange(99_999))", "step(f, np.arange(99_999).clip(1))"),
     ("step(f, deep(50))", "step(f, deep(51))"),
+    ("step(lambda: f(1, 2))", "step(lambda: f(2, 1))"),
+    ("step(lambda: f('a', 100))", "step(lambda: f('a', 200))"),
     ("step(lambda: f(1))", "step(lambda: f(2))"),
     ("step(lambda x=1: f(x))", "step(lambda x=2: f(x))"),
     ("(lambda x: step(lambda: x))(1)", "(lambda x: step(lambda: x))(2)"),
@@ -73,24 +76,27 @@ DIFFERENT = [
 
 
 @pytest.mark.parametrize("versions", EQUAL + DIFFERENT)
-def test_two_versions_of_a_call(versions, monkeypatch):
+@pytest.mark.parametrize("stable", [False, True])
+def test_two_versions_of_a_call(versions, stable, monkeypatch):
     made = []
     for source in versions:
         module = types.ModuleType("deployed")
         module.__file__ = "deployed.py"
-        module.step = lambda fn, *a, **k: made.append(calls.of_function("step", fn, a, k))
+        module.step = lambda fn, *a, **k: made.append(calls.of_function(stable, "step", fn, a, k))
         monkeypatch.setitem(sys.modules, "deployed", module)
         exec(COMMON + source, vars(module))
     assert (made[1].difference(calls.Call.decode(made[0].encode())) is None) == (versions in EQUAL)
 
 
 def test_stored_digests_do_not_change():
-    call = calls.of_values("step", "f", a=[1, {"b": (2.5, None)}, {"c"}], d=np.arange(3.0))
+    call = calls.of_values(False, "step", "f", a=[1, {"b": (2.5, None)}, {"c"}], d=np.arange(3.0))
     assert call.identity().hex() == "b478394db8c3e6c02b0bd1ce7da318de"
 
 
 def test_the_text_of_a_call_has_no_secrets():
-    text = calls.of_values("step", "f", api_key="S3", x={"token": "S3"}, url="pg://u:S3@h").text
+    text = calls.of_values(
+        True, "step", "f", api_key="S3", x={"token": "S3"}, url="pg://u:S3@h"
+    ).text
     assert text == "step f(api_key=..., x={token=...}, url='pg://...@h')"
 
 
@@ -137,6 +143,6 @@ def test_exceptions_of_libraries_keep_their_class_and_fields():
 def test_a_call_is_described_alike_with_and_without_inspect(parameters, count):
     names = {}
     exec(f"def f({parameters}): local = 1", names)
-    plain = calls.of_function("step", names["f"], (1, 2, 3)[:count], {})
+    plain = calls.of_function(True, "step", names["f"], (1, 2, 3)[:count], {})
     names["f"].is_decorated = True
-    assert calls.of_function("step", names["f"], (1, 2, 3)[:count], {}) == plain
+    assert calls.of_function(True, "step", names["f"], (1, 2, 3)[:count], {}) == plain

@@ -12,7 +12,7 @@ from types import FrameType
 from typing import Any
 
 from ..._base import relay
-from ..._serialization.names import is_installed_path
+from ..._inspect.modules import is_installed_path
 from ..._serialization.state.values import Summary
 
 _WRAPPERS = frozenset({"os", "collections.abc", "_collections_abc", "posixpath"})

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import functools
-import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
+from ..._inspect.modules import is_installed_path
 from ..leftovers.scope import Scope, current
 
-_LIBRARIES = (os.path.dirname(threading.__file__), "site-packages", "dist-packages")
 _start = threading.Thread.start
 _submit: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
 
@@ -88,4 +87,4 @@ def _serves_library(thread: threading.Thread) -> bool:
     if str(getattr(fn, "__module__", "")).startswith(("concurrent.futures.", "hustings.")):
         return True
     file = getattr(getattr(fn, "__code__", None), "co_filename", "")
-    return (thread.daemon or target is None) and any(part in file for part in _LIBRARIES)
+    return (thread.daemon or target is None) and is_installed_path(file)

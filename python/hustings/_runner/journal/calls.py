@@ -10,7 +10,8 @@ from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Literal, NamedTuple
 
 from ..._core import Future
-from ..._serialization.capture import digest, layout
+from ..._inspect.code import cell_value
+from ..._inspect.digests.released import digest, layout
 from ..._serialization.names import unwrap
 
 MAX_NAME = 60
@@ -116,6 +117,6 @@ class _Digester(digest.Digester):
     def _of_function(self, fn: FunctionType) -> bytes:
         """A function with a name counts by that name, so that its code can be corrected."""
         known_by = self.of(fn.__code__) if _is_lambda(fn) else digest.name_of(fn)
-        cells = map(digest.contents_of, fn.__closure__ or ())
+        cells = map(cell_value, fn.__closure__ or ())
         held = map(self.of_argument, (fn.__defaults__, fn.__kwdefaults__, *cells))
         return digest.hash_of("function", [known_by, *held])

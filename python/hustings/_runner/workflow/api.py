@@ -72,9 +72,9 @@ class Workflow:
         is_async = _is_async(fn)
         if is_async and self.loop is None:
             raise TypeError(f"the step {fn!r} is async, so its workflow must be an `async def` too")
-        describe = functools.partial(calls.of_function, "step", fn, args, kwargs)
+        describe = functools.partial(self.run.call_of_function, "step", fn, args, kwargs)
         if name is not None:
-            describe = functools.partial(calls.of_values, "named_step", name)
+            describe = functools.partial(self.run.call_of_values, "named_step", name)
         declared = policy_fields(fn._options) if is_task(fn) else {}
         policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
         step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
@@ -93,24 +93,24 @@ class Workflow:
     def sleep(self, ms: int) -> Any:
         """Sleep. Return a coroutine in an ``async def`` workflow."""
         return self._wait(
-            calls.of_values("sleep", "sleep", seconds=ms / 1000), "sleeping", lambda: ms
+            self.run.call_of_values("sleep", "sleep", seconds=ms / 1000), "sleeping", lambda: ms
         )
 
     def sleep_until(self, moment: float) -> Any:
         """Like ``sleep``, until a time in seconds since 1970."""
-        call = calls.of_values("sleep_until", "sleep_until", time=round(float(moment), 3))
+        call = self.run.call_of_values("sleep_until", "sleep_until", time=round(float(moment), 3))
         return self._wait(call, "sleeping", lambda: milliseconds(moment - self._ask_time()))
 
     def wait_for(self, name: str, ms: int | None, expected: typed.Expected) -> Any:
         """Like ``sleep``, for a signal."""
-        call = calls.of_values("wait_for", name, timeout=None if ms is None else ms / 1000)
+        call = self.run.call_of_values("wait_for", name, timeout=None if ms is None else ms / 1000)
         return self._wait(call, "waiting", lambda: ms, expected)
 
     def now(self) -> float:
         """Return the time at which the first run got here."""
         if self.current_step() is not None:
             return self.run.log.now()
-        place = self.run.reach(calls.of_values("now", "now"))
+        place = self.run.reach(self.run.call_of_values("now", "now"))
         if place.key not in self.run.log.entries:
             self.run.require_end_of_replay("calls now()")
             self._store(place, self._ask_time())
@@ -213,8 +213,13 @@ class Workflow:
         """Submit a child by ``send``, unless the journal has it."""
         module, _, name = task.name.rpartition(".")
         fn = getattr(task, "_function", None) or getattr(sys.modules.get(module), name, None)
-        call, options = calls.of_function("child", fn, args, kwargs, task.name), task._options
-        identity = calls.of_values("", "", **{"**key=": options.key, "**task_id=": options.task_id})
+        call, options = (
+            self.run.call_of_function("child", fn, args, kwargs, task.name),
+            task._options,
+        )
+        identity = self.run.call_of_values(
+            "", "", **{"**key=": options.key, "**task_id=": options.task_id}
+        )
         self._submitted = place = self.run.reach(
             call._replace(arguments={**call.arguments, **identity.arguments})
         )
@@ -235,7 +240,7 @@ class Workflow:
     def follow(self, task_id: bytes) -> Future[Any]:
         """Return the future of any task, whose answers are recorded like those of a child."""
         place = self.run.reach(
-            calls.of_values("future", "future", of=str(uuid.UUID(bytes=task_id)))
+            self.run.call_of_values("future", "future", of=str(uuid.UUID(bytes=task_id)))
         )
         find = functools.partial(self.run.log.client.future, task_id)
         future = children.submit(self.run, place, find, has_id=True)
@@ -282,7 +287,7 @@ class Workflow:
 
     def once(self, kind: str, name: str, fn: Callable[[], Any], /, **compared: Any) -> Any:
         """Run a request to the cluster as a step."""
-        call = calls.of_values(kind, name, **compared)
+        call = self.run.call_of_values(kind, name, **compared)
         return Step(self.run, lambda: call, fn, Policy()).call()
 
     def seconds_left(self, timeout: float) -> float:

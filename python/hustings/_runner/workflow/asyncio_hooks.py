@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from ..._inspect.objects import name_of
 from ..interpreter import event_loop
 from ..leftovers import scope
 from . import frames, steps
-from .arguments import name_of
 from .places import Branch, Place
 from .run import Run
 

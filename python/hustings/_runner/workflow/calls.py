@@ -14,11 +14,14 @@ from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from ... import _core
-from ..._serialization.capture.digest import hash_of
+from ..._inspect.digests import stable
+from ..._inspect.digests.released import arguments as released
+from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.objects import fields_of, name_of, variables_of
+from ..._inspect.signatures import signature_of
 from ..._serialization.names import SCALARS, in_one_line, unwrap
 from ..._serialization.plain_errors import SECRET
 from ...errors import StepError, TaskTimeoutError
-from .arguments import Digester, fields_of, name_of, variables_of
 
 MAX_TEXT = 300
 """Characters of a call that are kept for people."""
@@ -26,6 +29,7 @@ MAX_NAME = 60
 _MAX_ARGUMENTS = 40
 """Further ones are compared together."""
 _DIGEST_BYTES = 12
+_PYTHON = bytes(sys.version_info[:3])
 _VARIADIC = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
 GIVEN, AS_DEFAULT, OMITTED = range(3)
 
@@ -61,7 +65,8 @@ class Call(NamedTuple):
 
     def identity(self) -> bytes:
         """Return a digest that a new parameter with a default does not change."""
-        return hash_of(self.name, [x for x, how in self.arguments.values() if how == GIVEN])
+        given = (x[:_DIGEST_BYTES] for x, how in self.arguments.values() if how == GIVEN)
+        return hash_of(self.name, given)
 
     def difference(self, recorded: Call) -> str | None:
         """Return how this call differs from a recorded one, if it does."""
@@ -80,7 +85,7 @@ class Call(NamedTuple):
         now, then = dict(self.arguments), dict(recorded.arguments)
         for new, old in zip(self.arguments, recorded.arguments, strict=False):
             is_renamed = new not in recorded.arguments and old not in self.arguments
-            if is_renamed and "**" not in new + old and now[new][0] == then[old][0]:
+            if is_renamed and "**" not in new + old and _are_same(now[new][0], then[old][0]):
                 del now[new], then[old]
         return [name.lstrip("*") for name in now | then if _differ(now.get(name), then.get(name))]
 
@@ -92,14 +97,20 @@ class Call(NamedTuple):
 
 def _differ(one: tuple[bytes, int] | None, other: tuple[bytes, int] | None) -> bool:
     if one and other:
-        return one[0] != other[0] and not one[1] == other[1] == OMITTED
+        return not _are_same(one[0], other[0]) and not one[1] == other[1] == OMITTED
     return any(x and x[1] == GIVEN for x in (one, other))
 
 
 def of_function(
-    kind: str, fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any], name: str = ""
+    is_stable: bool,
+    kind: str,
+    fn: Any,
+    args: tuple[Any, ...],
+    kwargs: Mapping[str, Any],
+    name: str = "",
 ) -> Call:
-    """Describe a step, or a child with this name. Raises ``StepError``."""
+    """Describe a step, or a child with this name. ``is_stable``: its run has stable digests.
+    Raises ``StepError``."""
     fn = unwrap(fn)
     while isinstance(fn, functools.partial):
         fn, args, kwargs = unwrap(fn.func), (*fn.args, *args), {**fn.keywords, **kwargs}
@@ -113,7 +124,7 @@ def of_function(
         held["self"] = name_or_object(inner)
     bound = [*_bind(fn, args, kwargs), *((f"**{k}", x, _NONE) for k, x in held.items())]
     module = "" if name else str(getattr(fn, "__module__", None) or "")
-    return _describe(kind, name or name_of(fn)[-MAX_NAME:], bound, module)
+    return _describe(is_stable, kind, name or name_of(fn)[-MAX_NAME:], bound, module)
 
 
 def is_immutable(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
@@ -130,9 +141,11 @@ def name_or_object(value: Any) -> Any:
     return min((name for name, x in list(names.items()) if x is value), default=value)
 
 
-def of_values(kind: str, name: str, /, **values: Any) -> Call:
+def of_values(is_stable: bool, kind: str, name: str, /, **values: Any) -> Call:
     """Describe a call without a function."""
-    return _describe(kind, name, [(key, x, _NONE) for key, x in values.items() if x is not None])
+    return _describe(
+        is_stable, kind, name, [(key, x, _NONE) for key, x in values.items() if x is not None]
+    )
 
 
 _NONE = inspect.Parameter.empty
@@ -145,7 +158,7 @@ def _bind(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Iterator
         yield from itertools.zip_longest(parameters[0], args, parameters[1], fillvalue=_NONE)
         return
     try:
-        signature = inspect.signature(fn)
+        signature = signature_of(fn)
         given = signature.bind(*args, **kwargs).arguments
     except (TypeError, ValueError):  # it has no signature, or the call itself raises this
         yield from ((str(at + 1), x, _NONE) for at, x in enumerate(args))
@@ -171,7 +184,24 @@ def _positional_parameters(fn: Any, count: int) -> tuple[tuple[str, ...], tuple[
     return code.co_varnames[: code.co_argcount], (_NONE,) * required + defaults
 
 
-def _describe(kind: str, name: str, bound: list[_Bound], module: str = "") -> Call:
+def _digest(value: Any, *, is_stable: bool) -> bytes:
+    """With a lambda, the version of Python and a more exact digest follow the usual one."""
+    if not is_stable:
+        return released.Digester().of(value)[:_DIGEST_BYTES]
+    digester = stable.Digester(for_replay=True)
+    found = digester.of(value)[:_DIGEST_BYTES]
+    if not digester.has_lambda:
+        return found
+    return found + _PYTHON + stable.Digester(for_replay=True, is_exact=True).of(value)[:8]
+
+
+def _are_same(one: bytes, other: bytes) -> bool:
+    version = slice(_DIGEST_BYTES, _DIGEST_BYTES + len(_PYTHON))
+    end = None if one[version] == other[version] else _DIGEST_BYTES
+    return one[:end] == other[:end]
+
+
+def _describe(is_stable: bool, kind: str, name: str, bound: list[_Bound], module: str = "") -> Call:
     if len(bound) > _MAX_ARGUMENTS or any(len(x[0]) > MAX_NAME for x in bound):
         bound = [("arguments", {key: x for key, x, _ in bound if x is not _NONE}, _NONE)]
     arguments, shown = {}, []
@@ -179,12 +209,12 @@ def _describe(kind: str, name: str, bound: list[_Bound], module: str = "") -> Ca
         usual = b""
         if default is not _NONE:
             with contextlib.suppress(TypeError, RuntimeError):
-                usual = Digester().of(default)[:_DIGEST_BYTES]
+                usual = _digest(default, is_stable=is_stable)
         if value is _NONE:
             arguments[key] = usual, OMITTED
             continue
         try:
-            found = Digester().of(value)[:_DIGEST_BYTES]
+            found = _digest(value, is_stable=is_stable)
         except TaskTimeoutError:
             raise
         except Exception as error:

@@ -28,7 +28,7 @@ from ...errors import (
     WaitTimeoutError,
 )
 from ...options import TaskOptions
-from . import calls, new_fields, outcomes, steps
+from . import new_fields, outcomes, steps
 from .log import Change, milliseconds
 from .loop import Loop
 from .places import Place
@@ -162,7 +162,7 @@ class Child(Future[Any]):
         cancel = functools.partial(super().cancel, kill)
         if not self._is_recorded():
             return cancel()
-        call = calls.of_values("cancel", self.place.call.name, child=self, kill=kill)
+        call = self.run.call_of_values("cancel", self.place.call.name, child=self, kill=kill)
         is_cancelled = steps.Step(self.run, lambda: call, cancel, steps.Policy()).call()
         return is_cancelled and _first([self], None) is not None
 

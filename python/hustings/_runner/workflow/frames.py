@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import ast
 import asyncio
-import functools
 import gc
 import inspect
-import linecache
 import sys
 import traceback
 from collections.abc import Iterable
-from types import CodeType, FrameType
+from types import FrameType
 from typing import Any
 
-from ..._base.syntax import quiet_file
-from ..._serialization.names import is_installed_path
+from ..._inspect.cleanup import finally_lines
+from ..._inspect.modules import is_installed_path
 from ..interpreter import event_loop, primitives
 from ..leftovers import scope
 
@@ -47,25 +44,10 @@ def is_cleaning_up() -> bool:
     """Return True in a ``finally`` block or an ``__exit__``, even if no exception led there."""
     return any(
         frame.f_code.co_name in ("__exit__", "__aexit__")
-        or frame.f_lineno in _cleanup_lines_of(frame.f_code)
+        or frame.f_lineno in finally_lines(frame.f_code)
         for frame in stack()
         if not _module_of(frame).startswith(("hustings.", "asyncio."))
     )
-
-
-@functools.lru_cache(maxsize=1_024)
-def _cleanup_lines_of(code: CodeType) -> set[int]:
-    return _cleanup_lines("".join(linecache.getlines(code.co_filename)))
-
-
-@functools.lru_cache(maxsize=16)
-def _cleanup_lines(source: str) -> set[int]:
-    try:
-        nodes = list(ast.walk(ast.parse(source, quiet_file())))
-    except (SyntaxError, ValueError):
-        return set()
-    parts: list[Any] = [x for node in nodes for x in getattr(node, "finalbody", ())]
-    return {line for x in parts for line in range(x.lineno, x.end_lineno + 1)}
 
 
 class Recorded(asyncio.Future[None]):

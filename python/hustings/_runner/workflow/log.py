@@ -119,9 +119,8 @@ class Log:
         self.standing, news, status = answer
         self.asked_at = time.monotonic()
         if status is not None:
-            self.run_id, self._seen, self.answered_ms, self.retries, self.is_sent, self.grace_ms = (
-                status
-            )
+            self.run_id, self._seen, self.answered_ms, self.retries = status[:4]
+            self.is_sent, self.grace_ms, self.has_stable_digests = status[4:]
         for entry in sorted(news, key=lambda entry: entry.order):
             self.entries[entry.key] = entry
             if entry.state not in OPEN:

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ..._serialization.capture.digest import hash_of
+from ..._inspect.digests.released.digest import hash_of
 from ..._serialization.names import in_one_line
 from ..._serialization.typed import Expected
 from ...options import MAX_KEY

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import sys
 import threading
@@ -21,7 +22,7 @@ from ..._serialization import typed
 from ...errors import StepError, TooManyParentsError
 from .. import alarm, execution
 from ..journal.storage import Suspended
-from . import frames, new_fields, outcomes
+from . import calls, frames, new_fields, outcomes
 from .calls import Call
 from .log import Change, Log
 from .places import Branch, Place
@@ -54,6 +55,8 @@ class Run:
         self.attempt, self.log, self._can_pause = attempt, log, can_pause
         self.is_inline = hasattr(attempt.thread_slot, "client")
         self.is_shared = attempt.call is not None
+        self.call_of_function = functools.partial(calls.of_function, log.has_stable_digests)
+        self.call_of_values = functools.partial(calls.of_values, log.has_stable_digests)
         self._turn = asyncio.Lock()
         self.main = Branch(log.run_id)
         self.unreached = {key: x for key, x in log.entries.items() if not x.position}

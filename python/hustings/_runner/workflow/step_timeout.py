@@ -24,26 +24,28 @@ def call_within(
 ) -> Any:
     """Call ``fn``, which gets ``error`` after so many seconds. In a runner, ``give_up`` is called
     by another thread if that does not end it."""
-    thread, began = threading.get_ident(), time.monotonic()
-    is_over, has_fired, lock = threading.Event(), False, threading.Lock()
+    thread, began = signals.native("get_ident")(), time.monotonic()
+    new_lock = signals.native("allocate_lock")
+    until_end, has_fired, lock = new_lock(), False, new_lock()
+    until_end.acquire()
     by_signal = HAS_PROCESSES and threading.current_thread() is threading.main_thread()
     programs: list[tuple[int, int]] = []
     runs = True
 
     def on_signal(*_: object) -> None:
-        if runs:
+        if runs and has_fired:
             raise error
 
     def watch() -> None:
         nonlocal has_fired
-        is_over.wait(seconds)
+        until_end.acquire(timeout=seconds)
         with lock:
             if not runs:
                 return
             has_fired = True
             programs.extend(_core.find_programs(time.monotonic() - began) if give_up else ())
             _interrupt(thread, by_signal=by_signal)
-        if give_up is not None and not is_over.wait(KILL_AFTER_S):
+        if give_up is not None and not until_end.acquire(timeout=KILL_AFTER_S):
             with lock:
                 if runs:
                     give_up()
@@ -51,7 +53,7 @@ def call_within(
     restore = signals.on_step_timeout(on_signal) if by_signal else None
     try:
         try:
-            threading.Thread(target=watch, name="hustings-step-timeout", daemon=True).start()
+            signals.native("start_new_thread")(watch, ())
             return fn()
         finally:
             runs = False
@@ -61,7 +63,7 @@ def call_within(
         raise
     finally:
         with lock:
-            is_over.set()
+            until_end.release()
         if restore is not None:
             restore()
         if programs:

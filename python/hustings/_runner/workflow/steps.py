@@ -19,8 +19,8 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ..._inspect.digests.released.digest import hash_of
 from ..._serialization import typed
-from ..._serialization.capture.digest import hash_of
 from ..._serialization.names import class_names
 from ...errors import Retry, StepError, TaskTimeoutError
 from .. import execution, marks

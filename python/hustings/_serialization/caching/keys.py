@@ -10,22 +10,26 @@ import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from types import CodeType, FunctionType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from ..._inspect.code import Path, name_of
+from ..._inspect.digests.contents import READS_ARGUMENTS, Code, content_digest, content_digests
+from ..._inspect.digests.released.digest import hash_of
 from ...errors import NotSerializableError
 from .. import initializers
-from ..capture.digest import hash_of
 from ..capture.watch import ABSENT
 from ..names import SCALARS, is_named, unwrap
-from ..state.bytecode import Path, name_of
 from ..state.source import Source, source_of
 from ..state.suspects import MAX_WATCHED, Watched
 from ..state.values import Summary, look_up
 from . import loaded
-from .contents import READS_ARGUMENTS, Code, content_digest
 
 if TYPE_CHECKING:
     from ..capture.script import FunctionSnapshot
+
+T = TypeVar("T")
+Digests = tuple[bytes, bytes]
+"""The released digest, and the stable one."""
 
 _READS = re.compile(rb"open|read|load|genfromtxt|dotenv")
 """Modules without these words load no file, and are not parsed."""
@@ -68,8 +72,12 @@ def _loaded_values(source: Source, module: str) -> list[bytes]:
 
 def keyed(what: str, value: Any, code: Code) -> bytes:
     """Return the digest of a part of a call. Raises ``NotSerializableError``."""
+    return _explained(content_digest, what, value, code)
+
+
+def _explained(digest: Callable[[Any, Code], T], what: str, value: Any, code: Code) -> T:
     try:
-        return content_digest(value, code)
+        return digest(value, code)
     except Exception as error:
         raise NotSerializableError(
             f"cache: {what} cannot be part of a key: {type(error).__name__}: {error}; {_REMEDY}"
@@ -114,9 +122,9 @@ class CallKeys:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         snapshot: FunctionSnapshot | None,
-        known: dict[Any, tuple[Any, bytes]] | None,
-    ) -> bytes:
-        """Return the digest of a call. ``known`` keeps digests between calls, for as long as the
+        known: dict[Any, tuple[Any, Digests]] | None,
+    ) -> Digests:
+        """Return the digests of a call. ``known`` keeps digests between calls, for as long as the
         script cannot change anything."""
         if self._version is not None:
             code, snapshot = Code.NAMED, None
@@ -128,22 +136,25 @@ class CallKeys:
         identity, sent = snapshot and snapshot.identity, self._sent
         if sent[0] is not identity:
             sent = self._sent = identity, self._of_code(snapshot)
-        made = hashlib.blake2b(sent[1], digest_size=16)
+        parts: list[bytes | Digests] = [sent[1]]
         if code is Code.WHOLE or not self._is_fixed:
-            made.update(_part("the function", self._fn, code, known, -1))
+            parts.append(_part("the function", self._fn, code, known, -1))
         if kwargs:
-            made.update(ascii(list(kwargs)).encode())
+            parts.append(ascii(list(kwargs)).encode())
             args = *args, *map(_without_executor, kwargs.items())
         places: dict[int, int] = {}
         for at, value in enumerate(args):
             if type(value) in SCALARS and sys.getsizeof(value) < 1024:
-                made.update(pickle.dumps(value, 3))
+                parts.append(pickle.dumps(value, 3))
             else:
-                made.update(_part(f"argument {at + 1}", value, code, known, at))
+                parts.append(_part(f"argument {at + 1}", value, code, known, at))
                 # A task can tell one list in two places from two equal lists.
                 if isinstance(value, (list, dict, set)):
-                    made.update(b"%d" % places.setdefault(id(value), at))
-        return made.digest()
+                    parts.append(b"%d" % places.setdefault(id(value), at))
+        released, stable = (
+            b"".join(x if isinstance(x, bytes) else x[at] for x in parts) for at in (0, 1)
+        )
+        return short_hash(released), short_hash(stable)
 
     def code(self) -> bytes:
         """Return the digest of the code and the globals of the last call, without what its callable
@@ -161,18 +172,23 @@ class CallKeys:
         return own if snapshot is None else own + _of_globals(snapshot)
 
 
+def short_hash(data: bytes) -> bytes:
+    """Return 16 bytes."""
+    return hashlib.blake2b(data, digest_size=16).digest()
+
+
 def _without_executor(argument: tuple[str, Any]) -> Any:
     name, value = argument
     return value[1:] if name == initializers.ARGUMENT else value
 
 
 def _part(
-    what: str, value: Any, code: Code, known: dict[Any, tuple[Any, bytes]] | None, at: int
-) -> bytes:
+    what: str, value: Any, code: Code, known: dict[Any, tuple[Any, Digests]] | None, at: int
+) -> Digests:
     if known is None:
-        return keyed(what, value, code)
+        return _explained(content_digests, what, value, code)
     if (last := known.get((at, code))) is None or last[0] is not value:
-        last = known[at, code] = value, keyed(what, value, code)
+        last = known[at, code] = value, _explained(content_digests, what, value, code)
     return last[1]
 
 

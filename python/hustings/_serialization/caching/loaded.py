@@ -7,17 +7,11 @@ and a digest for the keys of its children.
 from __future__ import annotations
 
 import functools
-import os
 import sys
-import time
-import zlib
 from collections.abc import Mapping
 from contextlib import suppress
-from importlib.machinery import ModuleSpec, SourceFileLoader
-from importlib.util import decode_source
-from typing import Any
 
-from ..._base.syntax import quiet_file
+from ..._inspect.modules import checksum, imported_checksum
 
 NAME_BYTES, ENTRY_BYTES, HEAD_BYTES = 4, 8, 17
 COMPLETE, PARTIAL = b"c", b"p"
@@ -27,32 +21,14 @@ Elsewhere it belongs to the node, like an installed package."""
 
 def entry_of(name: str, source: str | bytes) -> bytes:
     """Return the entry of a module. Line endings do not count."""
-    with suppress(SyntaxError, UnicodeDecodeError):
-        source = source if isinstance(source, str) else decode_source(source)
-    texts = (x if isinstance(x, bytes) else x.encode("utf-8", "replace") for x in (name, source))
-    return b"".join(zlib.crc32(text).to_bytes(NAME_BYTES, "little") for text in texts)
+    return _entry(name, checksum(source))
 
 
-class ImportTimes:
-    """An import finder that finds nothing, and notes when each module is imported."""
-
-    def __init__(self) -> None:
-        self._began = time.time()
-        self._times: dict[str, float] = {}
-
-    def find_spec(self, name: str, _path: Any, _target: Any = None) -> None:
-        """Part of the import protocol."""
-        if name not in sys.modules:
-            self._times[name] = time.time()
-
-    def of(self, name: str) -> float:
-        """Return when a module was imported, at the latest."""
-        return self._times.get(name, self._began)
+def _entry(name: str, of_source: int) -> bytes:
+    return b"".join(x.to_bytes(NAME_BYTES, "little") for x in (checksum(name), of_source))
 
 
-import_times = ImportTimes()
-sys.meta_path.insert(0, import_times)
-_entries: dict[str, tuple[ModuleSpec, bytes]] = {}
+_compared: dict[str, None] = {}
 _last: tuple[object, list[str]] = None, []
 
 
@@ -71,7 +47,7 @@ def edited_modules(listed: bytes) -> list[str]:
     from ..shipping.project import own_source_of
 
     found = []
-    for name in list(_entries):
+    for name in list(_compared):
         with suppress(OSError), open(own_source_of(name, or_installed=True)[1], "rb") as file:
             if entry_of(name, file.read()) not in _parse(listed)[0]:
                 found.append(name)
@@ -91,34 +67,10 @@ def _differs(name: str, listed: bytes, reloaded: Mapping[str, str]) -> bool:
     is_listed = entry_of(name, "")[:NAME_BYTES] in names
     if not is_listed and listed[:1] != COMPLETE:
         return False
-    spec, path = own_source_of(name, or_installed=is_listed)
+    spec, _ = own_source_of(name, or_installed=is_listed)
     if spec is None:
         return False
     if name in reloaded:
         return entry_of(name, reloaded[name]) not in entries
-    if _entries.get(name, (None,))[0] is not spec:
-        _entries[name] = spec, _loaded_entry(spec, path)
-    return _entries[name][1] not in entries
-
-
-def _loaded_entry(spec: ModuleSpec, path: str) -> bytes:
-    """Return the entry of the source that a module was imported from; empty if that is gone."""
-    try:
-        with open(path, "rb") as file:
-            source, status = file.read(), os.fstat(file.fileno())
-        # Shipped files are never edited, and their finder comes before `import_times`.
-        is_shipped = type(spec.loader).__module__.startswith("hustings.")
-        if not is_shipped and status.st_ctime > import_times.of(spec.name):
-            return b""
-        return b"" if _has_old_bytecode(spec, source, status) else entry_of(spec.name, source)
-    except (OSError, SyntaxError, ValueError):
-        return b""
-
-
-def _has_old_bytecode(spec: ModuleSpec, source: bytes, status: os.stat_result) -> bool:
-    """Python misses an edit that keeps the size and the second of a file."""
-    if type(spec.loader) is not SourceFileLoader or not os.path.exists(spec.cached or ""):
-        return False
-    if os.stat(spec.cached or "").st_ctime > status.st_ctime:
-        return False
-    return spec.loader.get_code(spec.name) != spec.loader.source_to_code(source, quiet_file())
+    _compared[name], found = None, imported_checksum(spec)
+    return found is None or _entry(name, found) not in entries

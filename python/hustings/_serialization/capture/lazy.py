@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from ..._inspect.digests.released import digest
 from ..state.ledger import ledger
 from ..state.reads import Reads, entries_in
 from ..state.values import SIMPLE
-from . import digest
 
 
 def first_value(name: str, value: Any, code: Iterable[Any]) -> tuple[Any, ...] | None:

@@ -8,12 +8,12 @@ from collections.abc import Iterable
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
+from ..._inspect.code import used_globals
 from ..unpickling import script_globals
 
 
 def globals_behind(values: Iterable[Any]) -> set[str]:
     """Returns the globals that are used by code of the script which these objects refer to."""
-    from ..pickling import global_names
 
     names, waiting = script_globals(), list(values)
     found: set[str] = set()
@@ -30,7 +30,7 @@ def globals_behind(values: Iterable[Any]) -> set[str]:
                 continue
             found.add(value.__qualname__.partition(".")[0])
         elif kind is FunctionType and value.__globals__ is names:
-            found.update(global_names(value.__code__))
+            found.update(used_globals(value.__code__, value.__globals__))
         waiting.extend(gc.get_referents(value))
     return {name for name in found if name in names and not _is_module(names[name])}
 

@@ -26,13 +26,16 @@ from typing import Any, NamedTuple
 from ... import _core
 from ..._base.syntax import quiet_file
 from ..._base.warning import warn
+from ..._inspect.code import used_globals
+from ..._inspect.digests.released import digest
+from ..._inspect.digests.released.layout import digest_by_value
+from ..._inspect.modules import is_installed, own_files
 from ...errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
 from .. import codec, parts, unpickling
-from ..names import here, is_installed, is_named, main_module, reference_of
+from ..names import here, is_named, main_module, reference_of
 from ..portable import PortableFunction, Script, submitter
 from ..repeated import Pickled, pickle_whole
-from . import aliases, changes, digest, lazy
-from .layout import digest_by_value
+from . import aliases, changes, lazy
 from .main_guard import Imported, as_imported
 from .reach import globals_behind
 from .watch import ABSENT, GlobalsWatch, begin_loop
@@ -348,6 +351,15 @@ class FunctionSnapshot:
         found = {name: digest_by_value(x) for name, x in held.items() if not changes.is_code(x)}
         return {name: x for name, x in found.items() if x is not None}
 
+    @functools.cached_property
+    def used_stable(self) -> Mapping[str, bytes]:
+        """Like ``used``, with stable digests of the data."""
+        from ..._inspect.digests.stable import Digester
+
+        held = {name: self.watch.values[name] for name in self._used if name in self.used}
+        data = {name: Digester().of(x) for name, x in held.items() if not changes.is_code(x)}
+        return {**self.used, **data}
+
     def hash_at(
         self,
         client: Any,
@@ -499,7 +511,7 @@ class CallPacker:
         return _Way(("call", None), {})
 
     def _without_variables(self, fn: FunctionType) -> _Way:
-        from ..pickling import dumps, global_names
+        from ..pickling import dumps
 
         cells = tuple(CellType() for _ in fn.__code__.co_freevars)
         bare = FunctionType(fn.__code__, fn.__globals__, fn.__name__, None, cells)
@@ -511,7 +523,7 @@ class CallPacker:
         if fn.__globals__ is unpickling.script_globals():
             return _Way(("closure", body), needs)
         outer = GlobalsWatch(fn.__globals__)
-        for name in global_names(fn.__code__):
+        for name in used_globals(fn.__code__, fn.__globals__):
             outer.add(name)
         outer.finish()
         return _Way(("closure", body), needs, outer)
@@ -626,7 +638,7 @@ class Reloads:
             times = dict(getattr(getattr(loaded, "_reloader", None), "modules_mtimes", {}))
             if loaded is not None:
                 # IPython sees new modules only after their cell.
-                times = {**_times_of_files(), **times}
+                times = {x.name: at for x, at in own_files(list(sys.modules))} | times
             for name, changed in times.items():
                 if self._times.setdefault(name, changed) != changed:
                     self._times[name] = changed
@@ -646,17 +658,6 @@ class Reloads:
     def names(self) -> dict[str, str]:
         """Returns a name for the last reload of each module."""
         return {name: f"{unpickling.PROCESS}:{count}" for name, (count, _) in self._modules.items()}
-
-
-def _times_of_files() -> dict[str, float]:
-    """Returns when the files of the user's modules were changed."""
-    found = {}
-    for name, module in list(sys.modules.items()):
-        file = getattr(module, "__file__", None)
-        if file is not None and name != "__main__" and not is_installed(module):
-            with suppress(OSError):
-                found[name] = os.stat(file).st_mtime
-    return found
 
 
 reloads = Reloads()

@@ -3,26 +3,24 @@ statement in one of its functions names."""
 
 from __future__ import annotations
 
-import dis
 import functools
 import importlib.util
 import os
-import struct
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from types import CodeType
 
-from ..names import can_be_imported, is_installed_path
+from ..._inspect.code import imports_in
+from ..._inspect.modules import is_edited, is_installed_path, path_of, spec_of
+from ..names import can_be_imported
 from .packages import installed_in
 
 MAX_COMPILED = 1024
 """Modules whose imports are remembered, so that each connection need not compile them again."""
 _NEVER = frozenset({"__main__", "__mp_main__", "hustings", "sitecustomize", "usercustomize"})
-_IMPORT = dis.opmap["IMPORT_NAME"]
-_BY_NAME = frozenset({"import_module", "__import__"})
 
 
 class Project:
@@ -65,7 +63,7 @@ class Project:
     def add_imported(self) -> None:
         """Add the modules that were imported since the last call."""
         for name in sorted(sys.modules.copy()):
-            spec = _spec_of(name)
+            spec = spec_of(name)
             if spec is not None and spec is not self._seen.get(name) and spec.name == name:
                 self._seen[name] = spec
                 if not self._add(spec, is_imported=True):
@@ -75,7 +73,7 @@ class Project:
 
     def add_named_in(self, code: CodeType, package: str | None) -> None:
         """Add the modules that the import statements of this code name, without importing them."""
-        for name in _imports_in(code, package):
+        for name in imports_in(code, package):
             self.add_named(name)
 
     def add_named(self, name: str) -> None:
@@ -98,7 +96,7 @@ class Project:
             return True
         if not spec.has_location or spec.origin is None:
             return bool(spec.submodule_search_locations)  # a namespace package
-        path = _path_of(spec)
+        path = path_of(spec)
         if not _is_own(name, path):
             return False
         if is_imported and not can_be_imported(name):
@@ -131,12 +129,7 @@ def _named_by(name: str, path: str, _source: bytes) -> list[str]:
     code = _ReadingLoader(name, path).get_code(name)
     assert code is not None
     is_package = os.path.basename(path) == "__init__.py"
-    return list(_imports_in(code, name if is_package else name.rpartition(".")[0]))
-
-
-def _path_of(spec: ModuleSpec) -> str:
-    # In a runner, the loader of a shipped module has another file than its `origin`.
-    return os.path.abspath(getattr(spec.loader, "path", None) or spec.origin or "")
+    return list(imports_in(code, name if is_package else name.rpartition(".")[0]))
 
 
 def _is_own(name: str, path: str) -> bool:
@@ -154,10 +147,10 @@ def _stamp_of(path: str) -> bytes:
 
 def own_source_of(name: str, *, or_installed: bool) -> tuple[ModuleSpec | None, str]:
     """Return the spec and the source file of an imported module of the project."""
-    spec = _spec_of(name)
+    spec = spec_of(name)
     if spec is None or spec.name != name or not spec.has_location:
         return None, ""
-    path = _path_of(spec)
+    path = path_of(spec)
     is_wanted = or_installed or (_is_own(name, path) and can_be_imported(name))
     return spec if is_wanted and path.endswith(".py") else None, path
 
@@ -167,30 +160,9 @@ class _ReadingLoader(SourceFileLoader):
         """Writes no bytecode, because :func:`is_edited` takes that for an import."""
 
 
-def is_edited(spec: ModuleSpec) -> bool:
-    """Return True if the bytecode that the import has left is that of another source."""
-    if type(spec.loader) is not SourceFileLoader or not spec.cached or sys.dont_write_bytecode:
-        return False
-    with suppress(OSError, struct.error), open(spec.cached, "rb") as file:
-        flags, *compiled = struct.unpack("<4x3I", file.read(16))  # PEP 552
-        source = os.stat(spec.loader.path)
-        differs = compiled != [int(source.st_mtime) & 0xFFFF_FFFF, source.st_size]
-        return flags == 0 and differs and os.access(os.path.dirname(spec.cached), os.W_OK)
-    return False
-
-
-def _spec_of(name: str) -> ModuleSpec | None:
-    try:
-        # An ordinary lookup would wake a module that is loaded lazily.
-        spec = object.__getattribute__(sys.modules.get(name), "__spec__")
-    except AttributeError:
-        return None
-    return spec if isinstance(spec, ModuleSpec) else None
-
-
 def _find(name: str, parent: ModuleSpec | None) -> ModuleSpec | None:
     if name in sys.modules:
-        return _spec_of(name)
+        return spec_of(name)
     try:
         if parent is None:
             return importlib.util.find_spec(name)
@@ -213,21 +185,3 @@ def _is_in_distribution(name: str, path: str) -> bool:
     parents = Path(path).parents
     depth = name.count(".") + (os.path.basename(path) == "__init__.py")
     return depth < len(parents) and name.partition(".")[0] in installed_in(str(parents[depth]))
-
-
-def _imports_in(code: CodeType, package: str | None) -> Iterator[str]:
-    """Yield the full names that the import statements may refer to, also in nested functions."""
-    if _IMPORT in code.co_code[::2]:
-        steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-        for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
-            if step.opcode == _IMPORT and isinstance(level.argval, int):
-                with suppress(ImportError):
-                    base = importlib.util.resolve_name("." * level.argval + step.argval, package)
-                    yield base
-                    yield from (f"{base}.{name}" for name in names.argval or ())
-    if not _BY_NAME.isdisjoint(code.co_names):
-        texts = (x for x in code.co_consts if isinstance(x, str))
-        yield from (x for x in texts if all(map(str.isidentifier, x.split("."))))
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            yield from _imports_in(inner, package)

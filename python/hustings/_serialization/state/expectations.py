@@ -7,10 +7,10 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from ..._base.seeds import process_generator_name
+from ..._inspect.code import Path, name_of, words_in
 from ..capture.script import reloads
 from ..names import can_be_imported, data_of_task, is_task
 from ..unpickling import PROCESS
-from .bytecode import Path, name_of, words_in
 from .ledger import count_clears, ledger, seeded_by_imports, seeded_by_script, stored_by_script
 from .reads import CACHED, Entries, Reads, codeless, entries_in
 from .source import source_of

@@ -13,7 +13,7 @@ from types import CodeType
 from typing import Any
 
 from ..._base.syntax import quiet_file
-from .bytecode import MAX_SCANNED, Accesses, Path, name_of, scan
+from ..._inspect.code import MAX_SCANNED, Accesses, Path, name_of, scan
 from .reads import Reads, entries_in, module_generator_use
 from .source import source_of
 

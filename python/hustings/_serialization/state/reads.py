@@ -17,10 +17,18 @@ from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
-from ..capture.digest import contents_of
+from ..._inspect.code import (
+    MAX_EXPRESSION,
+    Path,
+    cell_value,
+    globals_in_texts,
+    name_of,
+    scan,
+    used_globals,
+)
+from ..._inspect.modules import is_own
 from ..names import is_task
-from .bytecode import MAX_EXPRESSION, Path, globals_in_texts, name_of, scan
-from .values import ABSENT, SIMPLE, attributes_of, is_generator, is_own, step_into
+from .values import ABSENT, SIMPLE, attributes_of, is_generator, step_into
 
 MAX_DEPTH = 6
 """Levels of objects in which code is looked for."""
@@ -72,7 +80,7 @@ def entries_in(values: Iterable[Any], items: int = MAX_ITEMS, visits: int = MAX_
                 is_kept = value.__module__ != "__main__" and "<" not in value.__qualname__
                 imported = value if is_kept else None
                 found[id(value.__code__)] = Function(value.__code__, value.__globals__, imported)
-            held = (*map(contents_of, value.__closure__ or ()), *(value.__defaults__ or ()))
+            held = (*map(cell_value, value.__closure__ or ()), *(value.__defaults__ or ()))
         elif kind is ModuleType or issubclass(kind, type):
             if is_own(value.__name__ if kind is ModuleType else value.__module__):
                 found[id(value)] = value
@@ -210,6 +218,7 @@ class Reads:
                 self._waiting.append(entries_in(entry.__bases__))
 
     def _add_function(self, code: CodeType, names: dict[str, Any]) -> None:
+        used_globals(code, names)
         found = scan(code)
         self.modules.add(names["__name__"])
         self.words |= found.attributes | found.texts

@@ -9,15 +9,15 @@ import ast
 import importlib.util
 import re
 import sys
-import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
 from ..._base.syntax import parse, quiet_file
+from ..._inspect.modules import is_own, text_of
 from ..capture.main_guard import as_imported
-from .values import ABSENT, is_own
+from .values import ABSENT
 
 _UNSEEDED = "<unseeded>"
 _PER_PROCESS = re.compile(
@@ -253,20 +253,6 @@ def _is_device(node: ast.AST) -> bool:
     return is_path or _word(node) in ("devnull", "fileno", "BytesIO")
 
 
-def _text_of(module: str) -> str:
-    names = getattr(sys.modules.get(module), "__dict__", {})
-    # In a runner, the loader of a shipped module has another file than `__file__`.
-    path = getattr(names.get("__loader__"), "path", None) or names.get("__file__")
-    with suppress(OSError, SyntaxError, ValueError), open(path or "", "rb") as file:
-        return importlib.util.decode_source(file.read())
-    return ""
-
-
-def checksum_of(module: str) -> int:
-    """Return a checksum of the present source of an imported module; 0 for the script."""
-    return 0 if module == "__main__" else zlib.crc32(_text_of(module).encode())
-
-
 _sources: dict[str, tuple[object, Source]] = {}
 
 
@@ -277,7 +263,7 @@ def source_of(module: str) -> Source:
     if known is None or known[0] is not names.get("__spec__"):
         tree = ast.Module([], [])
         with suppress(SyntaxError, ValueError):
-            text = _text_of(module)
+            text = text_of(module)
             imported = as_imported(text, quiet_file()) if "__main__" in text else None
             tree = parse(text, quiet_file()) if imported is None else imported.tree
         known = _sources[module] = names.get("__spec__"), Source(tree, names.get("__package__"))

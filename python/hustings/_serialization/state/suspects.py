@@ -9,12 +9,12 @@ from collections.abc import Collection, Iterator
 from types import FrameType, FunctionType
 from typing import Any
 
+from ..._inspect.code import Path, name_of
+from ..._inspect.modules import checksum_of, is_edited
 from ..names import can_be_imported
-from ..shipping.project import is_edited
-from .bytecode import Path, name_of
 from .ledger import ledger
 from .reads import CACHED, Reads, is_code
-from .source import Source, checksum_of, source_of
+from .source import Source, source_of
 from .values import ABSENT, RESULT, SIMPLE, Summary, is_generator, look_up, step_into
 
 FIRST_CREDIT = 100_000

@@ -9,7 +9,6 @@ import collections
 import copyreg
 import enum
 import functools
-import inspect
 import marshal
 import mmap
 import pickle
@@ -19,17 +18,18 @@ from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, Modul
 from typing import Any
 
 from ... import _core
+from ..._inspect.code import Path, name_of
+from ..._inspect.digests.libraries import describe
+from ..._inspect.modules import is_own
+from ..._inspect.signatures import signature_of
 from ..capture.changes import IMMUTABLE, PLAIN_MODULES
-from ..names import is_installed, is_task, main_module
-from .bytecode import Path, name_of
+from ..names import is_task, main_module
 
 MAX_OBJECTS = 500_000
 """Objects of one value that are digested. A container of numbers and texts counts as one."""
 MAX_MAPPED_BYTES = 256 << 20
 """A larger array that maps a file counts by its shape, so that the file is not read."""
 MAX_DEPTH = 30
-MAX_MODULES = 4096
-"""Modules for which it is cached whether they are installed."""
 _ITEMS_PER_OBJECT, _BYTES_PER_OBJECT = 16, 8 << 10
 """What takes about as long to digest as one object."""
 
@@ -41,18 +41,6 @@ _CONTAINERS = (list, tuple, set, frozenset, collections.deque)
 _RECORDS = frozenset(["argparse", "configparser", "queue", "scipy", "sklearn"])
 """Packages whose objects count by their attributes, like those of the project."""
 _GENERATORS = frozenset(["Random", "Generator", "RandomState"])
-
-
-def is_own(module: object) -> bool:
-    """Return True for the name of the script or of a module that is not installed."""
-    found = sys.modules.get(module) if type(module) is str else None
-    return module == "__main__" or (type(found) is ModuleType and _is_own(found))
-
-
-@functools.lru_cache(maxsize=MAX_MODULES)
-def _is_own(module: ModuleType) -> bool:
-    is_namespace = vars(module).get("__file__") is None and "__path__" in vars(module)
-    return is_namespace or not is_installed(module)
 
 
 def _package(kind: type) -> str:
@@ -96,7 +84,7 @@ def step_into(value: Any, step: str | tuple[str]) -> Any:
     if step == RESULT:
         has_it = hasattr(kind, "cache_info") and value.cache_info().currsize
         is_plain = has_it and type(value.__wrapped__) is FunctionType
-        return value() if is_plain and not inspect.signature(value).parameters else ABSENT
+        return value() if is_plain and not signature_of(value).parameters else ABSENT
     if kind in (ModuleType, FunctionType) or is_task(value):
         return vars(value).get(step, ABSENT)
     if issubclass(kind, type):
@@ -197,6 +185,9 @@ class Summary:
             )
         if package == "numpy" and _maps_file(value) and value.nbytes > MAX_MAPPED_BYTES:
             return value.shape
+        if package in ("polars", "pyarrow", "torch") and (parts := describe(value)) is not None:
+            self.cost += 0 if package == "torch" else len(value) // _ITEMS_PER_OBJECT
+            return self._of_items(parts)
         if (package not in PLAIN_MODULES and kind not in (range, slice)) or is_generator(value):
             return None
         reducer = copyreg.dispatch_table.get(kind)

@@ -8,9 +8,9 @@ import sys
 from collections.abc import Iterator
 from typing import TypedDict
 
+from ..._inspect.code import Path, name_of
+from ..._inspect.modules import checksum_of
 from ..names import is_task
-from .bytecode import Path, name_of
-from .source import checksum_of
 from .values import ABSENT, Summary, generator_state, is_generator, look_up, spell
 
 MAX_REMEMBERED = 16_384

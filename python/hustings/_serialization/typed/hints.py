@@ -12,6 +12,7 @@ import typing
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple, get_args, get_origin
 
+from ..._inspect.signatures import signature_of
 from ..names import unwrap
 
 _MAX_FUNCTIONS = 1024
@@ -100,12 +101,7 @@ def returned_by(fn: Any) -> Any:
 
 def _signature(fn: Any) -> list[inspect.Parameter]:
     try:
-        if sys.version_info >= (3, 14):
-            import annotationlib
-
-            found = inspect.signature(fn, annotation_format=annotationlib.Format.STRING)
-        else:
-            found = inspect.signature(fn)
+        found = signature_of(fn)
     except (TypeError, ValueError):
         return []
     return list(found.parameters.values())

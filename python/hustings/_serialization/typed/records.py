@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import inspect
 import re
 import sys
 import zlib
 from typing import Annotated, Any
 
 from ... import _core
+from ..._inspect.signatures import signature_of
 from ...errors import HustingsError
 from . import hints
 from .sent import DATACLASS, MODEL, NAMED_TUPLE, PRIVATE, Sent, misfit, name_of
@@ -153,7 +153,7 @@ class _Dataclass(Layout):
         if sent.detail == self.version:
             made = self.cls.__new__(self.cls)
         else:
-            parameters = inspect.signature(self.cls).parameters
+            parameters = signature_of(self.cls).parameters
             _require(
                 [
                     k

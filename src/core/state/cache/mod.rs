@@ -23,17 +23,21 @@ const MAX_EXAMINED: usize = 16;
 /// The key of a cached call with the inputs that it has so far; `None` for other tasks.
 pub fn key_of(spec: &TaskSpec) -> Option<u128> {
     let call = spec.cache.as_ref().filter(|_| !spec.is_cleanup())?;
+    Some(key_by(spec, if call.stable == 0 { call.digest } else { call.stable }))
+}
+
+fn key_by(spec: &TaskSpec, digest: u128) -> u128 {
     let add = |key: u128, part: &[u8]| {
         let both = [key.to_le_bytes(), xxhash_rust::xxh3::xxh3_128(part).to_le_bytes()];
         xxhash_rust::xxh3::xxh3_128(both.as_flattened())
     };
-    let named = add(add(call.digest, spec.function.name.as_bytes()), &[spec.codec as u8]);
+    let named = add(add(digest, spec.function.name.as_bytes()), &[spec.codec as u8]);
     let values = spec.inputs.iter().filter_map(|input| input.value.as_ref());
-    Some(values.fold(named, |key, value| {
+    values.fold(named, |key, value| {
         // The first half of an id may be random; the second always follows from the content.
         let content = value.blob.as_ref().map_or(&value.body[..], |blob| &blob.id.0[16..]);
         add(add(key, &[value.codec as u8]), content)
-    }))
+    })
 }
 
 impl ClusterState {
@@ -41,7 +45,10 @@ impl ClusterState {
     pub(super) fn consult_cache(&mut self, task: TaskId) -> Option<Outcome> {
         let live = self.live.get(&task)?;
         let key = key_of(&live.spec)?;
-        if let Some(value) = self.cache.hit(key, self.clock_ms, &self.blobs) {
+        let call = live.spec.cache.as_ref()?;
+        let released = (call.stable != 0).then(|| key_by(&live.spec, call.digest));
+        let mut keys = std::iter::once(key).chain(released);
+        if let Some(value) = keys.find_map(|key| self.cache.hit(key, self.clock_ms, &self.blobs)) {
             self.note_cached(task);
             return Some(Outcome::Value(value));
         }

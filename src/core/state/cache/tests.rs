@@ -143,3 +143,18 @@ fn clearing_frees_the_values_of_one_function() {
     log.say(Command::ClearCache { name: String::new() });
     assert_eq!(log.state.blobs().bytes(), 0);
 }
+
+#[test]
+fn a_released_key_only_finds_results_and_new_ones_get_the_stable_key() {
+    let both = |id, digest, stable| {
+        let cache = Some(Box::new(CachedCall { digest, stable, ..Default::default() }));
+        TaskSpec { cache, ..call(id, digest) }
+    };
+    let mut log = Log::latest(|_| {});
+    assert!(!hits(&mut log, call(1, 7)) && !hits(&mut log, both(2, 8, 80)));
+    log.compute(1, value("7"));
+    log.compute(2, value("8"));
+    assert!(hits(&mut log, both(3, 7, 70)) && hits(&mut log, both(4, 9, 80)));
+    assert_eq!((report_of(&log, 3), report_of(&log, 4)), (value("7"), value("8")));
+    assert!(!hits(&mut log, both(5, 8, 81)));
+}

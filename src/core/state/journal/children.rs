@@ -41,6 +41,15 @@ impl ClusterState {
         self.supports(Feature::Workflows) && self.journal_of(spec).is_none_or(allows)
     }
 
+    /// False if the run began below that feature level.
+    pub fn has_stable_digests(&self, spec: &TaskSpec) -> bool {
+        let is_open = |journal: &Journal| journal.children.is_empty() && journal.workflow.is_none();
+        self.supports(Feature::StableDigests)
+            && self
+                .journal_of(spec)
+                .is_none_or(|journal| journal.stable_digests || is_open(journal))
+    }
+
     /// True if the parent's journal has this call.
     pub(crate) fn is_replayed(&self, spec: &TaskSpec) -> bool {
         let key = spec.parent.as_ref().and_then(|parent| parent.key);
@@ -95,8 +104,10 @@ impl ClusterState {
         if self.live.get(&parent.task).is_some_and(|live| live.spec.journal() == parent.journal) {
             self.journals.begin(parent.journal, parent.task);
         }
-        self.journals
-            .change(parent.journal, |journal| journal.children_by_value |= parent.is_by_value);
+        self.journals.change(parent.journal, |journal| {
+            journal.children_by_value |= parent.is_by_value;
+            journal.stable_digests |= parent.has_stable_key;
+        });
         self.link_child(parent.journal, key, print, task);
     }
 

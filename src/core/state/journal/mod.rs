@@ -79,6 +79,8 @@ pub struct Journal {
     workflow: Option<Box<Workflow>>,
     /// See [`crate::task::Parent::is_by_value`]. It holds for all children or for none.
     children_by_value: bool,
+    /// See [`crate::feature::Feature::StableDigests`]. A run keeps the digests that it began with.
+    stable_digests: bool,
     predecessors: Option<Box<Predecessors>>,
 }
 
@@ -317,12 +319,13 @@ impl Journal {
     fn restart(&mut self, blobs: &mut ValueTable) {
         self.blobs().for_each(|blob| blobs.release(blob, self.kind_of_use()));
         let (children, round) = (std::mem::take(&mut self.children), self.round);
-        let Journal { owner, failed_ms, children_by_value, .. } = *self;
+        let Journal { owner, failed_ms, children_by_value, stable_digests, .. } = *self;
         *self = Journal {
             owner,
             failed_ms,
             children,
             children_by_value,
+            stable_digests,
             round,
             restart_round: round,
             ..Self::default()

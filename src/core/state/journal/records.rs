@@ -97,6 +97,7 @@ impl Journal {
             blame: self.blame.as_ref().map(|blame| blame.1.to_proto()),
             workflow: self.workflow().map(Workflow::to_proto),
             children_by_value: self.children_by_value,
+            stable_digests: self.stable_digests,
             former_tasks: ids_to_proto(&former.tasks),
             former_signal_ids: keys_to_proto(&former.signal_ids),
         }
@@ -131,6 +132,7 @@ impl Journal {
             blame: blame.map(|blame| Box::new((FencingToken(kept.blame_token), blame))),
             workflow: kept.workflow.map(Workflow::from_proto).transpose()?,
             children_by_value: kept.children_by_value,
+            stable_digests: kept.stable_digests,
             predecessors: (!former.tasks.is_empty()).then(|| Box::new(former)),
             ..Journal::default()
         };

@@ -4,14 +4,14 @@ use super::entry::{Entry, Key, keys_from_proto, keys_to_proto};
 use crate::ids::TaskId;
 use crate::messages::Progress;
 use crate::proto as pb;
-use crate::registry::OwnOptions;
 use crate::state::messages::Keep;
+use crate::task::Declaration;
 use bytes::Bytes;
 
 /// `WorkflowChange` in `peer.proto` explains the fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkflowChange {
-    pub begin: Option<OwnOptions>,
+    pub begin: Option<Declaration>,
     pub seen: u32,
     /// At most one has a large value.
     pub entries: Vec<Entry>,
@@ -53,7 +53,7 @@ impl WorkflowChange {
     pub fn from_proto(change: pb::WorkflowChange, keep: Keep<'_>) -> Result<Self, String> {
         let entries = change.entries.into_iter().map(|entry| Entry::from_proto(entry, keep));
         Ok(WorkflowChange {
-            begin: change.begin.map(OwnOptions::from_proto).transpose()?,
+            begin: change.begin.map(Declaration::from_proto).transpose()?,
             seen: change.seen,
             entries: entries.collect::<Result<_, _>>()?,
             awaited: keys_from_proto(&change.awaited)?,

@@ -5,9 +5,9 @@ use super::workflow::Workflow;
 use super::workflow_change::WorkflowChange;
 use crate::ids::{FencingToken, TaskId};
 use crate::messages::Change;
-use crate::registry::OwnOptions;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
+use crate::task::Declaration;
 use crate::task::TaskSpec;
 use std::sync::Arc;
 
@@ -85,7 +85,8 @@ impl ClusterState {
     }
 
     /// A task that was submitted by name gets the retries of its function here, and keeps them through deploys.
-    fn begin_workflow(&mut self, task: TaskId, declared: &OwnOptions) {
+    fn begin_workflow(&mut self, task: TaskId, declared: &Declaration) {
+        let stable_digests = self.supports(crate::feature::Feature::StableDigests);
         let Some(live) = self.live.get_mut(&task) else { return };
         let id = live.spec.journal();
         if !self.journals.get(id).is_none_or(Journal::is_unused) {
@@ -93,18 +94,15 @@ impl ClusterState {
         }
         self.journals.begin(id, task);
         self.journals.change(id, |journal| {
+            journal.stable_digests = stable_digests;
             journal.workflow = Some(Box::new(Workflow { run: task, ..Workflow::default() }));
         });
-        let retries = match live.spec.workflow {
-            true => OwnOptions::default(),
-            false => OwnOptions { timeout_ms: 0, limit: None, workflow: None, ..declared.clone() },
-        };
         let before = live.bytes();
-        live.spec = Arc::new(TaskSpec {
-            workflow: true,
-            idempotent: false,
-            ..retries.complete(&live.spec)
-        });
+        let spec = Arc::make_mut(&mut live.spec);
+        if !spec.workflow {
+            declared.fill_retries(spec);
+        }
+        (spec.workflow, spec.idempotent, spec.own_options) = (true, false, false);
         self.live_bytes += live.bytes() - before;
     }
 

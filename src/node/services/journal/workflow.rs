@@ -6,12 +6,12 @@ use bytes::Bytes;
 use hustings_core::config::Limits;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, TaskId};
-use hustings_core::registry::OwnOptions;
 use hustings_core::state::ClusterState;
 use hustings_core::state::journal::entry::{Entry, EntryState, Key};
 use hustings_core::state::journal::workflow_change::WorkflowChange;
 use hustings_core::state::journal::{Journal, MAX_CALLS};
 use hustings_core::state::needs::check_word;
+use hustings_core::task::Declaration;
 use hustings_core::task::{TaskSpec, id_bytes};
 use std::collections::BTreeSet;
 use tonic::Status;
@@ -136,7 +136,7 @@ pub(super) fn status(
         run: id_bytes(journal.workflow()?.run.to_bytes()),
         next_order: journal.next_order(),
         now_ms: log_ms.saturating_add_signed(state.wall_offset_ms()),
-        retries: Some(OwnOptions::retries_of(spec).to_proto(String::new(), Bytes::new())),
+        retries: Some(Declaration::retries_of(spec)),
         is_sent: spec.function.hash != FunctionHash(0),
         cleanup_grace_ms: state.rules().map_or(0, |rules| rules.cleanup_grace_ms),
     })

@@ -1,16 +1,18 @@
 //! The journals of workflows.
 
 use super::*;
-use crate::registry::OwnOptions;
 use crate::state::journal::cleanup::cleanup_id;
 use crate::state::journal::workflow_change::WorkflowChange;
+use crate::task::Declaration;
 
 const WAITING: EntryState = EntryState::Waiting { until_ms: NEVER_MS };
 
 fn begun(mut log: Log) -> Log {
     log.say(Command::Raise { level: Feature::Workflows.level() });
     log.change(WorkflowChange {
-        begin: Some(OwnOptions { retries: 3, ..Default::default() }),
+        begin: Some(
+            Declaration::new(crate::proto::TaskSpec { retries: 3, ..Default::default() }).unwrap(),
+        ),
         ..Default::default()
     });
     log

@@ -1,6 +1,6 @@
 """Digests all of a value that a task could notice, equally in every process.
 
-``capture.digest`` may take different values for equal, which a cache must not. Here the digest is
+``stable`` may take different values for equal, which a cache must not. Here the digest is
 that of a pickle which is never loaded, and which has nothing that varies between processes.
 """
 
@@ -21,20 +21,21 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from ... import _core
-from .. import parts, typing_objects
-from ..capture.layout import contents_of
-from ..names import (
+from ..._serialization import parts
+from ..._serialization.names import (
     can_be_imported,
     data_of_task,
-    is_installed,
     is_task,
     named,
     sentinel_name,
     unwrap,
 )
-from ..pickling import Pickler, global_names
-from ..state.bytecode import globals_in_texts
-from ..unpickling import script_globals
+from ..._serialization.pickling import Pickler
+from ..._serialization.unpickling import script_globals
+from ..code import globals_in_texts, scan, used_globals
+from ..modules import is_installed
+from ..signatures import annotations_of
+from . import libraries
 
 _AS_PICKLED = frozenset({type(None), bool, int, float, list, dict})
 _LOCKS = (type(threading.Lock()), type(threading.RLock()))
@@ -63,13 +64,37 @@ class Code(enum.Enum):
 
 def content_digest(value: Any, code: Code) -> bytes:
     """Return 16 bytes. Raises what pickle raises for a value that it refuses."""
-    return _digest(value, code, {})
+    return _Pass(code).digest(value)
 
 
-def _digest(value: Any, code: Code, sets: dict[int, tuple[Any, Any]]) -> bytes:
-    sink = _Sink()
-    _KeyPickler(sink, code, sets).dump(value)
-    return sink.hash.digest()
+def content_digests(value: Any, code: Code) -> tuple[bytes, bytes]:
+    """Return that digest, by which earlier releases have stored results, and the stable one. They
+    differ only for the values in ``libraries``."""
+    first = _Pass(code)
+    found = first.digest(value)
+    return found, _Pass(code, is_stable=True).digest(value) if first.needs_stable else found
+
+
+class _Pass:
+    """The state that the picklers of one digest share."""
+
+    def __init__(self, code: Code, *, is_stable: bool = False) -> None:
+        self.code, self.is_stable, self.needs_stable = code, is_stable, False
+        self.sets: dict[int, tuple[Any, Any]] = {}
+
+    def digest(self, value: Any) -> bytes:
+        sink = _Sink()
+        _KeyPickler(sink, self).dump(value)
+        return sink.hash.digest()
+
+    def describe(self, value: Any) -> Any:
+        if (package := libraries.package_of(value)) not in libraries.TABLE:
+            return None
+        if self.is_stable:
+            # A task can tell the texts of pandas from an array of objects.
+            return (found := libraries.describe(value)) and [package, *found]
+        self.needs_stable |= type(value).__name__ not in ("ndarray", "memmap")
+        return libraries.released_or_exact(value)
 
 
 class _Sink(io.BytesIO):
@@ -90,13 +115,14 @@ def _described(*description: Any) -> tuple[Any, ...]:
     return object, (), list(description)
 
 
-_refs: weakref.WeakKeyDictionary[parts.Ref[Any], dict[Code, bytes]] = weakref.WeakKeyDictionary()
+_refs: weakref.WeakKeyDictionary[parts.Ref[Any], dict[object, tuple[bytes, bool]]]
+_refs = weakref.WeakKeyDictionary()
 
 
 class _KeyPickler(Pickler):
-    def __init__(self, sink: _Sink, code: Code, sets: dict[int, tuple[Any, Any]]) -> None:
+    def __init__(self, sink: _Sink, shared: _Pass) -> None:
         super().__init__(sink)
-        self._code, self._sets = code, sets
+        self._pass, self._code, self._sets = shared, shared.code, shared.sets
         self._texts: dict[str | bytes, str | bytes] = {}
 
     def persistent_id(self, obj: Any) -> Any:
@@ -110,7 +136,7 @@ class _KeyPickler(Pickler):
             return [0, *obj]
         if kind is set or kind is frozenset:
             return [kind.__name__, self._members(obj)]
-        return contents_of(obj)
+        return self._pass.describe(obj)
 
     def _members(self, members: Any) -> Any:
         kinds = set(map(type, members))
@@ -118,7 +144,7 @@ class _KeyPickler(Pickler):
             return sorted(members)
         if id(members) not in self._sets:
             self._sets[id(members)] = members, None
-            found = b"".join(sorted(_digest(x, self._code, self._sets) for x in members))
+            found = b"".join(sorted(map(self._pass.digest, members)))
             self._sets[id(members)] = members, found
         if (known := self._sets[id(members)][1]) is None:
             raise ValueError("a member of a set refers to that set, which has no fixed order")
@@ -166,11 +192,13 @@ class _KeyPickler(Pickler):
         return reduced
 
     def _of_ref(self, ref: parts.Ref[Any]) -> bytes:
-        known = _refs.setdefault(ref, {})
-        if self._code not in known or self._code is Code.WHOLE:
+        known, key = _refs.setdefault(ref, {}), (self._code, self._pass.is_stable)
+        if key not in known or self._code is Code.WHOLE:
+            inner = _Pass(self._code, is_stable=self._pass.is_stable)
             value = parts.rebuild(ref._body, list(ref._views))
-            known[self._code] = _digest(value, self._code, self._sets)
-        return known[self._code]
+            known[key] = inner.digest(value), inner.needs_stable
+        self._pass.needs_stable |= known[key][1]
+        return known[key][0]
 
     def _of_definition(self, obj: Any) -> Any:
         module, is_found = obj.__module__, unwrap(named(obj)) is obj
@@ -194,8 +222,8 @@ class _KeyPickler(Pickler):
         if self._code is Code.NAMED:
             # All lambdas of a scope have one name.
             return [*held, fn.__code__ if fn.__name__ == "<lambda>" else None]
-        hints = _as_text(typing_objects.annotations_of(fn))
-        arguments = sys.argv[1:] if _reads_arguments(fn.__code__) else None
+        hints = _as_text(annotations_of(fn))
+        arguments = sys.argv[1:] if scan(fn.__code__).words.intersection(READS_ARGUMENTS) else None
         return [*held, fn.__code__, vars(fn), fn.__doc__, hints, arguments, self._globals_for(fn)]
 
     def _globals_for(self, fn: FunctionType) -> dict[str, Any]:
@@ -206,13 +234,16 @@ class _KeyPickler(Pickler):
                 return {}
         elif module is not None and vars(module) is names and is_installed(module):
             return {}
-        used = [*global_names(fn.__code__), *globals_in_texts(fn.__code__, names)]
+        used = [*used_globals(fn.__code__, fn.__globals__), *globals_in_texts(fn.__code__, names)]
         return {name: names[name] for name in sorted(used) if name in names}
 
 
 def _of_class(cls: type) -> list[Any]:
     own = {name: x for name, x in vars(cls).items() if not _DERIVED.fullmatch(name)}
-    hints = getattr(cls, "__annotations__", {})
+    try:
+        hints = getattr(cls, "__annotations__", {})
+    except NameError:
+        hints = annotations_of(cls)
     names = script_globals() if cls.__module__ == "__main__" else {}
     used = list(_used_by(hints.values(), names)) if isinstance(hints, dict) else []
     # A generated docstring shows defaults, and sets among them in any order.
@@ -239,11 +270,6 @@ def _of_code(code: CodeType) -> tuple[Any, ...]:
     counts = code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags
     handlers = getattr(code, "co_exceptiontable", b"")
     return _described(repr((names, counts)), code.co_code, handlers, code.co_consts)
-
-
-def _reads_arguments(code: CodeType) -> bool:
-    inner = (x for x in code.co_consts if isinstance(x, CodeType))
-    return any(x in code.co_names for x in READS_ARGUMENTS) or any(map(_reads_arguments, inner))
 
 
 def _as_text(value: Any) -> str:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import marshal
 from typing import Any
 
-from .. import parts
-from ..names import SCALARS
+from ...._serialization import parts
+from ...._serialization.names import SCALARS
 from . import digest
-from .layout import contents_of
+from .layout import array_parts
 
 _WITHOUT_REFERENCES = 2
 """The version of ``marshal`` in which the identity of objects does not show."""
@@ -31,7 +31,7 @@ class ValueDigester(digest.Digester):
             return self.of(parts.rebuild(value._body, list(value._views)))
         if isinstance(value, (set, frozenset)):
             return self.of((type(value), set(value)))
-        contents = contents_of(value)
+        contents = array_parts(value)
         return self._of_state(value) if contents is None else self.of(contents)
 
     def _of_state(self, value: Any) -> bytes:

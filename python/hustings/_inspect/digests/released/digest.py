@@ -15,7 +15,8 @@ from collections.abc import Iterable, Mapping
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from ..names import is_task, named
+from ...._serialization.names import is_task, named
+from ...code import cell_value
 
 LARGE = 64 << 10
 """Larger pickles are digested as they are, which is much faster than part by part."""
@@ -201,7 +202,7 @@ class Digester:
         return hash_of("code", [shape, code.co_code, *map(self.of, code.co_consts)])
 
     def _of_function(self, fn: FunctionType) -> bytes:
-        cells = [contents_of(cell) for cell in fn.__closure__ or ()]
+        cells = [cell_value(cell) for cell in fn.__closure__ or ()]
         held = [fn.__defaults__, fn.__kwdefaults__, *cells]
         return hash_of("function", [self.of(fn.__code__), *map(self.of, held)])
 
@@ -251,21 +252,16 @@ def _is_cache(name: str, value: Any) -> bool:
 def _simple(value: Any) -> bytes:
     if isinstance(value, (bytes, bytearray)):
         return bytes(value)
-    return _text(value) if isinstance(value, str) else repr(value).encode()
+    try:
+        return _text(value) if isinstance(value, str) else repr(value).encode()
+    except ValueError:  # an integer of over 4300 digits, of which no release has stored a digest
+        return hex(value).encode()
 
 
 def name_of(value: Any) -> bytes:
     """Returns module and name of a function or class."""
     module, name = getattr(value, "__module__", None), getattr(value, "__qualname__", None)
     return _text(f"{module}:{name}")
-
-
-def contents_of(cell: Any) -> Any:
-    """Returns the value of a closure's variable, or ``None`` if it has none yet."""
-    try:
-        return cell.cell_contents
-    except ValueError:
-        return None
 
 
 __all__ = ["Digester", "call", "digest", "hash_of", "name_of", "of_global", "whole"]

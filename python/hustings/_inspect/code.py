@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import dis
 import functools
-import itertools
+import importlib.util
 import re
-from collections.abc import Sequence
+import types
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from types import CodeType, FunctionType
+from typing import Any
 
 MAX_SCANNED = 4096
 """Code objects whose result is cached."""
@@ -19,6 +22,10 @@ Path = tuple[str | tuple[str], ...]
 """A global, then attributes and keys: ``("settings", "CONFIG", ("rate",))``."""
 
 _GLOBAL = ("LOAD_GLOBAL", "LOAD_NAME")
+_GLOBAL_WRITES = ("STORE_GLOBAL", "DELETE_GLOBAL")
+_IMPORT = dis.opmap["IMPORT_NAME"]
+_IMPORTERS = frozenset({"import_module", "__import__"})
+_LAZY_IMPORT = getattr(types, "LazyImportType", None)  # Python 3.15
 _ATTRIBUTE = ("LOAD_ATTR", "LOAD_METHOD")
 _ITEM_WRITES = ("STORE_SUBSCR", "DELETE_SUBSCR")
 _MUTATORS = re.compile(
@@ -47,28 +54,44 @@ class Accesses:
     texts: set[str] = field(default_factory=set)
     imports: set[str] = field(default_factory=set)
     """Imported modules; relative ones begin with dots."""
+    members: set[str] = field(default_factory=set)
+    """The same with each name of ``from ... import``, which may be a module too."""
+    globals: dict[str, None] = field(default_factory=dict)
+    """All that it refers to, in their order."""
+    words: set[str] = field(default_factory=set)
+    """The names of all globals, attributes and imports."""
+    evaluators: set[str] = field(default_factory=set)
+    """The functions by which it may evaluate text."""
 
 
 @functools.lru_cache(maxsize=MAX_SCANNED)
 def scan(code: CodeType, *, nested: bool = True) -> Accesses:
     """Return the accesses of a function, with those of the ``nested`` ones. Do not change them."""
-    found = Accesses()
-    steps = [x for x in dis.get_instructions(code) if x.opname != "EXTENDED_ARG"]
+    found, steps = Accesses(words=set(code.co_names)), instructions(code)
     for at, step in enumerate(steps):
         name, value = step.opname, step.argval
+        if name in _GLOBAL or name in _GLOBAL_WRITES:
+            found.globals[value] = None
+        # Without arguments, as in `model.eval()`, a method evaluates no text.
+        is_use = name in _GLOBAL or (name in _ATTRIBUTE and "CALL" not in steps[at + 1].opname)
+        if is_use and value in _EVALUATORS:
+            found.evaluators.add(value)
         if name in _GLOBAL or name == "LOAD_DEREF" or "LOAD_FAST" in name:
             path, is_written = _follow(steps, at)
             if name in _GLOBAL:
                 (found.written if is_written else found.read).add(path)
             if is_written:
                 found.stored.add(name_of(path[-1]))
-        elif name in ("STORE_GLOBAL", "DELETE_GLOBAL"):
+        elif name in _GLOBAL_WRITES:
             found.written.add((value,))
             found.assigned.add(value)
         elif name in (*_ATTRIBUTE, "IMPORT_FROM", "LOAD_SUPER_ATTR"):
             found.attributes.add(value)
         elif name == "IMPORT_NAME" and isinstance(level := steps[at - 2].argval, int):
             found.imports.add("." * level + value)
+            prefix = "." * level + (value and f"{value}.")
+            if isinstance(members := steps[at - 1].argval, tuple):
+                found.members.update(prefix + x for x in members)
         elif name in ("LOAD_CONST", "RETURN_CONST"):
             constants = value if isinstance(value, (tuple, frozenset)) else [value]
             found.texts.update(x for x in constants if isinstance(x, str))
@@ -77,6 +100,55 @@ def scan(code: CodeType, *, nested: bool = True) -> Accesses:
             for name, more in vars(scan(inner)).items():
                 getattr(found, name).update(more)
     return found
+
+
+def instructions(code: CodeType) -> list[dis.Instruction]:
+    """Return the instructions of some code, without those that only extend an argument."""
+    return [x for x in dis.get_instructions(code) if x.opname != "EXTENDED_ARG"]
+
+
+def used_globals(code: CodeType, names: dict[str, Any]) -> tuple[str, ...]:
+    """Return the globals that code refers to, also in nested functions.
+
+    Lazy imports among ``names`` are resolved, since their proxies cannot be pickled or compared.
+    """
+    used = tuple(scan(code).globals)
+    for name in used if _LAZY_IMPORT else ():
+        if type(names.get(name)) is _LAZY_IMPORT:
+            with suppress(Exception):  # the task raises it, if it gets there
+                names[name] = names[name].resolve()
+    return used
+
+
+def imports_in(code: CodeType, package: str | None) -> Iterator[str]:
+    """Yield the full names that the import statements may refer to, also in nested functions."""
+    if _IMPORT in code.co_code[::2]:
+        found = scan(code, nested=False)
+        for name in sorted(found.imports | found.members):
+            with suppress(ImportError):
+                yield importlib.util.resolve_name(name, package)
+    if not _IMPORTERS.isdisjoint(code.co_names):
+        texts = (x for x in code.co_consts if isinstance(x, str))
+        yield from (x for x in texts if all(map(str.isidentifier, x.split("."))))
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from imports_in(inner, package)
+
+
+def operands_of(code: CodeType) -> Iterator[Any]:
+    """Yield the names and the constants that code loads, in its order. Those that are
+    built into the interpreter come in a list."""
+    steps = instructions(code)
+    for at, step in enumerate(steps):
+        value = code.co_consts[step.arg or 0] if step.opcode in dis.hasconst else step.argval
+        if isinstance(value, CodeType):
+            yield from operands_of(value)
+        elif isinstance(value, str) and at and isinstance(steps[at - 1].argval, CodeType):
+            continue  # Python 3.10 loads the name of a nested function
+        elif step.opname == "LOAD_COMMON_CONSTANT":
+            yield [step.argrepr]
+        elif step.opcode in (*dis.hasconst, *dis.hasname) or step.opname == "LOAD_SMALL_INT":
+            yield value
 
 
 def name_of(step: str | tuple[str]) -> str:
@@ -162,7 +234,7 @@ def globals_in_texts(code: CodeType, names: dict[str, object]) -> list[str]:
     if not texts:
         return []
     helpers = [x for x in values if type(x) is FunctionType and x.__globals__ is names]
-    evaluates = any(map(_evaluates, [code, *(x.__code__ for x in helpers)]))
+    evaluates = own.evaluators or any(scan(x.__code__).evaluators for x in helpers)
     found: set[str] = set()
     for text in texts:
         found.update(
@@ -171,12 +243,9 @@ def globals_in_texts(code: CodeType, names: dict[str, object]) -> list[str]:
     return sorted(x for x in found.difference(code.co_varnames) if not x.startswith("__"))
 
 
-@functools.lru_cache(maxsize=MAX_SCANNED)
-def _evaluates(code: CodeType) -> bool:
-    if not _EVALUATORS.isdisjoint(code.co_names):
-        for step, after in itertools.pairwise(dis.get_instructions(code)):
-            # Without arguments, as in `model.eval()`, a method evaluates no text.
-            is_use = step.opname in _ATTRIBUTE and "CALL" not in after.opname
-            if (is_use or step.opname in _GLOBAL) and step.argval in _EVALUATORS:
-                return True
-    return any(_evaluates(x) for x in code.co_consts if isinstance(x, CodeType))
+def cell_value(cell: Any) -> Any:
+    """Returns the value of a closure's variable, or ``None`` if it has none yet."""
+    try:
+        return cell.cell_contents
+    except ValueError:
+        return None

@@ -9,11 +9,12 @@ from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
-from ... import _core
+from .... import _core
+from ...code import cell_value
 from . import digest
 
 
-def contents_of(value: Any) -> list[Any] | None:
+def array_parts(value: Any) -> list[Any] | None:
     """Return the parts that make up an array, index, series or frame; ``None`` for other values."""
     kind = type(value)
     package = str(kind.__module__).partition(".")[0]
@@ -100,7 +101,7 @@ _LIBRARIES = {"pandas": _of_pandas, "polars": _of_polars, "pyarrow": _of_arrow, 
 
 class _Digester(digest.Digester):
     def _of_object(self, value: Any) -> bytes:
-        parts = contents_of(value)
+        parts = array_parts(value)
         if parts is None:
             return super()._of_object(value)
         if parts[0] != "frame" and type(parts[-1]) is list and set(map(type, parts[-1])) == {str}:
@@ -118,7 +119,7 @@ class _Search(pickle.Pickler):
         if is_array or str(type(obj).__module__).partition(".")[0] in _LIBRARIES:
             raise _FoundError
         if type(obj) is FunctionType and "<" in obj.__qualname__:
-            cells = [digest.contents_of(cell) for cell in obj.__closure__ or ()]
+            cells = [cell_value(cell) for cell in obj.__closure__ or ()]
             return tuple, (), [obj.__defaults__, cells]
         return NotImplemented
 

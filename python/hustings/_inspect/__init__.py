@@ -1,0 +1,1 @@
+"""Answers questions about the code, the modules and the values of users."""

@@ -1,0 +1,157 @@
+"""Describes the values whose pickles depend on their layout in memory or on a version.
+
+A description is a list of plain values, and of further values that this table describes. Stored
+digests depend on it, so a change needs a feature level.
+"""
+
+from __future__ import annotations
+
+import array
+import marshal
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from ... import _core
+from ..._serialization.names import SCALARS
+from .released.layout import array_parts
+
+Parts = list[Any] | None
+_ROWS = 1 << 16
+"""Values of a column that are converted at once."""
+
+
+def package_of(value: Any) -> str:
+    """Return the package of a value's class."""
+    return str(type(value).__module__).partition(".")[0]
+
+
+def describe(value: Any) -> Parts:
+    """Return the parts of a value; ``None`` if the table has no rule for it."""
+    package = package_of(value)
+    return TABLE[package](sys.modules[package], value) if package in TABLE else None
+
+
+def _of_numpy(numpy: Any, value: Any) -> Parts:
+    if isinstance(value, numpy.dtype):
+        fields = [[name, value[name]] for name in value.names or ()]
+        return ["dtype", fields or value.subdtype or value.str, dict(value.metadata or {})]
+    if isinstance(value, numpy.generic):
+        # An array would drop the trailing zeros of a text.
+        return ["scalar", numpy.asarray(value), value.nbytes]
+    if type(value).__name__ == "MaskedArray":
+        return ["masked", value.data, numpy.ma.getmaskarray(value), value.fill_value]
+    parts = array_parts(value)
+    return parts and ["array", value.shape, value.dtype, _condensed(parts[-1])]
+
+
+def _of_pandas(pandas: Any, value: Any) -> Parts:
+    if type(value) is pandas.Timestamp:
+        return ["timestamp", value.isoformat(), value.unit, str(value.tz)]
+    if not isinstance(value, pandas.api.extensions.ExtensionArray) or hasattr(value, "codes"):
+        return array_parts(value)
+    if str(value.dtype) == "str":  # pandas 2 keeps the same texts as objects
+        return describe(value.astype(object))
+    if isinstance(value.dtype, pandas.ArrowDtype):
+        return ["arrow-backed", value.__arrow_array__()]
+    elements = value.asi8 if hasattr(value, "asi8") else value.astype(object).tolist()
+    return ["extension", str(value.dtype), _condensed(elements)]
+
+
+def _of_polars(polars: Any, value: Any) -> Parts:
+    if type(value) is polars.DataFrame:
+        return ["polars frame", value.height, value.get_columns()]
+    if type(value) is not polars.Series:
+        return None
+    kind, valid = value.dtype, value.drop_nulls()
+    name = kind.base_type().__name__
+    details = [getattr(kind, x, None) for x in ("time_unit", "time_zone", "precision", "scale")]
+    if name == "Struct":
+        parts = [valid.struct.field(x) for x in valid.struct.fields]
+    elif name in ("List", "Array"):
+        lists = valid.arr.to_list() if name == "Array" else valid
+        lengths = lists.list.len().cast(polars.Int64)
+        parts = [getattr(kind, "size", None), lengths, lists.filter(lengths > 0).explode()]
+    elif kind.is_float() or kind.is_temporal() or name in ("Int8", "Int16", "Int32", "Int64"):
+        numbers = valid.to_physical().cast(polars.Float64 if kind.is_float() else polars.Int64)
+        parts = _in_slices(numbers, _polars_numbers)
+    else:
+        parts = _in_slices(valid, lambda x: _condensed(x.to_list()))
+        parts += [kind.categories.to_list()] if name == "Enum" else []
+    nulls = value.is_null().arg_true().cast(polars.Int64) if value.null_count() else None
+    return ["polars series", value.name, name, details, len(value), nulls, parts]
+
+
+def _polars_numbers(series: Any) -> int:
+    if "numpy" in sys.modules:
+        return _core.fingerprint(series.to_numpy().tobytes())
+    code = "d" if series.dtype.is_float() else "q"
+    return _core.fingerprint(array.array(code, series.to_list()).tobytes())
+
+
+def _of_arrow(arrow: Any, value: Any) -> Parts:
+    if isinstance(value, (arrow.Table, arrow.RecordBatch)):
+        fields = [[x.name, x.nullable, x.metadata] for x in value.schema]
+        return [type(value).__name__, fields, value.schema.metadata, len(value), value.columns]
+    if isinstance(value, arrow.ChunkedArray):
+        return ["arrow column", str(value.type), _in_slices(value, lambda x: x.combine_chunks())]
+    if not isinstance(value, arrow.Array):
+        return None
+    kind, types = value.type, arrow.types
+    if isinstance(value, arrow.ExtensionArray):
+        return ["arrow extension", kind, value.storage]
+    try:
+        # The bytes below nulls are not initialized.
+        valid = value.drop_null()
+        nulls = value.is_null() if value.null_count else None
+        if types.is_dictionary(kind):
+            parts = [valid.dictionary, valid.indices]
+        elif types.is_struct(kind):
+            parts = valid.flatten()
+        elif hasattr(valid, "value_lengths") and not types.is_map(kind):
+            parts = [valid.value_lengths(), valid.flatten()]
+        elif types.is_primitive(kind) and len(valid):
+            valid = valid.cast("uint8") if types.is_boolean(kind) else valid
+            width = valid.type.bit_width // 8
+            used = valid.buffers()[1].slice(valid.offset * width, len(valid) * width)
+            parts = [_core.fingerprint(memoryview(used).cast("B"))]
+        else:
+            parts = _in_slices(valid, lambda x: _condensed(x.to_pylist()))
+    except arrow.ArrowNotImplementedError:
+        nulls, parts = None, value.to_pylist()
+    return ["arrow array", str(kind), len(value), nulls, parts]
+
+
+def _in_slices(column: Any, convert: Callable[[Any], Any]) -> list[Any]:
+    return [convert(column.slice(at, _ROWS)) for at in range(0, len(column), _ROWS)]
+
+
+def _condensed(values: Any) -> Any:
+    """Replace a list of numbers and texts by its hash, which is much faster than one of each."""
+    is_flat = type(values) is list and SCALARS.issuperset(map(type, values))
+    return _core.fingerprint(marshal.dumps(values, 2)) if is_flat else values
+
+
+def _of_pathlib(pathlib: Any, value: Any) -> Parts:
+    return [type(value).__name__, value.parts] if isinstance(value, pathlib.PurePath) else None
+
+
+TABLE: dict[str, Callable[[Any, Any], Parts]] = {
+    "fractions": lambda _, value: ["fraction", value.numerator, value.denominator],
+    "numpy": _of_numpy,
+    "pandas": _of_pandas,
+    "pathlib": _of_pathlib,
+    "polars": _of_polars,
+    "pyarrow": _of_arrow,
+    "torch": lambda _, value: array_parts(value),
+}
+
+
+def released_or_exact(value: Any) -> Parts:
+    """Return the released description, unless different values share that: those of Arrow's lists
+    and dictionaries in pandas, whose integers it rounds."""
+    if type(value).__name__ == "ArrowExtensionArray":
+        kind = value.dtype.pyarrow_dtype
+        if kind.num_fields or hasattr(kind, "value_type") or hasattr(kind, "storage_type"):
+            return describe(value)
+    return array_parts(value)

@@ -1,0 +1,219 @@
+"""Digests that identify calls, equally in all versions of Python and of libraries.
+
+Neither the order of sets and dictionaries counts, nor which equal objects are the same one.
+Clusters store these digests from feature level 14 on, so a change needs another level.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copyreg
+import enum
+import functools
+import inspect
+import io
+import marshal
+import pickle
+import sys
+from collections.abc import Iterable, Iterator, MappingView
+from types import (
+    BuiltinFunctionType,
+    CodeType,
+    FunctionType,
+    GeneratorType,
+    MappingProxyType,
+    MethodType,
+    ModuleType,
+)
+from typing import Any
+
+from ..._core import Future
+from ..._serialization import parts
+from ..._serialization.names import SCALARS, is_named, is_task, unwrap
+from ..._serialization.plain_errors import SECRET
+from .. import objects
+from ..code import cell_value, operands_of
+from . import libraries
+from .released import digest as released
+from .released.digest import hash_of
+
+MAX_DEPTH = 200
+_CACHED = type(functools.lru_cache(lambda: None))
+_WITHOUT_REFERENCES = 2
+"""The version of ``marshal`` in which the identity of objects does not show."""
+_KNOWN = sys.stdlib_module_names | libraries.TABLE.keys()
+"""Packages whose inner modules and functions for unpickling change between versions."""
+
+Described = tuple[Any, ...]
+"""A word for the kind of a value, and then its parts."""
+
+
+class Digester:
+    """Digests one value part by part, each part once."""
+
+    def __init__(self, *, for_replay: bool = False, is_exact: bool = False) -> None:
+        """``for_replay``: leave out what differs between two runs of a workflow, also across a
+        deploy. ``is_exact``: the order within lambdas counts, which depends on the compiler."""
+        self._for_replay, self._is_exact = for_replay, is_exact
+        self._known: dict[int, tuple[bytes, bool, Any]] = {}
+        self._open: dict[int, int] = {}
+        self._resources = 0
+        """How often it has met a client, or something like a lock or a socket."""
+        self.has_lambda = False
+
+    def of(self, value: Any) -> bytes:
+        """Return 16 bytes."""
+        kind, depth = type(value), len(self._open)
+        if kind in SCALARS or (kind in (list, tuple) and _are_scalars(value)):
+            return hash_of("flat", [marshal.dumps(value, _WITHOUT_REFERENCES)])
+        if kind is dict and set(map(type, value)) <= {str} and _are_scalars(value.values()):
+            return hash_of("record", [marshal.dumps(sorted(value.items()), _WITHOUT_REFERENCES)])
+        if id(value) in self._open:
+            return hash_of(f"cycle {depth - self._open[id(value)]}", [])
+        if id(value) not in self._known:
+            if depth >= MAX_DEPTH:
+                if self._for_replay:
+                    raise RecursionError("it is nested too deeply")
+                return released.whole(value)[0]
+            self._open[id(value)], before = depth, self._resources
+            try:
+                self._known[id(value)] = self._of_compound(value), self._resources > before, value
+            finally:
+                del self._open[id(value)]
+        found, has_resource, _ = self._known[id(value)]
+        self._resources += has_resource
+        return found
+
+    def _of_compound(self, value: Any) -> bytes:
+        kind = type(value)
+        if kind in (set, frozenset, dict):
+            each = map(self.of, value)
+            each = map(bytes.__add__, each, map(self.of, value.values())) if kind is dict else each
+            return hash_of(kind.__name__, sorted(each))
+        if kind is parts.Ref:
+            return self.of(parts.rebuild(value._body, list(value._views)))
+        word, *held = _describe_data(value) or self._describe_code(value) or self._describe(value)
+        return hash_of(word, list(map(self.of, held)))
+
+    def _name(self, named: Any) -> str:
+        if self._for_replay:
+            return str(named.__name__)
+        package = str(named.__module__).partition(".")[0]
+        return (
+            f"{package.lstrip('_') if package in _KNOWN else named.__module__}:{named.__qualname__}"
+        )
+
+    def _describe_code(self, value: Any) -> Described | None:
+        kind = type(value)
+        if isinstance(value, type):
+            return "class", self._name(value)
+        if kind is MethodType:
+            return "method", value.__func__, value.__self__
+        if kind is BuiltinFunctionType:
+            return "builtin", value.__name__, value.__self__
+        if kind is CodeType and self._for_replay:
+            self.has_lambda, operands = True, operands_of(value)
+            return "code", list(operands) if self._is_exact else {*map(self.of, _written(operands))}
+        if kind is CodeType:
+            return "code", released.Digester().of(value)
+        if not (kind in (FunctionType, _CACHED) or is_task(value)):
+            return None
+        if self._for_replay:
+            fn = inspect.unwrap(value)
+            return "function", objects.name_of(fn), objects.variables_of(fn)
+        if is_named(unwrap(value)):
+            return "function", self._name(unwrap(value))
+        if kind is not FunctionType:
+            return "wrapper", value.__wrapped__
+        cells = map(cell_value, value.__closure__ or ())
+        return "closure", value.__code__, value.__defaults__, value.__kwdefaults__, *cells
+
+    def _describe(self, value: Any) -> Described:
+        kind: Any = type(value)
+        if not self._for_replay:
+            return self._describe_state(value)
+        if kind is GeneratorType and len(self._open) <= 2:  # otherwise an object holds it
+            raise TypeError("a generator cannot be compared; give a list")
+        if isinstance(value, (io.BytesIO, io.StringIO)):
+            return "file", None if value.closed else value.getvalue()
+        if kind.__module__.startswith("sqlalchemy.") and hasattr(kind, "compile"):
+            compiled = value.compile()  # its attributes have addresses
+            return "sql", str(compiled), getattr(compiled, "params", None)
+        if kind.__module__ in objects.TREES:
+            return "tree", [x for x in value.__getstate__() if type(x) is not int]
+        has_name, closes, is_library = objects.signs_of(kind)
+        if (has_name and closes) or kind.__module__ in objects.STATEFUL:
+            return self._describe_client(value)
+        if not (has_name or (closes and is_library)):
+            return self._describe_state(value)
+        before = self._resources
+        with contextlib.suppress(RuntimeError):  # it is too deep, or its threads change it
+            self.of(found := self._describe_state(value))
+            if self._resources == before:
+                return found
+        return self._describe_client(value)
+
+    def _describe_client(self, value: Any) -> Described:
+        self._resources += 1
+        return "client", self._name(type(value))
+
+    def _describe_state(self, value: Any) -> Described:
+        kind: Any = type(value)
+        if self._for_replay and (fields := objects.fields_of(value)) is not None:
+            before = self._resources
+            found = {name: self.of(x) for name, x in objects.without_cache(kind, fields).items()}
+            if self._resources > before:  # the keys for its connection may be rotated
+                found = {name: x for name, x in found.items() if not SECRET.search(name)}
+            other = Digester(for_replay=True, is_exact=self._is_exact)
+            usual = {k: other.of(x) for k, x in objects.defaults_of(kind).items() if k in found}
+            return "fields", kind, dict(found.items() - usual.items())
+        try:
+            reducer = copyreg.dispatch_table.get(kind)
+            reduced = reducer(value) if reducer else value.__reduce_ex__(5)
+        except Exception:
+            if hasattr(kind, "__len__") and hasattr(kind, "__getitem__"):  # such as a database row
+                with contextlib.suppress(Exception):
+                    return "row", dict(value) if hasattr(kind, "keys") else list(value)
+            return self._describe_client(value)
+        if isinstance(reduced, str):
+            return "singleton", kind, reduced
+        make, arguments, state, items, pairs = (*reduced, None, None, None)[:5]
+        maker = "" if libraries.package_of(value) in _KNOWN else getattr(make, "__name__", "")
+        state = objects.without_cache(kind, state)
+        return "object", kind, maker, arguments, state, list(items or ()), list(pairs or ())
+
+
+def _describe_data(value: Any) -> Described | None:
+    kind = type(value)
+    if kind in (list, tuple):
+        return kind.__name__, *value
+    if getattr(kind, "_is_same_in_replays", None) is True:
+        return ("context",)
+    if isinstance(value, Future):
+        return "future", value._asked_id
+    if kind is ModuleType:
+        return "module", value.__name__
+    if kind in (bytearray, memoryview, pickle.PickleBuffer):
+        with memoryview(value) as view:
+            return kind.__name__, view.format, view.shape, view.tobytes()
+    if kind is MappingProxyType or isinstance(value, MappingView):
+        return "view", kind, dict(value) if kind is MappingProxyType else list(value)
+    if isinstance(value, enum.Enum):
+        return "member", kind, value.value
+    if isinstance(value, (set, frozenset)):
+        return "members", kind, set(value), getattr(value, "__dict__", None)
+    found = libraries.describe(value)
+    return None if found is None else ("library", *found)
+
+
+def _are_scalars(values: Any) -> bool:
+    return SCALARS.issuperset(map(type, values))
+
+
+def _written(operands: Iterable[Any]) -> Iterator[Any]:
+    """Yield single constants, but none that some compilers add or build into an instruction."""
+    for x in operands:
+        if isinstance(x, (tuple, frozenset, slice)):
+            yield from _written((x.start, x.stop, x.step) if isinstance(x, slice) else x)
+        elif not (isinstance(x, (bool, list)) or x in (None, "", -1)):
+            yield x

@@ -1,0 +1,131 @@
+"""Stored digests never change, and stable ones are equal exactly for equal values."""
+
+import json
+import sys
+from importlib.metadata import version
+
+import pytest
+
+from digest_values import LAMBDAS, LIBRARIES, STANDARD, evaluate
+from harness import ROOT
+from hustings._inspect.digests.contents import Code, content_digest, content_digests
+from hustings._inspect.digests.released import arguments, by_value, digest, layout
+from hustings._inspect.digests.stable import Digester
+from hustings._runner.journal.calls import of_step
+from hustings._serialization.state.values import Summary
+
+RELEASED = json.loads((ROOT / "tests/compat/digests-0262f728.json").read_text())
+STABLE = json.loads((ROOT / "tests/compat/digests-level-14.json").read_text())
+ALL = [*STANDARD, *LIBRARIES, *LAMBDAS]
+
+
+def stable(text):
+    """The digests for a workflow, for a child or an id, and for the cache."""
+    value = evaluate(text)
+    found = [
+        Digester(for_replay=True).of(value),
+        Digester().of(value),
+        content_digests(value, Code.NAMED)[1],
+    ]
+    return [x[:6].hex() for x in found[: 1 if text in LAMBDAS else 3]]
+
+
+@pytest.mark.parametrize("text", ALL)
+def test_released_digests_are_those_of_the_release(text):
+    if (known := RELEASED.get(sys.implementation.cache_tag)) is None:
+        pytest.skip("platform: released digests differ by Python, and none are recorded for it")
+    if text in LIBRARIES and any(version(x) != was for x, was in known["libraries"].items()):
+        pytest.skip("platform: released digests were recorded with other versions of libraries")
+    value = evaluate(text)
+    step = of_step(len, (value,), {})
+    found = [
+        digest.call(len, digest.of_global("x", value), (value,), {}),
+        layout.call_by_value((len, (value,), {}), {}, {}),
+        by_value.ValueDigester().of(value),
+        arguments.Digester().of(value),
+        step.arguments,
+        step.by_value,
+        content_digest(value, Code.NAMED),
+    ]
+    *expected, summary = known["digests"][text].split()
+    assert [x[:4].hex() or "-" for x in found] == expected
+    # The released summary of Arrow data, which pandas uses for texts, ignored its contents.
+    if not text.startswith(("polars", "pyarrow", "pandas.DataFrame", "pandas.Cat", "pandas.Multi")):
+        assert f"{Summary(value).digest or 0:032x}"[:8] == summary
+
+
+@pytest.mark.parametrize("text", ALL)
+def test_stable_digests_are_the_same_with_every_python_and_library(text):
+    # The cache tells the texts of pandas 3 from those of pandas 2, as a task can.
+    count = 2 if text.startswith("pandas") and version("pandas") < "3" else 3
+    assert stable(text)[:count] == STABLE[text].split()[:count]
+
+
+def test_different_values_have_different_digests():
+    ids = "pyarrow.table({'a': [[2**60 + %d], [None]]}).to_pandas(types_mapper=pandas.ArrowDtype)"
+    texts = [
+        *STANDARD,
+        *LIBRARIES,
+        *(x % n for x in (ids, "2**20_000 + %d", "{2**20_000 + %d}") for n in (0, 1)),
+        *("('Size', 1)", "('class', 'Item')", "('Item', {'id': 1})", "{1: 1}.keys()", "{'a': 1}"),
+        *("memoryview(b'1')", "['fraction', 1, 3]", "[('a', 1)]", "0.0", "numpy.array(1.5, 'f4')"),
+        *(
+            f"{make}({values})"
+            for make in ("polars.Series", "pyarrow.array")
+            for values in (
+                "[1, None]",
+                "[None, 1]",
+                "[1]",
+                "[1.0]",
+                "[[1], []]",
+                "[[], [1]]",
+                "[[1], None]",
+                "[[1], [None]]",
+                "[{'a': 1}]",
+                "[{'a': 2}]",
+                "[{'b': 1}]",
+                "['a', 'b']",
+                "['ab', '']",
+                "[None]",
+                "[]",
+                "[decimal.Decimal(1)]",
+                "[decimal.Decimal(2)]",
+                "range(65_536)",
+                "range(65_537)",
+            )
+        ),
+    ]
+    seen = {}
+    for text in texts:
+        for key in enumerate(stable(text)):
+            assert seen.setdefault(key, text) == text
+    assert content_digest(evaluate(ids % 0), Code.NAMED) != content_digest(
+        evaluate(ids % 1), Code.NAMED
+    )
+
+
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        ("pathlib.Path('/a/b')", "pathlib.Path('/a') / 'b'"),
+        ("numpy.eye(300)", "numpy.eye(300).T"),
+        ("{8, 0}", "{0, 8}"),
+        ("polars.DataFrame({'a': [2, None]})", "polars.DataFrame({'a': [1, None]}) + 1"),
+        ("polars.Series([[2], None])", "polars.Series([[1], [2], None])[1:]"),
+        (
+            "pyarrow.array([2, None])",
+            "pyarrow.array(numpy.arange(1, 4), mask=numpy.arange(3) > 1)[1:]",
+        ),
+        ("pyarrow.chunked_array([['a', 'b']])", "pyarrow.chunked_array([['a'], ['b']])"),
+    ],
+)
+def test_the_layout_of_data_does_not_count(one, other):
+    assert stable(one) == stable(other)
+
+
+@pytest.mark.parametrize("table", ["pandas.DataFrame", "polars.DataFrame", "pyarrow.table"])
+def test_the_summary_of_a_table_changes_with_its_texts_and_names(table):
+    tables = [evaluate(table)({name: [text]}) for name, text in ("ax", "ax", "ay", "bx")]
+    first, again, *others = [Summary(x).digest for x in tables]
+    assert first == again
+    assert first not in others
