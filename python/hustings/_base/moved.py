@@ -21,6 +21,10 @@ MOVED = {
     "_capture.watch": "_serialization.capture.watch",
     "_client.members": "history.members",
     "_coroutine": "_runner.coroutine",
+    "_dashboard.controls": "integrations.dashboard.controls",
+    "_dashboard.feed": "integrations.dashboard.feed",
+    "_dashboard.server": "integrations.dashboard.server",
+    "_dashboard.source": "integrations.dashboard.source",
     "_durations": "_base.durations",
     "_ineffective": "_base.ineffective",
     "_initializers": "_serialization.initializers",
@@ -52,10 +56,11 @@ MOVED = {
     "benchmark": "cli.bench",
     "certs_arguments": "cli.arguments",
     "changes": "_serialization.capture.changes",
+    "cli.admin": "cli.commands.tasks",
     "cli.usage": "_platform.usage",
     "codec": "_serialization.codec",
     "completion": "cli",
-    "controls": "_dashboard.controls",
+    "controls": "integrations.dashboard.controls",
     "demo": "cli.demo",
     "digest": "_inspect.digests.released.digest",
     "distances": "config",
@@ -78,8 +83,8 @@ MOVED = {
     "leadership": "node.leadership",
     "links": "_local.faults",
     "listing": "history.tables",
-    "live": "_dashboard.feed",
-    "live_page": "_dashboard.server",
+    "live": "integrations.dashboard.feed",
+    "live_page": "integrations.dashboard.server",
     "load_generator": "cli.submit",
     "local": "_local.nodes",
     "logs": "_base.logs",
@@ -91,11 +96,11 @@ MOVED = {
     "offers": "options",
     "open_loop": "cli.bench",
     "operator_arguments": "cli.arguments",
-    "operator_commands": "cli.admin",
+    "operator_commands": "cli.commands.tasks",
     "parts": "_serialization.parts",
     "pickling": "_serialization.pickling",
     "progress": "future",
-    "recovery": "cli.admin",
+    "recovery": "cli.commands.operating",
     "registry": "_client.registry",
     "runners": "_local.runners",
     "schedules": "_client.schedules",
@@ -104,7 +109,7 @@ MOVED = {
     "service": "cli.service",
     "signals": "_platform.signals",
     "sim_arguments": "cli.arguments",
-    "standing": "cli.admin",
+    "standing": "cli.commands.watching",
     "story": "viz.story",
     "stream": "_client.stream",
     "submission": "_client.submission",
@@ -122,7 +127,7 @@ MOVED = {
 }
 """Old and present path of each, below ``hustings``. Paths that stored pickles name also
 have a forwarding file, which is quicker to import than this module."""
-_OLD_PACKAGES = ("hustings._capture", "hustings._shipping")
+_OLD_PACKAGES = ("hustings._capture", "hustings._dashboard", "hustings._shipping")
 
 
 class _Moved(Loader):

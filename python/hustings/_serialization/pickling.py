@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import enum
 import functools
 import io
@@ -32,6 +33,7 @@ ATTRIBUTE_BYTES = 16 << 10
 """Larger attributes of an exception travel as text."""
 IN_TEXT = "@"
 """Precedes a name in ``Pickler.needs`` that only a string has, and that may be no global at all."""
+_SENTINEL = getattr(builtins, "sentinel", None)  # Python 3.15
 _PLAIN = (bool, int, float, str)
 
 
@@ -111,7 +113,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
     def reducer_override(self, obj: Any) -> Any:
         """Pickle calls it for each object that is not plain data."""
         kind = type(obj)
-        if kind is object:
+        if kind is object or (kind is _SENTINEL and obj.__module__ == "__main__"):
             return self._reduce_sentinel(obj)
         if not HAS_PROCESSES and (reference := name_in_os(obj)):
             return find, (reference,)
@@ -158,9 +160,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         if module != "__main__":
             return unpickling.global_value, (module, name)
         self.needs[name] = None
-        return self._name_sentinel(name)
+        return self._name_sentinel(name, obj)
 
-    def _name_sentinel(self, name: str) -> Any:
+    def _name_sentinel(self, name: str, obj: Any) -> Any:
         return unpickling.global_value, ("__main__", name)
 
     def _reduce_singleton(self, obj: Any) -> Any:
@@ -288,8 +290,12 @@ class GlobalsPickler(Pickler):
             return make_it, its_arguments
         return make_it, its_arguments, (name, setter, state), None, None, unpickling.fill
 
-    def _name_sentinel(self, name: str) -> Any:
-        return unpickling.keep_or_make, (name, object)
+    def _name_sentinel(self, name: str, obj: Any) -> Any:
+        if type(obj) is object:
+            return unpickling.keep_or_make, (name, object)
+        # A sentinel belongs to the module whose code creates it.
+        made = eval, f"sentinel({obj.__name__!r})", {"__name__": "__main__"}
+        return unpickling.keep_or_make, (name, *made)
 
     def _reduce_singleton(self, obj: Any) -> Any:
         reduced = obj.__reduce_ex__(5)

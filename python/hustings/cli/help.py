@@ -14,47 +14,95 @@ _ID = "0198c2f0-5b1e-7c3a-9d42-6f0e8a1b2c3d"
 GROUPS: dict[str, dict[str, list[str]]] = {
     "Run nodes": {
         "up": [
+            "start nodes in the background: here, by SSH or by Slurm",
             "up 3 --tasks app",
             "up 5 --data-dir state --http 7480",
             "up --ssh a,b,c --package numpy",
             "up 3 --slurm --max-nodes 20 --time 4h --sbatch=--mem=8G",
         ],
-        "down": ["down", "down --grace 2m", "down lab"],
-        "fetch": ["fetch", "fetch lab --into results-2"],
+        "down": [
+            "end the nodes that `hustings up` started, and only those",
+            "down",
+            "down --grace 2m",
+            "down lab",
+        ],
+        "fetch": [
+            "copy the files that tasks have written on SSH hosts",
+            "fetch",
+            "fetch lab --into results-2",
+        ],
         "node": [
+            "run one node in the foreground",
             "node --tasks app --data-dir state",
             "node --tasks app --listen 127.0.0.1:7401 --join 127.0.0.1:7400",
             "node --tasks app --token @token --join 10.0.0.1:7400 --exit-when-idle 10m",
         ],
     },
     "Work with tasks": {
-        "submit": ["submit app.square 12", "submit app.add '[1, 2]' --count 100 --wait 5m"],
-        "tasks": ["tasks --state pending --name app.square", "tasks --limit 1000 --json"],
-        "why": [f"why {_ID}", f"why {_ID[-6:]}"],
-        "result": [f"result {_ID[-6:]} --wait 1m"],
-        "output": [f"output {_ID[-6:]}"],
-        "failed": ["failed --since 12h", f"failed {_ID}"],
-        "retry": ["retry --name app.square --since 1h", f"retry {_ID} --resume"],
-        "requeue": [f"requeue {_ID}"],
-        "cancel": [f"cancel {_ID} --kill", "cancel --name app.square"],
-        "pause": ["pause app.square"],
-        "resume": ["resume app.square"],
-        "signal": [f"signal {_ID} approved true"],
-        "cache": ["cache", "cache clear app.fit"],
-        "schedules": ["schedules", "schedules pause app.report"],
+        "submit": [
+            "submit a registered task, once or at a rate",
+            "submit app.square 12",
+            "submit app.add '[1, 2]' --count 100 --wait 5m",
+        ],
+        "tasks": [
+            "the tasks the cluster holds",
+            "tasks --state pending --name app.square",
+            "tasks --limit 1000 --json",
+        ],
+        "why": [
+            "why a task is where it is, and what happened to it",
+            f"why {_ID}",
+            f"why {_ID[-6:]}",
+        ],
+        "result": ["print the result of a task", f"result {_ID[-6:]} --wait 1m"],
+        "output": ["print what a finished task printed and logged", f"output {_ID[-6:]}"],
+        "failed": [
+            "failed tasks, by function and error; with an ID all about one",
+            "failed --since 12h",
+            f"failed {_ID}",
+        ],
+        "retry": [
+            "run failed tasks again, as new ones",
+            "retry --name app.square --since 1h",
+            f"retry {_ID} --resume",
+        ],
+        "requeue": ["end the attempts of running tasks, and start them again", f"requeue {_ID}"],
+        "cancel": ["cancel tasks", f"cancel {_ID} --kill", "cancel --name app.square"],
+        "pause": ["start no task of a function until it is resumed", "pause app.square"],
+        "resume": ["start the tasks of a paused function again", "resume app.square"],
+        "signal": ["send a value to a task that waits for it", f"signal {_ID} approved true"],
+        "cache": [
+            "the stored results of cached calls: list, clear",
+            "cache",
+            "cache clear app.fit",
+        ],
+        "schedules": [
+            "what runs again and again: list, pause, run now, remove",
+            "schedules",
+            "schedules pause app.report",
+        ],
     },
     "Watch a cluster": {
-        "status": ["status", "status --connect 10.0.0.1:7400 --tls tls/admin"],
-        "top": ["top --interval 5s"],
-        "members": ["members --json"],
-        "events": ["events --follow", "events --kind became_leader --last 5"],
+        "status": [
+            "who leads, who is there, what is done",
+            "status",
+            "status --connect 10.0.0.1:7400 --tls tls/admin",
+        ],
+        "top": ["a live view of scores, queues and rates", "top --interval 5s"],
+        "members": ["every member: who votes, who is there, its load", "members --json"],
+        "events": [
+            "what happened: elections, members, steals, faults",
+            "events --follow",
+            "events --kind became_leader --last 5",
+        ],
     },
     "Operate a cluster": {
-        "drain": ["drain n2 --grace 5m"],
-        "undrain": ["undrain n2"],
-        "remove": ["remove n2"],
-        "handover": ["handover", "handover n3"],
+        "drain": ["have a node hand back its work and take no more", "drain n2 --grace 5m"],
+        "undrain": ["have a drained node take work again", "undrain n2"],
+        "remove": ["remove a member for good; its work goes elsewhere", "remove n2"],
+        "handover": ["move leadership to another voter", "handover", "handover n3"],
         "certs": [
+            "certificates for several machines",
             "certs init ca",
             "certs node a --ca ca --out tls/a",
             "certs client scripts --ca ca --out tls/scripts --days 90",
@@ -65,26 +113,49 @@ GROUPS: dict[str, dict[str, list[str]]] = {
             "certs revoke 5f0c1e2d3a4b6978 --ca ca",
             "certs show tls/a",
         ],
-        "backup": ["backup monday.backup --connect 10.0.0.1:7400 --tls tls/admin"],
-        "restore": ["restore monday.backup --data-dir state"],
+        "backup": [
+            "write all that a running cluster holds into one file",
+            "backup monday.backup --connect 10.0.0.1:7400 --tls tls/admin",
+        ],
+        "restore": [
+            "make the data directory of a new cluster from a backup",
+            "restore monday.backup --data-dir state",
+        ],
         "force-new-cluster": [
+            "continue from the latest log after a majority was lost",
             "force-new-cluster --connect 10.0.0.3:7400 --tls tls/admin --lost a,b",
             "force-new-cluster /var/lib/hustings/a/data",
         ],
     },
     "Learn and measure": {
-        "demo": ["demo", "demo src --out results"],
-        "class": ["class 5 --http 7480"],
-        "sim": ["sim --seconds 2m --at 5:kill:leader", "sim --mtbf 20s --replay out.html"],
-        "bench": ["bench --nodes 3 --disk"],
+        "demo": [
+            "five nodes elect, work, lose their leader, finish",
+            "demo",
+            "demo src --out results",
+        ],
+        "class": [
+            "nodes for a class to kill, freeze, cut off and heal, on a page with buttons",
+            "class 5 --http 7480",
+        ],
+        "sim": [
+            "simulate a cluster: elections, faults, the same by seed",
+            "sim --seconds 2m --at 5:kill:leader",
+            "sim --mtbf 20s --replay out.html",
+        ],
+        "bench": ["measure a cluster on this machine", "bench --nodes 3 --disk"],
     },
     "Settings": {
-        "config": ["config show --profile wan"],
-        "completion": ["completion bash"],
+        "config": [
+            "show every knob with its value, bounds and meaning",
+            "config show --profile wan",
+        ],
+        "completion": ["print what completes commands in a shell", "completion bash"],
     },
 }
-"""Every command by its group, with its examples. A test checks that no command is missing and that
-each example is valid."""
+"""Every command by its group, with its summary and then its examples. A test checks that each
+example is valid."""
+MODULES = ("nodes", "tasks", "watching", "operating", "learning", "settings")
+"""The module of each group, in ``commands/``."""
 
 FIRST_STEPS = ["up 3 --tasks app", "submit app.square 12", "status", "down"]
 """The examples of ``hustings --help``."""
@@ -129,7 +200,7 @@ def format_overview(description: str, summaries: Mapping[str, str]) -> str:
 def find_examples(command: str) -> list[str]:
     """Return the examples of a command such as ``"up"`` or ``"certs node"``."""
     words = command.split()
-    listed = (line for group in GROUPS.values() for lines in group.values() for line in lines)
+    listed = (line for group in GROUPS.values() for row in group.values() for line in row[1:])
     return [line for line in listed if line.split()[: len(words)] == words]
 
 

@@ -65,3 +65,8 @@ def tolerate_encoding() -> None:
 def _is_terminal(stream: TextIO | None) -> bool:
     # A standard stream is None in a process that was started with it closed.
     return stream is not None and stream.isatty()
+
+
+def warn(text: str) -> None:
+    """Warn beside the output, which may be JSON for a program."""
+    report(text, "yellow")

@@ -11,11 +11,11 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from .. import _core
-from .._dashboard.controls import Controls
-from .._dashboard.feed import Feed, Message
-from .._dashboard.source import DashboardSource
 from ..errors import ConfigError, HustingsError
 from ..history.tables import optional_module
+from .dashboard.controls import Controls
+from .dashboard.feed import Feed, Message
+from .dashboard.source import DashboardSource
 
 Send = Callable[[Message], None]
 

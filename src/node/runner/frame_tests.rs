@@ -1,6 +1,7 @@
 //! Checks the frames between node and runner: round trips, limits, and invalid data.
 
 use super::*;
+use hustings_core::ids::BlobId;
 use crate::runner::stream::FrameReader;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};

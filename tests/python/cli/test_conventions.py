@@ -17,10 +17,11 @@ import pytest
 import hustings as hs
 from harness import run_command
 from hustings import cli
-from hustings.cli import admin, help, node, sim
+from hustings.cli import help, node, sim
 from hustings.cli.arguments import Parser
+from hustings.cli.commands import tasks
 
-PARSER = cli._parser()
+PARSER = cli.make_parser()
 COLOUR = re.compile(r"\x1b\[\d+m")
 Capture = pytest.CaptureFixture[str]
 
@@ -154,7 +155,7 @@ def test_days_are_whole_and_bounded(days: str, capsys: Capture) -> None:
 
 def test_times_within_other_values_take_units() -> None:
     assert sim.parse_step("1m30s:delay:n1:n2:50ms") == (90, "delay", "n1", "n2", 0.05)
-    asked = admin._failed_filter(PARSER.parse_args(["failed", "--since=1w", "--until=1h30m"]))
+    asked = tasks._failed_filter(PARSER.parse_args(["failed", "--since=1w", "--until=1h30m"]))
     assert time.time() - asked["since"] == pytest.approx(604_800, abs=60)
     assert time.time() - asked["until"] == pytest.approx(5_400, abs=60)
 

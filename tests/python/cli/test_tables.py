@@ -15,7 +15,8 @@ import fault_tasks
 import hustings as hs
 from harness import run_command
 from hustings import cli
-from hustings.cli import admin, table, top
+from hustings.cli import table, top
+from hustings.cli.commands import watching
 from hustings.history.members import Snapshot
 from rows import IDS
 
@@ -60,7 +61,7 @@ def test_lines_fit_and_names_differ(stem: str, use_terminal: Callable[[int], Non
     names = [f"{stem}{i}" for i in range(12)]
     status = make_status(names)
     live = top.draw(status, None, 0.0, [f"12:00:00  {name} joined" for name in names])
-    members = admin._member_lines(Snapshot.from_status(status))
+    members = watching._member_lines(Snapshot.from_status(status))
     for lines in (live.splitlines()[3:15], members[1:]):
         assert max(map(table.width_of, lines)) <= 80
         assert len({line.split()[0] for line in lines}) == 12
@@ -79,7 +80,7 @@ def test_only_what_does_not_fit_a_terminal_is_cut(
         use_terminal(columns)
     names = [f"{'long-' * 18}{i}" for i in range(3)]
     status = make_status(names)
-    members = admin._member_lines(Snapshot.from_status(status))
+    members = watching._member_lines(Snapshot.from_status(status))
     for text in (top.draw(status, None, 0.0), "\n".join(members)):
         assert columns is None or max(map(table.width_of, text.splitlines())) <= columns
         assert all(name in text for name in names) == (columns in (None, 200))

@@ -14,9 +14,9 @@ import pytest
 
 import hustings as hs
 from harness import eventually
-from hustings._dashboard.controls import Controls
-from hustings._dashboard.feed import KEPT_ROWS, KEPT_TERM_ROWS, KeptRows
-from hustings._dashboard.server import MAX_BODY_BYTES, LivePage
+from hustings.integrations.dashboard.controls import Controls
+from hustings.integrations.dashboard.feed import KEPT_ROWS, KEPT_TERM_ROWS, KeptRows
+from hustings.integrations.dashboard.server import MAX_BODY_BYTES, LivePage
 from processes import free_ports
 
 

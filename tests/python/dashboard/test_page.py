@@ -16,8 +16,8 @@ import hustings as hs
 from browser_tabs import MARKUP, Tab, Told, make_status
 from browser_tabs import browser as browser
 from harness import eventually
-from hustings._dashboard.feed import Feed
 from hustings.integrations import notebook as watch
+from hustings.integrations.dashboard.feed import Feed
 from rows import IDS, Rows
 
 POSITIONS = [(0, 0), (4, 1), (2, 3)]

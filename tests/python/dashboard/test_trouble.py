@@ -19,9 +19,9 @@ import trouble_tasks
 from browser_tabs import MARKUP, Tab, Told, browser, make_status
 from harness import SUPPORT, eventually
 from http_requests import ask
-from hustings._dashboard.feed import Feed
-from hustings.cli.admin import fold_repeated
+from hustings.cli.commands.watching import fold_repeated
 from hustings.integrations import notebook
+from hustings.integrations.dashboard.feed import Feed
 from rows import Rows
 
 __all__ = ["browser"]  # a fixture

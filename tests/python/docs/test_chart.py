@@ -121,7 +121,7 @@ def test_nodes_are_started_as_the_command_line_takes_it(objects: list[dict[str, 
     }
     for kind, made in sets(objects).items():
         (container,) = pod(made)["containers"]
-        given = cli._parser().parse_args(argv(container, f"tasks-{kind}-0", "192.0.2.1"))
+        given = cli.make_parser().parse_args(argv(container, f"tasks-{kind}-0", "192.0.2.1"))
         assert (given.advertise, given.voters, given.slots, given.admit) == expected[kind]
         assert given.join == voters
         assert given.grace < pod(made)["terminationGracePeriodSeconds"]
@@ -140,7 +140,9 @@ def test_a_list_of_certificates_gives_the_number_of_nodes(tmp_path: Path) -> Non
     lists = {"voter": {"certificates": list("abcde")}, "worker": {"certificates": ["w"]}}
     made = sets(render(tmp_path, **lists))
     assert [made[kind]["spec"]["replicas"] for kind in ("voter", "worker")] == [5, 1]
-    given = cli._parser().parse_args(argv(pod(made["voter"])["containers"][0], "v", "192.0.2.1"))
+    given = cli.make_parser().parse_args(
+        argv(pod(made["voter"])["containers"][0], "v", "192.0.2.1")
+    )
     assert given.voters == len(given.join.split(",")) == 5
 
 
@@ -209,7 +211,7 @@ def test_a_voter_finds_its_certificate_and_the_tokens_where_the_node_looks(
     """The init container's own script, on folders as Kubernetes would mount them."""
     secrets = create_secrets(tmp_path, "127.0.0.1:7401")
     command = init_pod(pod(sets(objects)["voter"]), "tasks-voter-1", tmp_path / "pod", secrets, 0)
-    given = cli._parser().parse_args(command[3:])
+    given = cli.make_parser().parse_args(command[3:])
     own = Path(given.tls)
     assert certs.read(own)[1:] == ("peer", "tasks-voter-1")
     assert sorted(file.name for file in own.iterdir()) == ["ca.pem", "cert.pem", "key.pem"]

@@ -73,7 +73,7 @@ def test_every_client_sees_the_injected_faults_once(is_local):
 
 
 def test_the_buttons_of_a_group_kill_and_heal():
-    from hustings._dashboard.controls import Controls
+    from hustings.integrations.dashboard.controls import Controls
 
     with group() as nodes, contextlib.closing(nodes.watch()) as widget:
         assert len(widget.early["status"]["members"]) == 3

@@ -25,7 +25,7 @@ LAYERS = [
     "executor",
     "_local",
     "_launch",
-    "_dashboard integrations.notebook",  # Cluster.serve_page() and watch()
+    "integrations.dashboard integrations.notebook",  # Cluster.serve_page() and watch()
     "cluster",
     "_runner",  # a task submits through a Cluster
     "context node testing",

@@ -14,6 +14,7 @@ import step_tasks as tasks
 from harness import alive, eventually, run_command
 from hustings._runner.journal import calls
 from hustings._runner.journal.matching import Matcher
+from hustings._serialization.calls import STABLE
 
 RUN_IN = pytest.mark.parametrize("run_in", ["process", "thread"])
 
@@ -136,7 +137,7 @@ def test_of_two_attempts_at_once_the_first_result_counts(
     def store(body):
         return cluster._client.journal(*attempt, (place, "returned", ("json", body), None))
 
-    assert store(b'"theirs"') == ("live", [], True)
+    assert store(b'"theirs"') == ("live", [], STABLE)
     _, (counts,), _ = store(b'"late"')
     assert (counts.key, counts.name, counts.body()) == (place.key, "note", b'"theirs"')
     gate.open()

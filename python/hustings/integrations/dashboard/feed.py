@@ -7,7 +7,7 @@ import threading
 from collections import deque
 from typing import Any, cast
 
-from ..errors import HustingsError
+from ...errors import HustingsError
 from .controls import Controls
 from .source import DashboardSource
 

@@ -11,8 +11,8 @@ import secrets
 import threading
 from types import TracebackType
 
-from .. import _core
-from ..errors import ConfigError, HustingsError
+from ... import _core
+from ...errors import ConfigError, HustingsError
 from .controls import Controls
 from .feed import Feed
 from .source import DashboardSource

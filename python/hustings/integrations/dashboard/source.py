@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from .. import _core
-from .._local.controller import FaultController
-from .._local.nodes import LocalNode, LocalNodes
-from ..history.members import Snapshot
+from ... import _core
+from ..._local.controller import FaultController
+from ..._local.nodes import LocalNode, LocalNodes
+from ...history.members import Snapshot
 
 
 class DashboardSource(Protocol):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 from typing import Any
 
-from .._local.controller import ALIVE
-from .._local.nodes import LocalNode
-from ..errors import ConfigError, HustingsError
+from ..._local.controller import ALIVE
+from ..._local.nodes import LocalNode
+from ...errors import ConfigError, HustingsError
 from .source import DashboardSource
 
 ACTIONS = ("kill", "freeze", "cut", "heal")

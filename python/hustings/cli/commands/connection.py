@@ -1,0 +1,93 @@
+"""Finds the cluster that a command is about, and connects to it."""
+
+from __future__ import annotations
+
+import os
+from argparse import ArgumentParser, Namespace
+from collections.abc import Callable
+
+from ..._client import selection
+from ...cluster import Cluster
+from ...options import suffix_of, task_id_bytes
+from .. import launch, up
+from ..arguments import (
+    Run,
+    Usage,
+    add_tls,
+    seconds,
+)
+
+
+def add_connect(
+    parser: ArgumentParser, cluster_help: str = "instead: a cluster of SSH or Slurm"
+) -> None:
+    """Where the cluster is."""
+    parser.add_argument(
+        "--connect",
+        action="append",
+        default=[],
+        metavar="HOST:PORT",
+        help="any node (default: HUSTINGS_CONNECT, else the nodes of `hustings up`)",
+    )
+    parser.add_argument("--cluster", metavar="NAME", help=cluster_help)
+    parser.add_argument(
+        "--timeout", type=seconds, default=10.0, metavar="TIME", help="for an answer (default 10s)"
+    )
+    add_tls(parser)
+
+
+def connected(
+    parser: ArgumentParser,
+    run: Callable[[Cluster, Namespace], int],
+    check: Callable[[Namespace], object] = lambda _: None,
+) -> Run:
+    """Make a command of a function that takes a cluster. ``check`` refuses wrong arguments before a
+    cluster is looked for."""
+    add_connect(parser)
+
+    def call(arguments: Namespace) -> int:
+        for task in getattr(arguments, "task_ids", ()):
+            check_id(task)
+        check(arguments)
+        with connect(arguments, getattr(arguments, "reads_pickle", False)) as cluster:
+            complete_ids(cluster, arguments)
+            return run(cluster, arguments)
+
+    return call
+
+
+def connect(arguments: Namespace, allow_pickle: bool = False) -> Cluster:
+    """Connect to the cluster that the arguments name, with or without pickle."""
+    if arguments.cluster is not None:
+        return launch.attach(arguments.timeout, arguments.cluster)
+    addresses = [a for given in arguments.connect for a in given.split(",") if a]
+    # Without addresses, Cluster.connect reads the variable.
+    if not addresses and not os.environ.get("HUSTINGS_CONNECT", "").strip(", "):
+        addresses = up.addresses()
+        if not addresses and launch.has_default():
+            return launch.attach(arguments.timeout)
+        if not addresses and (names := launch.names()):
+            raise Usage(f"no default cluster: give --cluster with one of {', '.join(names)}")
+        if not addresses:
+            raise Usage(
+                "no cluster: give --connect HOST:PORT, set HUSTINGS_CONNECT, or start one with: "
+                "hustings up 3"
+            )
+    return Cluster.connect(
+        *addresses, tls=arguments.tls, allow_pickle=allow_pickle, timeout=arguments.timeout
+    )
+
+
+def check_id(text: str) -> None:
+    """Refuses what is neither the id of a task nor the end of one."""
+    if not suffix_of(text):
+        task_id_bytes(text)
+
+
+def complete_ids(cluster: Cluster, arguments: Namespace) -> None:
+    """Replaces the ends of ids by whole ids."""
+    for at, task in enumerate(getattr(arguments, "task_ids", ())):
+        if suffix := suffix_of(task):
+            arguments.task_ids[at] = selection.complete_id(
+                cluster._client, suffix, arguments.timeout
+            )

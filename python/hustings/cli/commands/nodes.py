@@ -1,0 +1,321 @@
+"""The commands that start and end nodes."""
+
+from __future__ import annotations
+
+import json
+from argparse import ArgumentParser, Namespace
+from typing import Any
+
+from .. import terminal
+from ..arguments import (
+    FAILED,
+    MAX_PORT,
+    OK,
+    Run,
+    Usage,
+    add_tls,
+    port,
+    seconds,
+)
+
+MAX_UP = 64
+"""Nodes that one ``hustings up`` starts."""
+
+
+def _add_up(p: ArgumentParser) -> Run:
+    p.add_argument(
+        "n", type=int, nargs="?", metavar="N", help="how many (default 5; Slurm: at least 3)"
+    )
+    p.add_argument(
+        "--tasks",
+        action="append",
+        default=[],
+        metavar="MODULE",
+        help="import it first, here and in runners, and register the tasks it leads to",
+    )
+    p.add_argument(
+        "--allow-pickle", action="store_true", help="accept pickled functions and arguments"
+    )
+    add_threads(p)
+    p.add_argument(
+        "--data-dir", metavar="DIR", help="keep log and state below it (default: in memory only)"
+    )
+    p.add_argument(
+        "--port", type=port, help="the first of N consecutive ports (default: free ones)"
+    )
+    p.add_argument("--metrics", type=port, metavar="PORT", help="the first port for Prometheus")
+    p.add_argument("--http", type=port, metavar="PORT", help="the first port of the live pages")
+    p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
+    p.add_argument(
+        "--timeout",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="until a leader must be there (default 30s)",
+    )
+    add_launchers(p)
+    return _up
+
+
+def _up(arguments: Namespace) -> int:
+    from .. import launch, up
+
+    launch.check_options(arguments)
+    if arguments.slurm or arguments.ssh is not None:
+        return launch.up(arguments)
+    arguments.n = 5 if arguments.n is None else arguments.n
+    if not 1 <= arguments.n <= MAX_UP:
+        raise Usage(f"N={arguments.n}: give 1 to {MAX_UP} nodes")
+    for option in ("port", "metrics", "http"):
+        if (getattr(arguments, option) or 0) + arguments.n - 1 > MAX_PORT:
+            raise Usage(
+                f"--{option} {getattr(arguments, option)}: {arguments.n} consecutive ports from "
+                f"there go beyond {MAX_PORT}"
+            )
+    state = up.start(
+        arguments.n,
+        tasks=arguments.tasks,
+        allow_pickle=arguments.allow_pickle,
+        allow_threads=arguments.allow_threads,
+        first_port=arguments.port,
+        profile=arguments.profile,
+        timeout=arguments.timeout,
+        data_dir=arguments.data_dir,
+        first_metrics_port=arguments.metrics,
+        first_http_port=arguments.http,
+    )
+    if arguments.json:
+        print(json.dumps(state))
+    else:
+        for node in state["nodes"]:
+            log = terminal.escape(node["log"])
+            print(f"{node['name']}  {node['address']}  pid {node['pid']}  log {log}")
+        if arguments.http is not None:
+            print(f"page: http://127.0.0.1:{arguments.http}/")
+        again = ", ".join(state.get("started_again", ()))
+        print(f"started again: {again}" if again else "", end="\n" if again else "")
+        print(f"leader: {state['leader']}; stop them with: hustings down")
+    return OK
+
+
+def _add_down(p: ArgumentParser) -> Run:
+    p.add_argument("name", nargs="?", metavar="NAME", help="only this cluster of SSH or Slurm")
+    p.add_argument(
+        "--grace", type=seconds, default=10.0, metavar="TIME", help="before SIGKILL (default 10s)"
+    )
+    return _down
+
+
+def _down(arguments: Namespace) -> int:
+    from ..._launch.attachment import left_of
+    from .. import launch, up
+
+    here = up.stop(arguments.grace) if arguments.name is None else {}
+    launched, notes = launch.down(arguments.name, arguments.grace)
+    ended = here | launched
+    if arguments.json:
+        print(json.dumps(ended))
+    else:
+        told = [f"{name}: {how}" for name, how in ended.items()]
+        terminal.show("\n".join(told + notes) or "no node that `hustings up` started is running")
+    return FAILED if "still running" in here.values() or left_of(launched) else OK
+
+
+def _add_fetch(p: ArgumentParser) -> Run:
+    p.add_argument(
+        "name", nargs="?", metavar="NAME", help="or id (default: the last one started here)"
+    )
+    p.add_argument("--into", metavar="DIR", help="the folder for the copies (default: this one)")
+    return _fetch
+
+
+def _fetch(arguments: Namespace) -> int:
+    from .. import launch
+
+    paths = launch.fetch(arguments.name, arguments.into)
+    if arguments.json:
+        print(json.dumps(paths))
+    else:
+        terminal.show("\n".join(paths) or "tasks have written no files")
+    return OK
+
+
+def _add_node(p: ArgumentParser) -> Run:
+    p.add_argument("--name", help="unique in the cluster (default: host and process id)")
+    add_places(p)
+    p.add_argument(
+        "--voters", type=int, metavar="N", help="found a cluster of N voters, all in --join"
+    )
+    p.add_argument("--join", metavar="A,B,C", help="founders, or any nodes of a cluster to join")
+    p.add_argument("--voter", action="store_true", help="ask to become a voter after joining")
+    p.add_argument(
+        "--tasks",
+        action="append",
+        default=[],
+        metavar="MODULE",
+        help="import it first, here and in runners, and register the tasks it leads to",
+    )
+    p.add_argument(
+        "--initializer", metavar="MODULE:FUNCTION", help="call it in each runner before any task"
+    )
+    p.add_argument(
+        "--slots", type=int, help="tasks at once; 0: none (default: the cores it may use)"
+    )
+    p.add_argument(
+        "--exit-when-idle",
+        type=seconds,
+        metavar="TIME",
+        help="a worker stops after so long without a task",
+    )
+    p.add_argument("--position", default="0,0", metavar="X,Y", help="where the node stands")
+    p.add_argument(
+        "--label",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="what tasks may ask for by labels=",
+    )
+    p.add_argument(
+        "--resource",
+        action="append",
+        default=[],
+        metavar="NAME=AMOUNT",
+        help="what tasks may ask for by resources=, besides slots",
+    )
+    p.add_argument(
+        "--allow-pickle", action="store_true", help="accept pickled functions and arguments"
+    )
+    add_threads(p)
+    p.add_argument(
+        "--allow-faults", action="store_true", help="take fault calls: cut links, wrong clocks"
+    )
+    p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
+    p.add_argument("--config", metavar="FILE", help="knobs as TOML")
+    p.add_argument(
+        "--data-dir", metavar="DIR", help="keep log and state there (default: in memory only)"
+    )
+    p.add_argument(
+        "--grace",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="for running tasks at SIGTERM (default 30s)",
+    )
+    add_certificate(p)
+    return _node
+
+
+def _node(arguments: Namespace) -> int:
+    from .. import node
+
+    return node.run(arguments)
+
+
+def add_launchers(parser: ArgumentParser) -> None:
+    """The options of ``hustings up`` for other machines."""
+    both = parser.add_argument_group("on other machines, where pickle is always allowed")
+    both.add_argument("--name", help="for `down`, --cluster and attach() (default: default)")
+    both.add_argument("--slots", type=int, help="tasks at once on each node (default: its cores)")
+    both.add_argument("--voters", type=int, metavar="N", help="how many nodes vote")
+    many: dict[str, Any] = {"action": "append", "default": []}
+    both.add_argument("--env", **many, metavar="NAME[=VALUE]", help="a variable for the nodes")
+    both.add_argument("--setup", **many, metavar="COMMAND", help="run first: 'module load gcc'")
+    both.add_argument("--folder", metavar="DIR", help="for data and logs (default: below home)")
+    ssh = parser.add_argument_group("by SSH")
+    ssh.add_argument("--ssh", metavar="A,B,C", help="start a node on each of these hosts")
+    ssh.add_argument("--package", **many, metavar="NAME", help="install it there by uv or pip")
+    ssh.add_argument("--requirements", metavar="FILE", help="install these there too")
+    ssh.add_argument(
+        "--host-option", **many, metavar="HOST:NAME=VALUE", help="for one host: b:slots=4"
+    )
+    ssh.add_argument("--python", metavar="PATH", help="the interpreter there (default: search)")
+    ssh.add_argument("--wheel", metavar="FILE", help="hustings for hosts of another platform")
+    ssh.add_argument("--ssh-option", **many, metavar="WORDS", help="for ssh: --ssh-option='-p 22'")
+    slurm = parser.add_argument_group("by Slurm")
+    slurm.add_argument("--slurm", action="store_true", help="run each node in a job")
+    slurm.add_argument(
+        "--max-nodes", type=int, metavar="N", help="grow to so many while tasks wait"
+    )
+    slurm.add_argument("--time", metavar="TIME", help="of each job: 4h or 4:00:00 (default 1h)")
+    slurm.add_argument("--sbatch", **many, metavar="WORDS", help="for sbatch: --sbatch=--mem=8G")
+    slurm.add_argument(
+        "--idle-timeout", type=seconds, metavar="TIME", help="until a spare node ends (default 5m)"
+    )
+
+
+def add_threads(parser: ArgumentParser) -> None:
+    """Whether tasks may run inside a node."""
+    parser.add_argument(
+        "--allow-threads",
+        action="store_true",
+        help='run tasks with run_in="thread" in threads of the node itself, not in processes',
+    )
+
+
+def add_places(p: ArgumentParser) -> None:
+    """Where a node listens, where others reach it, and where it can be looked at."""
+    p.add_argument("--listen", default="127.0.0.1:7400", metavar="HOST:PORT")
+    p.add_argument("--advertise", metavar="HOST:PORT", help="where others reach it, if elsewhere")
+    p.add_argument(
+        "--listen-clients",
+        metavar="HOST:PORT",
+        help="a listener for clients alone; --listen is for nodes alone then",
+    )
+    p.add_argument(
+        "--advertise-clients", metavar="HOST:PORT", help="where clients reach it, if elsewhere"
+    )
+    p.add_argument("--metrics", metavar="HOST:PORT", help="serve /metrics for Prometheus there")
+    p.add_argument(
+        "--metrics-open",
+        action="store_true",
+        help="let other machines read the metrics: in plain text, without a password",
+    )
+    p.add_argument("--http", metavar="HOST:PORT", help="serve the live page there, read-only")
+    p.add_argument(
+        "--http-open",
+        action="store_true",
+        help="let other machines see the page: in plain text, without a password",
+    )
+    p.add_argument(
+        "--http-tls",
+        metavar="FOLDER",
+        help="inside TLS: the certificate of a client, with which the page asks its cluster",
+    )
+    p.add_argument(
+        "--http-failures",
+        action="store_true",
+        help="show messages, tracebacks and output of failed tasks also on a page that is open to "
+        "other machines, or of a cluster with TLS",
+    )
+    p.add_argument(
+        "--http-start",
+        metavar="COMMAND",
+        help="what starts a node that is gone, for the page to show: {name} and {host} stand for "
+        "the node's, e.g. 'ssh {host} sudo systemctl start hustings@{name}'",
+    )
+    p.add_argument(
+        "--otlp",
+        metavar="URL",
+        help="send spans of traced tasks to that OpenTelemetry collector, by OTLP over gRPC "
+        "(default: OTEL_EXPORTER_OTLP_ENDPOINT)",
+    )
+
+
+def add_certificate(parser: ArgumentParser) -> None:
+    """A node's certificate, and how it admits others."""
+    add_tls(parser)
+    parser.add_argument(
+        "--token",
+        metavar="TOKEN",
+        help="get the certificate into --tls first, by a token of `hustings certs token` "
+        "(@FILE: read it there; default: HUSTINGS_TOKEN)",
+    )
+    parser.add_argument(
+        "--admit", metavar="HOST:PORT", help="admit nodes with a token here; needs --ca"
+    )
+    parser.add_argument(
+        "--ca", metavar="FOLDER", help="the authority's folder: renew the certificates of members"
+    )
+
+
+COMMANDS = {"up": _add_up, "down": _add_down, "fetch": _add_fetch, "node": _add_node}

@@ -1,0 +1,580 @@
+"""The commands that submit, inspect and change tasks."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import reprlib
+import uuid
+from argparse import ArgumentParser, Namespace
+from dataclasses import fields
+from typing import Any
+
+from ... import _core
+from ..._base.durations import as_seconds
+from ..._client import selection
+from ..._client.schedules import find_schedule
+from ..._client.selection import MAX_LISTED
+from ...cluster import Cluster
+from ...errors import ConfigError, TaskNotFoundError
+from ...future import wait
+from ...history.tasks import (
+    FailedGroup,
+    FailedTask,
+    build_filter,
+    describe_evicted,
+    parse_when,
+    show_time,
+)
+from ...options import task_id_bytes
+from .. import table, terminal
+from ..arguments import (
+    FAILED,
+    ID_HELP,
+    OK,
+    Run,
+    duration,
+    seconds,
+    whole,
+)
+from ..terminal import escape
+from .connection import add_connect, check_id, connect, connected
+
+MAX_DOWNLOADED_BYTES = 64 << 10
+"""Of larger arguments of a failed task only the size is shown."""
+
+
+def _add_submit(p: ArgumentParser) -> Run:
+    p.add_argument("task", help="the registered name, e.g. app.tasks.square")
+    p.add_argument(
+        "args",
+        nargs="*",
+        default=[],
+        metavar="args",
+        help='JSON: [1, 2], {"x": 1}, or one value; @FILE: read it there, -: from standard input',
+    )
+    p.add_argument("--count", type=int, default=1, metavar="N", help="how many (default 1)")
+    p.add_argument(
+        "--rate", type=float, metavar="R", help="per second (default: as fast as possible)"
+    )
+    p.add_argument(
+        "--retries", type=int, metavar="N", help="further attempts (default: as it declares)"
+    )
+    p.add_argument(
+        "--task-timeout",
+        type=duration,
+        metavar="TIME",
+        help="how long one attempt may take (default: as it declares)",
+    )
+    p.add_argument(
+        "--idempotent",
+        action="store_true",
+        help="it may run twice at once: stragglers get a copy elsewhere",
+    )
+    p.add_argument(
+        "--wait",
+        type=seconds,
+        default=60.0,
+        metavar="TIME",
+        help="for the last outcomes (default 60s)",
+    )
+    add_connect(p)
+    return _submit
+
+
+def _submit(arguments: Namespace) -> int:
+    from .. import submit
+
+    args, kwargs = submit.parse_call(submit.read_arguments(arguments.args or ["[]"]))
+    options = submit.check(arguments)
+    with connect(arguments) as cluster:
+        options = submit.fit_to_level(options, cluster._client.status()["feature_level"])
+        return submit.run(cluster.options(**options), arguments, args, kwargs)
+
+
+def _add_why(p: ArgumentParser) -> Run:
+    p.add_argument("task_id", metavar="ID", help=ID_HELP)
+    add_connect(p)
+    return _why
+
+
+def _why(arguments: Namespace) -> int:
+    from dataclasses import asdict
+
+    check_id(arguments.task_id)
+    with connect(arguments) as cluster:
+        why, events = cluster.why(arguments.task_id), cluster.history(arguments.task_id)
+    if arguments.json:
+        print(json.dumps({**asdict(why), "history": [asdict(event) for event in events]}))
+    else:
+        lines = [f"{why.kind}: {why}", *(f"  {event}" for event in events)]
+        print("\n".join(map(terminal.escape, lines)))
+    return FAILED if why.kind in ("unknown", "no_quorum") else OK
+
+
+def _add_selection(parser: ArgumentParser, many: str) -> None:
+    parser.add_argument("--name", help=f"{many} of this function, e.g. app.tasks.square or square")
+    parser.add_argument("--key", help=f"{many} with this key")
+
+
+def _add_failed_filter(parser: ArgumentParser, many: str) -> None:
+    parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
+    _add_selection(parser, many)
+    parser.add_argument("--node", metavar="NAME", help=f"{many} that this node ran last")
+    parser.add_argument(
+        "--since", metavar="WHEN", help=f"{many} that failed since: 15m, 12h, 3d, 2026-01-31T18:00"
+    )
+    parser.add_argument("--until", metavar="WHEN", help=f"{many} that failed until then")
+
+
+def _check_selection(arguments: Namespace) -> bool:
+    return any(selection.check_filter(arguments.name, arguments.key))
+
+
+def _add_tasks(parser: ArgumentParser) -> Run:
+    states = ("pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired")
+    parser.add_argument("--state", choices=states, help="only those")
+    _add_selection(parser, "only those")
+    parser.add_argument(
+        "--limit", type=whole(1, 99_999), default=100, metavar="N", help="at most (default 100)"
+    )
+    return connected(parser, print_tasks, _check_selection)
+
+
+def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
+    """Prints tasks, the newest first."""
+    only = selection.check_filter(arguments.name, arguments.key)
+    limit = min(arguments.limit + 1, MAX_LISTED)
+    tasks = cluster._client.tasks(arguments.state, limit, arguments.timeout, only, True)
+    if len(tasks) > arguments.limit:
+        terminal.warn(f"only the newest {arguments.limit} are listed; --limit N lists more")
+    elif len(tasks) == MAX_LISTED:
+        terminal.warn(
+            f"no list has more than {MAX_LISTED} tasks; select with --state, --name or --key"
+        )
+    tasks.sort(key=lambda task: float(task["submitted_at"]), reverse=True)
+    tasks = tasks[: arguments.limit]
+    if arguments.json:
+        print(json.dumps(tasks))
+        return 0
+    names = {member.id: member.name for member in cluster.members()}
+    rows = []
+    for task in tasks:
+        node = task["node_name"] or names.get(str(task["node"]), task["node"] or "-")
+        rows.append((task["task_id"], task["state"], node, task["attempt"], task["function"]))
+    header = ("task", "state", "node", "try", "function")
+    lines = table.lay_out(
+        header, rows, right=("try",), cut=("node", "function"), optional=("try", "node", "function")
+    )
+    print(lines[0])
+    for task, line in zip(tasks, lines[1:], strict=True):
+        print(line)
+        more = [f"key {task['key']}"] if task["key"] else []
+        more += [str(task["waits_for"])] if task["waits_for"] else []
+        more += [str(task["error"])] if task["error"] else []
+        if more:
+            print("    " + table.fit(escape("; ".join(more)), 4))
+    return 0
+
+
+def _add_failed(parser: ArgumentParser) -> Run:
+    _add_failed_filter(parser, "only those")
+    parser.add_argument(
+        "--limit", type=whole(1, 100_000), default=1000, metavar="N", help="look at (default 1000)"
+    )
+    parser.add_argument(
+        "--allow-pickle", action="store_true", help="show pickled arguments: that runs their code"
+    )
+    return connected(parser, print_failed, _failed_filter)
+
+
+def _failed_filter(arguments: Namespace) -> dict[str, Any]:
+    asked = {name: getattr(arguments, name) for name in ("name", "key", "node")}
+    for name in ("since", "until"):
+        text = getattr(arguments, name)
+        with contextlib.suppress(TypeError):
+            text = f"{as_seconds(name, text):f}s"  # parse_when takes a single unit, up to days
+        try:
+            asked[name] = None if text is None else parse_when(text)
+        except ValueError as error:
+            raise ConfigError(f"--{name}={error}") from None
+    return asked
+
+
+def print_failed(cluster: Cluster, arguments: Namespace) -> int:
+    """Prints failed tasks: a few lines for each kind, or all about those that are named."""
+    found = cluster.failed(
+        *arguments.task_ids,
+        **_failed_filter(arguments),
+        limit=arguments.limit,
+        timeout=arguments.timeout,
+    )
+    if found.evicted:
+        terminal.warn(describe_evicted(found.evicted))
+    if found.total > len(found):
+        terminal.warn(
+            f"only the latest {len(found)} of {found.total} are listed; --limit N lists more"
+        )
+    if arguments.json:
+        print(json.dumps([_failed_row(task, arguments.allow_pickle) for task in found]))
+    elif arguments.task_ids:
+        print("\n\n".join(_all_about(task, arguments.allow_pickle) for task in found))
+    else:
+        for group in found.groups():
+            _print_group(group)
+        print(
+            "more about one: hustings failed ID; run again: hustings retry ID, or --name NAME"
+            if found
+            else "no failed tasks"
+        )
+    known = {task.task_id for task in found}
+    unknown = [
+        task
+        for task in arguments.task_ids
+        if str(uuid.UUID(bytes=task_id_bytes(task))) not in known
+    ]
+    for task in unknown:
+        terminal.report(f"no failed task {task} is kept; see: hustings why {task}", "red")
+    return 1 if unknown else 0
+
+
+def _print_group(group: FailedGroup) -> None:
+    latest, first = group.tasks[0], group.tasks[-1]
+    nodes = escape(", ".join(sorted({task.node or "no node" for task in group.tasks})))
+    again = sum(task.retried_as is not None for task in group.tasks)
+    when = show_time(latest.failed_at)
+    if len(group.tasks) > 1:
+        when = f"{show_time(first.failed_at)} to {when}"
+    print(f"{len(group.tasks)} x {escape(group.function)}  {escape(group.error)}")
+    print(f"    {when} on {nodes}{f'; {again} run again' if again else ''}; {latest.task_id}")
+
+
+def _all_about(task: FailedTask, allow_pickle: bool) -> str:
+    rows = {
+        "failed": f"{show_time(task.failed_at)} on {task.node or 'no node'}, "
+        f"attempt {task.attempts}",
+        "submitted": show_time(task.submitted_at),
+        "key": task.key,
+        "retry of": task.retry_of,
+        "run again": task.retried_as,
+        "arguments": _arguments(task, allow_pickle),
+    }
+    lines = [f"{task.task_id}  {escape(task.function)}", f"  {escape(task.error)}"]
+    lines += [f"  {name:<10} {escape(str(value))}" for name, value in rows.items() if value]
+    for title, text in (("traceback", task.traceback), ("output", task.output)):
+        if text.strip():
+            lines += [f"  {title}", *(f"    {escape(line)}" for line in text.rstrip().split("\n"))]
+    return "\n".join(lines)
+
+
+def _arguments(task: FailedTask, allow_pickle: bool) -> str:
+    if not task.has_arguments:
+        return "not kept"
+    size = task.blob_bytes or len(task.payload)
+    if task.blob_bytes > MAX_DOWNLOADED_BYTES:
+        return f"{size} bytes"
+    if task.codec == "pickle" and not allow_pickle:
+        return f"{size} bytes, pickled; --allow-pickle shows them"
+    try:
+        args, kwargs = task.arguments(allow_pickle)
+    except Exception as error:  # of another version, or of modules that are not here
+        return f"{size} bytes, which cannot be read here: {error}"
+    told = [*map(reprlib.repr, args), *(f"{k}={reprlib.repr(v)}" for k, v in kwargs.items())]
+    return f"({', '.join(told)})"
+
+
+def _failed_row(task: FailedTask, allow_pickle: bool) -> dict[str, Any]:
+    row = dataclasses.asdict(task)
+    del row["payload"]
+    return {**row, "arguments": _arguments(task, allow_pickle)}
+
+
+def _check_retry(arguments: Namespace) -> None:
+    if not (any(_failed_filter(arguments).values()) or arguments.task_ids):
+        raise ConfigError("retry: give IDs, --name, --key, --node or --since (see hustings failed)")
+
+
+def _add_retry(parser: ArgumentParser) -> Run:
+    _add_failed_filter(parser, "all")
+    parser.add_argument("--resume", action="store_true", help="continue at the step that failed")
+    return connected(parser, retry, _check_retry)
+
+
+def retry(cluster: Cluster, arguments: Namespace) -> int:
+    """Runs failed tasks again and says as what; 1 if one of them cannot be."""
+    asked = _failed_filter(arguments)
+    which = build_filter(arguments.task_ids, **asked)
+    told, evicted = cluster._retry(which, arguments.timeout, arguments.resume)
+    if evicted:
+        terminal.warn(describe_evicted(evicted))
+    if arguments.json:
+        print(json.dumps([{"task_id": old, "new": new, "refused": why} for old, new, why in told]))
+    else:
+        for old, new, why in told:
+            print(f"{old}  {f'runs again as {new}' if new else escape(why)}")
+        if not told:
+            print("no failed task fits that, or all were run again; see: hustings failed")
+    return 1 if any(why for _, _, why in told) else 0
+
+
+def _add_signal(parser: ArgumentParser) -> Run:
+    parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
+    parser.add_argument("name", help="the name in the task's ctx.wait_for(name)")
+    parser.add_argument("value", nargs="?", default="null", help="as JSON (default: null)")
+    return connected(parser, signal, lambda x: _signal_value(x.value))
+
+
+def signal(cluster: Cluster, arguments: Namespace) -> int:
+    """Sends a signal to a task."""
+    (task,), name = arguments.task_ids, arguments.name
+    cluster.signal(task, name, _signal_value(arguments.value), timeout=arguments.timeout)
+    if arguments.json:
+        print(json.dumps({"task_id": task, "signal": name}))
+    else:
+        print(f"{task}  has the signal {escape(name)}")
+    return 0
+
+
+def _signal_value(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError):
+        raise ConfigError(
+            f"signal: the value {reprlib.repr(text)} is not JSON; text needs its quotes: '\"yes\"'"
+        ) from None
+
+
+def _add_requeue(parser: ArgumentParser) -> Run:
+    parser.add_argument("task_ids", nargs="+", metavar="ID", help=ID_HELP)
+    return connected(parser, requeue)
+
+
+def requeue(cluster: Cluster, arguments: Namespace) -> int:
+    """Starts running tasks again; 1 if one of them has no attempt."""
+    done = {task: cluster.requeue(task, arguments.timeout) for task in arguments.task_ids}
+    if arguments.json:
+        print(json.dumps(done))
+    else:
+        for task, is_requeued in done.items():
+            told = "starts again" if is_requeued else f"does not run: {cluster.why(task)}"
+            print(f"{task}  {escape(told)}")
+    return 0 if all(done.values()) else 1
+
+
+def _check_cancel(arguments: Namespace) -> None:
+    if _check_selection(arguments) == bool(arguments.task_ids):
+        raise ConfigError("cancel: give IDs, or else --name or --key")
+
+
+def _add_cancel(parser: ArgumentParser) -> Run:
+    parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
+    _add_selection(parser, "all")
+    parser.add_argument("--kill", action="store_true", help="also those that run")
+    return connected(parser, cancel, _check_cancel)
+
+
+def cancel(cluster: Cluster, arguments: Namespace) -> int:
+    """Cancels tasks; 1 if one of them had an outcome, or runs and was not to be killed."""
+    client, kill, timeout = cluster._client, arguments.kill, arguments.timeout
+    left = "has an outcome" if kill else "runs (--kill ends it), or has an outcome"
+    if arguments.task_ids:
+        ids = {task: task_id_bytes(task) for task in arguments.task_ids}
+        cancelled = selection.cancel_ids(client, list(set(ids.values())), kill, timeout)
+        done = {
+            task: identity in cancelled or cluster._cancel_later_round(task, kill=kill)
+            for task, identity in ids.items()
+        }
+    else:
+        only = selection.check_filter(arguments.name, arguments.key)
+        done = selection.cancel_selected(client, only, kill, timeout)
+    if arguments.json:
+        print(json.dumps(done))
+    elif arguments.task_ids:
+        for task, is_cancelled in done.items():
+            is_unknown = not is_cancelled and cluster.why(task).kind == "unknown"
+            told = "is not known: never accepted, or forgotten" if is_unknown else left
+            print(f"{task}  {'cancelled' if is_cancelled else told}")
+    else:
+        print(f"{sum(done.values())} cancelled")
+        print("".join(f"{task}  {left}\n" for task in done if not done[task]), end="")
+    return 0 if all(done.values()) else 1
+
+
+def _add_awaited_id(parser: ArgumentParser) -> None:
+    parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
+    parser.add_argument(
+        "--wait",
+        type=seconds,
+        default=0.0,
+        metavar="TIME",
+        help="for its end (default: not at all)",
+    )
+
+
+def _add_output(parser: ArgumentParser) -> Run:
+    _add_awaited_id(parser)
+    return connected(parser, print_output)
+
+
+def _finished(cluster: Cluster, arguments: Namespace) -> _core.Future[Any] | None:
+    """Return the future of the named task once it has ended, or report why it has not."""
+    (task,) = arguments.task_ids
+    future = cluster.future(task)
+    if not future.done() and not wait([future], timeout=arguments.wait).done:
+        terminal.warn(f"{task} has not ended (--wait TIME waits): {escape(str(cluster.why(task)))}")
+        return None
+    return future
+
+
+def print_output(cluster: Cluster, arguments: Namespace) -> int:
+    """Prints what a task's last attempt printed and logged; 3 if it goes on."""
+    # Failed tasks are kept for longer than their outcomes.
+    if failed := cluster.failed(*arguments.task_ids, timeout=arguments.timeout):
+        output = failed[0].output
+    elif (future := _finished(cluster, arguments)) is None:
+        return 3
+    elif not future.cancelled() and isinstance(error := future.exception(), TaskNotFoundError):
+        raise error
+    else:
+        output = future.output()
+    if arguments.json:
+        print(json.dumps({"task_id": arguments.task_ids[0], "output": output}))
+    elif output:
+        terminal.show(output.removesuffix("\n"))
+    return 0
+
+
+def _add_result(parser: ArgumentParser) -> Run:
+    _add_awaited_id(parser)
+    parser.add_argument(
+        "--allow-pickle",
+        action="store_true",
+        dest="reads_pickle",
+        help="show a pickled result: that runs its code",
+    )
+    return connected(parser, print_result)
+
+
+def print_result(cluster: Cluster, arguments: Namespace) -> int:
+    """Prints a task's result as JSON, or as Python shows it; 1 if it failed, 3 if it goes on."""
+    future = _finished(cluster, arguments)
+    if future is None:
+        return 3
+    if future.cancelled() or (error := future.exception()) is not None:
+        told = "it was cancelled" if future.cancelled() else f"{type(error).__name__}: {error}"
+        terminal.report(escape(told), "red")
+        return 1
+    value = future.result()
+    try:
+        print(json.dumps(value, allow_nan=False))
+    except (TypeError, ValueError):
+        terminal.show(json.dumps(repr(value)) if arguments.json else repr(value))
+    return 0
+
+
+def _add_pause(parser: ArgumentParser) -> Run:
+    parser.add_argument("name", help="the function's full name, e.g. app.tasks.square")
+    return connected(parser, pause)
+
+
+def pause(cluster: Cluster, arguments: Namespace) -> int:
+    """Pauses a function."""
+    cluster.pause_function(arguments.name, arguments.timeout)
+    told = "paused; its running tasks finish, and the others wait"
+    print(json.dumps({"name": arguments.name, "paused": True}) if arguments.json else told)
+    return 0
+
+
+def _add_resume(parser: ArgumentParser) -> Run:
+    parser.add_argument("name", help="the function's full name, e.g. app.tasks.square")
+    return connected(parser, resume)
+
+
+def resume(cluster: Cluster, arguments: Namespace) -> int:
+    """Resumes a function."""
+    cluster.resume_function(arguments.name, arguments.timeout)
+    print(json.dumps({"name": arguments.name, "paused": False}) if arguments.json else "resumed")
+    return 0
+
+
+def _check_schedule(arguments: Namespace) -> None:
+    if arguments.what != "list" and arguments.name is None:
+        raise ConfigError(f"schedules {arguments.what}: give the schedule's name")
+
+
+def _add_schedules(parser: ArgumentParser) -> Run:
+    parser.add_argument(
+        "what",
+        nargs="?",
+        choices=("list", "pause", "resume", "run", "remove"),
+        default="list",
+        help="what to do (default: list)",
+    )
+    parser.add_argument("name", nargs="?", help="the schedule's name")
+    return connected(parser, schedules, _check_schedule)
+
+
+def schedules(cluster: Cluster, arguments: Namespace) -> int:
+    """Lists schedules, or changes one."""
+    listed = cluster.schedules()
+    if arguments.what == "list":
+        rows = [row for row in listed if arguments.name in (None, row.name)]
+        told = [{f.name: getattr(row, f.name) for f in fields(row) if f.repr} for row in rows]
+        lines = (escape(str(row)) for row in rows)
+        print(json.dumps(told, default=str) if arguments.json else "\n".join(lines))
+        return 0
+    found = find_schedule(listed, arguments.name)
+    if arguments.what == "run":
+        task_id = found.run_now().task_id
+        print(json.dumps({"task_id": task_id}) if arguments.json else f"runs as task {task_id}")
+        return 0
+    getattr(found, arguments.what)()
+    done = {"pause": "paused", "resume": "resumed", "remove": "removed"}[arguments.what]
+    print(json.dumps({"name": found.name, "done": done}) if arguments.json else done)
+    return 0
+
+
+def _add_cache(parser: ArgumentParser) -> Run:
+    parser.add_argument(
+        "what",
+        nargs="?",
+        choices=("list", "clear"),
+        default="list",
+        help="what to do (default: list)",
+    )
+    parser.add_argument("name", nargs="?", help="only those of this function")
+    return connected(parser, cache)
+
+
+def cache(cluster: Cluster, arguments: Namespace) -> int:
+    """Lists the cache by function, or clears it."""
+    if arguments.what == "clear":
+        count = cluster.clear_cache(arguments.name, timeout=arguments.timeout)
+        print(json.dumps({"cleared": count}) if arguments.json else f"cleared {count} results")
+        return 0
+    sizes: dict[str, list[int]] = {}
+    for entry in cluster.cached(arguments.name, timeout=arguments.timeout):
+        sizes.setdefault(entry.function, []).append(entry.size)
+    rows = [{"function": x, "results": len(y), "bytes": sum(y)} for x, y in sorted(sizes.items())]
+    lines = [escape("{function}: {results} results, {bytes} bytes".format(**row)) for row in rows]
+    print(json.dumps(rows) if arguments.json else "\n".join(lines) or "no cached results")
+    return 0
+
+
+COMMANDS = {
+    "submit": _add_submit,
+    "tasks": _add_tasks,
+    "why": _add_why,
+    "result": _add_result,
+    "output": _add_output,
+    "failed": _add_failed,
+    "retry": _add_retry,
+    "requeue": _add_requeue,
+    "cancel": _add_cancel,
+    "pause": _add_pause,
+    "resume": _add_resume,
+    "signal": _add_signal,
+    "cache": _add_cache,
+    "schedules": _add_schedules,
+}

@@ -1,0 +1,1225 @@
+"""The ``Cluster`` class: start or connect to a cluster, inspect it, inject faults, and close it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import math
+import os
+import threading
+import time
+import uuid
+import warnings
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from types import TracebackType
+from typing import TYPE_CHECKING, Any
+
+from .. import _core
+from .._base.durations import Duration, as_seconds
+from .._base.imports import asyncio
+from .._client import current, parent, selection
+from .._client.cache import initializer_key
+from .._client.current import current_cluster
+from .._client.current import has_opened_cluster as has_opened_cluster
+from .._client.option_types import CallOptions, Unpack
+from .._client.registry import check_modules, reporting_wait, warn_of_undeclared
+from .._client.stream import Stream
+from .._client.submission import BaseCluster, Submission
+from .._local.arguments import (
+    Position,
+    check_data_dir,
+    check_position,
+    check_slots,
+    cores,
+    local_limits,
+    share_cores,
+)
+from .._local.controller import FaultController, FaultMethods
+from .._local.nodes import (
+    InProcessNode,
+    LocalNode,
+    LocalNodes,
+    PerNode,
+    ProcessNode,
+    node_dir,
+    plan_places,
+    plan_voters,
+    share_gpus,
+)
+from .._local.resolver import AnyNode, resolve_member
+from .._local.runners import pack_initializer, runner_env, runner_settings
+from .._local.scoring import ScoreFn, check_score_fn
+from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
+from .._serialization import edits
+from .._serialization.portable import refuse_import
+from ..certs import check_folder
+from ..config import Config
+from ..errors import (
+    ConfigError,
+    HustingsError,
+    HustingsWarning,
+    LaunchError,
+    NoQuorumError,
+    StoppedError,
+    WaitTimeoutError,
+)
+from ..errors import NoClusterError as NoClusterError
+from ..future import Deadline
+from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
+from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
+from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
+from ..options import check_labels, check_resources, suffix_of, task_id_bytes
+from . import connections
+from .deployment import Deployment, LaunchedDeployment
+from .events import MAX_EVENTS as MAX_EVENTS
+from .events import MAX_FAULT_ROWS as MAX_FAULT_ROWS
+from .events import MAX_NAMES as MAX_NAMES
+from .events import EventBuffer
+from .local import LocalDeployment, start_nodes
+from .shutdown import MAX_PRINTED as MAX_PRINTED
+from .shutdown import Shutdown, close_with_process
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from .._launch.attachment import Attachment
+    from .._serialization.shipping.shipment import Shipment
+    from ..executor import Executor
+    from ..history.events import EventLog
+    from ..history.tasks import AnyTask
+    from ..integrations.dashboard.server import LivePage
+
+MAX_SHOWN = 12
+"""Faults listed in a card."""
+CLOSE_TIMEOUT_S = 60.0
+"""How long a connection that is closed waits for the acceptance of what was submitted."""
+ON_EXIT = ("finish", "cancel")
+"""What becomes of unfinished tasks at the end of a local cluster's ``with``."""
+UNNAMED = "local"
+"""The name of a local cluster that was given none."""
+_CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
+_POLL_S = 0.02
+_serials = itertools.count()
+_LISTED = 1_000
+"""Default limit of a task list."""
+
+
+_HANDOVER_S = 61.0
+"""A minute for the callbacks of a leadership, and a second for the handover itself."""
+
+
+class Cluster(BaseCluster, FaultMethods[LocalNode]):
+    """A running cluster. Make one with :meth:`local`, :meth:`ssh`, :meth:`slurm` or
+    :meth:`connect`."""
+
+    if not TYPE_CHECKING:
+        _client, _events, _deployment, _faults, _shutdown = (
+            connections.Reconnecting() for _ in connections.PER_PROCESS
+        )
+
+    def __init__(
+        self,
+        client: _core.Client,
+        name: str,
+        *,
+        allow_pickle: bool,
+        local: LocalNodes | None = None,
+        isolated: bool = False,
+        on_exit: str = "finish",
+        close_timeout: float = CLOSE_TIMEOUT_S,
+        data_dir: str | None = None,
+        is_listed: bool = True,
+        launched: Attachment | None = None,
+        _deployment: Deployment | None = None,
+    ) -> None:
+        self.name = name
+        self._client = client
+        self._allow_pickle = allow_pickle
+        self._events = EventBuffer(client)
+        if local is not None:
+            _deployment = LocalDeployment(client, local, data_dir, isolated=isolated)
+        elif launched is not None:
+            _deployment = LaunchedDeployment(launched)
+        self._deployment = _deployment or Deployment(client, data_dir=data_dir)
+        self._faults = self._deployment.faults
+        self._shutdown = Shutdown(self, self._deployment, on_exit, close_timeout)
+        self._local = local  # for dashboards
+        self._is_local = local is not None
+        self._open = True
+        self._serial, self._close_timeout = next(_serials), close_timeout
+        self._entries = 0
+        self._thread = threading.get_ident()
+        """The thread that made the cluster."""
+        self._pid = os.getpid()
+        self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
+        self._streamed: list[_core.Future[Any]] = []
+        if is_listed:
+            close_with_process()
+            with current.lock:
+                current.open_clusters[name] = self
+                current.kept.add(self)
+
+    def _reconnect(self, client: _core.Client) -> None:
+        """Give a connection that a forked child has inherited a client of its own."""
+        self._pid, self._streams, self._streamed = os.getpid(), weakref.WeakSet(), []
+        if self._shipping is not None:
+            self._shipping.send_again()
+        self._client, self._events, self._deployment = (
+            client,
+            EventBuffer(client),
+            Deployment(client),
+        )
+        self._faults = self._deployment.faults
+        self._shutdown = Shutdown(self, self._deployment, "finish", self._close_timeout)
+        close_with_process()
+
+    def __del__(self) -> None:
+        # A `ModuleCluster` would pass the question on to another cluster.
+        if "_origin" in object.__getattribute__(self, "__dict__") and self._open:
+            connections.on_dropped(self)
+
+    @classmethod
+    def local(
+        cls,
+        n: int = 5,
+        *,
+        name: str = UNNAMED,
+        isolated: bool = False,
+        voters: int | None = None,
+        tasks: Sequence[str] = (),
+        idle: LoadsArgument | None = None,
+        loads: LoadsArgument | None = None,
+        positions: PerNode[Position] | None = None,
+        slots: int | None = None,
+        labels: PerNode[Mapping[str, str] | None] | None = None,
+        resources: PerNode[Mapping[str, float] | None] | None = None,
+        config: Config | None = None,
+        data_dir: str | os.PathLike[str] | None = None,
+        on_exit: str = "finish",
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        max_tasks_per_runner: int | None = None,
+        memory: float | None = None,
+        score_fn: ScoreFn | None = None,
+    ) -> Cluster:
+        """Starts ``n`` nodes on this machine; ``isolated``: each in a process of its own.
+
+        The end of its ``with`` waits for everything that was submitted, as executors do; faults
+        made on purpose are repaired first. What is delayed until later is cancelled then, and so
+        is everything after an exception, or with ``on_exit="cancel"``.
+
+        A cluster of the same name is closed first, so that a notebook cell can be run again. If no
+        ``name`` is given, clusters stay that are inside their ``with`` or belong to other threads.
+
+        Voters: the largest odd number up to min(n, 5), the others are workers. The cores are shared
+        out, at least one slot for each node. ``tasks``: modules that set an application up and hold
+        its tasks, or import them; nodes and runners import them first. ``positions``, ``labels``,
+        ``resources`` and ``idle`` (also called ``loads``) are given per node, in a list or by name.
+        ``idle`` and ``score_fn`` are as for :class:`Node`. ``config.faults`` makes the nodes fail
+        at random, see :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a
+        folder of its own below it; started again with the same one, the cluster goes on where it
+        ended. Raises ``StorageError`` and its kinds.
+
+        ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh
+        one after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory``
+        bytes is a ``TaskMemoryError``.
+        """
+        refuse_import()
+        if (found := parent.task.module_cluster()) is not None:
+            return found
+        if isolated:
+            require_processes("isolated=True", "leave it out")
+        count, voting = plan_voters(n, voters)
+        if config is not None and not isinstance(config, Config):
+            raise ConfigError(f"config={config!r}: give a hustings.Config")
+        if on_exit not in ON_EXIT:
+            raise ConfigError(f"on_exit={on_exit!r}: give one of {', '.join(map(repr, ON_EXIT))}")
+        names = [f"n{i + 1}" for i in range(count)]
+        places = plan_places(names, positions, labels, resources)
+        if check_score_fn(score_fn) and config is not None:
+            config._warn_unused(has_score_fn=True)
+        modules = check_modules(tasks)
+        settings = runner_settings((config or Config()).resolved(), max_tasks_per_runner, memory)
+        settings = local_limits(settings, shares_cores=slots is None)
+        shares = share_cores(count) if slots is None else [check_slots(slots)] * count
+        prepared = runner_env(
+            modules,
+            cores=cores() / sum(shares),
+            initializer=pack_initializer(initializer, initargs, with_script=True),
+        )
+        prepared[edits.SINCE] = str(edits.accept())
+        if not HAS_PROCESSES:
+            prepared[LOCAL_ONLY] = "1"
+        nodes: list[LocalNode] = []
+        for i, load in enumerate(resolve(choose_load("loads", idle, loads), names)):
+            options: dict[str, Any] = {
+                "name": names[i],
+                "listen": "127.0.0.1:0",
+                "slots": shares[i],
+                **places[i],
+                "tasks": modules,
+                "allow_pickle": True,
+                "allow_threads": True,
+                "allow_faults": True,
+                "load": load,
+                "score_fn": score_fn,
+                "config": settings,
+                "data_dir": node_dir(check_data_dir(data_dir), names[i]),
+                "runner_env": prepared,
+            }
+            options = share_gpus(options, nodes)
+            nodes.append((ProcessNode if isolated else InProcessNode)(options, voter=i < voting))
+        name = _free_name(name) if name == UNNAMED else name
+        _close_namesake(name)
+        local, client = start_nodes(nodes, voting)
+        made = cls(
+            client,
+            name,
+            allow_pickle=True,
+            local=local,
+            isolated=isolated,
+            on_exit=on_exit,
+            data_dir=check_data_dir(data_dir),
+        )
+        if data_dir is not None:
+            made._earlier_work = made._shutdown.report_earlier_work()
+        made._initializer_key = initializer_key(initializer, initargs)
+        warn_of_undeclared(modules)
+        if config is not None and config.faults is not None:
+            made.fail_randomly(config.faults)
+        return made
+
+    @classmethod
+    def connect(
+        cls,
+        *addresses: str,
+        tls: str | os.PathLike[str] | None = None,
+        allow_pickle: bool = False,
+        timeout: Duration = 10.0,
+        close_timeout: Duration = CLOSE_TIMEOUT_S,
+        files: Sequence[str | os.PathLike[str]] = (),
+        ship_code: bool = True,
+    ) -> Cluster:
+        """Connects to a running cluster through any of its nodes (default: the addresses in
+        HUSTINGS_CONNECT, separated by commas). ``tls``: the folder with a certificate, see
+        :mod:`hustings.certs` (default: HUSTINGS_TLS; neither: no TLS).
+
+        ``close_timeout``: seconds that ``close``, the end of its ``with`` and the end of the script
+        wait until everything submitted is accepted.
+
+        With ``allow_pickle``, the modules of the script's own project travel with its tasks, unless
+        ``ship_code`` is false. ``files``: data files and folders that travel too; tasks open them
+        by their paths relative to the working folder.
+
+        Raises ``AuthError`` where no node lets this certificate in, ``NoQuorumError`` where none
+        answers.
+        """
+        refuse_import()
+        named = os.environ.get("HUSTINGS_CONNECT", "")
+        if not all(isinstance(address, str) for address in addresses):
+            raise TypeError('connect: give each address as text, e.g. connect(*["host:7400"])')
+        addresses = addresses or tuple(named.replace(",", " ").split())
+        addresses = tuple(one for address in addresses for one in address.split(","))
+        if not addresses:
+            raise ConfigError(
+                'connect: give at least one address, e.g. "127.0.0.1:7400", or set HUSTINGS_CONNECT'
+            )
+        timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
+        if files and not allow_pickle:
+            raise ConfigError("files: nodes take them only with pickle; give allow_pickle=True")
+        shipment = _shipment(files, ship_code, has_script=False) if allow_pickle else None
+        try:
+            with reporting_wait(addresses):
+                client = _core.Client(
+                    addresses, allow_pickle=allow_pickle, timeout=timeout, tls=check_folder(tls)
+                )
+        except NoQuorumError as error:
+            raise NoQuorumError(
+                f"{error}; does a node run there? Any will do, and several may be named"
+            ) from None
+        name = f"connected-{uuid.uuid4().hex[:8]}"
+        made = cls(client, name, allow_pickle=allow_pickle, close_timeout=close_timeout)
+        made._shipping = shipment
+        again = functools.partial(
+            cls.connect,
+            *addresses,
+            tls=tls,
+            allow_pickle=allow_pickle,
+            timeout=timeout,
+            close_timeout=close_timeout,
+            files=files,
+            ship_code=ship_code,
+        )
+        connections.note_opened(made, connections.Origin(addresses, again))
+        return made
+
+    @classmethod
+    def ssh(
+        cls,
+        hosts: Sequence[str],
+        *,
+        files: Sequence[str | os.PathLike[str]] = (),
+        packages: Sequence[str] = (),
+        requirements: str | os.PathLike[str] | None = None,
+        env: Mapping[str, str] | Sequence[str] = (),
+        setup: Sequence[str] = (),
+        folder: str | os.PathLike[str] | None = None,
+        host_options: Mapping[str, Mapping[str, Any]] | None = None,
+        name: str | None = None,
+        keep: bool = False,
+        python: str | None = None,
+        wheel: str | os.PathLike[str] | None = None,
+        ssh_options: Sequence[str] = (),
+        port: int | None = None,
+        voters: int | None = None,
+        slots: int | None = None,
+        tasks: Sequence[str] = (),
+        labels: Mapping[str, str] | None = None,
+        resources: Mapping[str, float] | None = None,
+        config: Config | None = None,
+        ship_code: bool = True,
+        timeout: Duration = 60.0,
+    ) -> Cluster:
+        """Start a node on each host through the system's ``ssh``, and connect to them.
+
+        The cluster ends as a :meth:`local` one does, unless it is kept. If one of this name runs
+        already, its missing nodes are started again, and further hosts become workers. ``slots``,
+        ``tasks``, ``labels``, ``resources`` and ``config`` are as for :class:`Node`.
+
+        Args:
+            hosts: Names as ``ssh`` takes them. Each host needs this version of Python.
+            files: Data files and folders that travel with the tasks, as for :meth:`connect`.
+            packages: Requirements or local wheels that uv or pip installs on each host.
+            requirements: A requirements file, which is installed with them.
+            env: Variables for the nodes, or the names of this script's that they get.
+            setup: Shell commands that run on each host first, such as ``["module load gcc"]``.
+            folder: Where each host keeps data, logs and the copies of ``files``.
+            host_options: Other options for some hosts, such as ``{"b": {"slots": 4}}``.
+            name: For :meth:`attach` and ``hustings down``; ``"default"`` for a kept cluster.
+            keep: The cluster outlives this script, until :meth:`shutdown` or ``hustings down``.
+            python: The interpreter on the hosts; by default it is searched for.
+            wheel: A wheel of hustings for hosts of another platform.
+            ssh_options: More words for the command line of ``ssh``, such as ``["-p", "2222"]``.
+            port: The port of all nodes; by default each takes a free one.
+            voters: How many of the first hosts vote; by default the largest odd number up to 5.
+            slots: Tasks that each node runs at once.
+            tasks: Modules with registered tasks, which the hosts must have.
+            labels: The labels of each node.
+            resources: What each node offers besides slots.
+            config: The settings of the nodes.
+            ship_code: Whether the script and its own modules travel with its tasks.
+            timeout: For each answer of a host, and until all nodes have joined.
+
+        Raises:
+            LaunchError: Hosts of voters cannot be used; it names each with its reason.
+            WaitTimeoutError: Nodes did not join in time.
+        """
+        require_processes("Cluster.ssh", _CONNECT_INSTEAD)
+        from .._launch import node_options, ssh_plan
+
+        plan = ssh_plan.make_plan(
+            hosts,
+            voters=voters,
+            packages=packages,
+            requirements_file=requirements,
+            env=env,
+            setup=setup,
+            folder=folder,
+            host_options=host_options,
+            python=python,
+            wheel=wheel,
+            ssh_options=ssh_options,
+            port=port,
+            nodes=node_options.pack(slots, tasks, labels, resources, config),
+        )
+        return cls._launch("ssh", plan, (name, keep), (files, ship_code), _seconds(timeout))
+
+    @classmethod
+    def slurm(
+        cls,
+        min_nodes: int = 3,
+        max_nodes: int | None = None,
+        *,
+        time: Duration = "1h",
+        sbatch: Sequence[str] = (),
+        env: Mapping[str, str] | Sequence[str] = (),
+        setup: Sequence[str] = (),
+        idle_timeout: Duration = "5m",
+        folder: str | os.PathLike[str] | None = None,
+        name: str | None = None,
+        keep: bool = False,
+        voters: int | None = None,
+        slots: int | None = None,
+        tasks: Sequence[str] = (),
+        labels: Mapping[str, str] | None = None,
+        resources: Mapping[str, float] | None = None,
+        config: Config | None = None,
+        ship_code: bool = True,
+        timeout: Duration | None = None,
+    ) -> Cluster:
+        """Start a cluster whose nodes are Slurm jobs, and connect once the first one runs.
+
+        Each job is followed by another, so the cluster outlives their time limit. It ends as a
+        :meth:`local` one does, unless it is kept.
+
+        Args:
+            min_nodes: Jobs that always run or are queued.
+            max_nodes: Jobs that may run while tasks wait; by default ``min_nodes``.
+            time: The time limit of each job, such as ``"4h"`` or ``"1-12:00:00"``.
+            sbatch: More words for the command line of ``sbatch``, such as ``["--mem=8G"]``.
+            env: Variables that jobs get besides this script's.
+            setup: Shell commands that each job runs first, such as ``["module load gcc"]``.
+            idle_timeout: A node beyond ``min_nodes`` ends after so long without a task.
+            folder: Where voters keep their data, on a file system that all nodes share; by default
+                below the home folder.
+            name: For :meth:`attach` and ``hustings down``; ``"default"`` for a kept cluster.
+            keep: The cluster outlives this script, until :meth:`shutdown` or ``hustings down``.
+            voters: How many of ``min_nodes`` vote; by default 3, or 1 if there are fewer.
+            slots: Tasks that each node runs at once; by default the job's CPUs.
+            tasks: Modules with registered tasks.
+            labels: The labels of each node.
+            resources: What each node offers besides slots.
+            config: The settings of the nodes.
+            ship_code: Whether the script's own modules travel with its tasks.
+            timeout: Until the first job must run; by default there is no limit.
+
+        Raises:
+            LaunchError: ``sbatch`` refuses the jobs, or they end at once.
+            WaitTimeoutError: No job ran in time.
+        """
+        require_processes("Cluster.slurm", _CONNECT_INSTEAD)
+        from .._launch import node_options, slurm_plan
+
+        plan = slurm_plan.make_plan(
+            min_nodes=min_nodes,
+            max_nodes=max_nodes,
+            voters=voters,
+            time_limit=time,
+            idle_timeout=idle_timeout,
+            sbatch=sbatch,
+            env=env,
+            setup=setup,
+            folder=folder,
+            nodes=node_options.pack(slots, tasks, labels, resources, config),
+        )
+        seconds = math.inf if timeout is None else _seconds(timeout)
+        return cls._launch("slurm", plan, (name, keep), ((), ship_code), seconds)
+
+    @classmethod
+    def attach(
+        cls,
+        name: str = "default",
+        *,
+        files: Sequence[str | os.PathLike[str]] = (),
+        ship_code: bool = True,
+        timeout: Duration = 60.0,
+    ) -> Cluster:
+        """Connect to a cluster that this machine has started by SSH or Slurm. Closing the
+        connection leaves it running. ``files`` and ``ship_code`` are as for :meth:`connect`.
+
+        Raises:
+            NoClusterError: There is none of this name.
+            WaitTimeoutError: No node answered in time.
+        """
+        require_processes("Cluster.attach", _CONNECT_INSTEAD)
+        from .._launch import attachment
+
+        refuse_import()
+        shipment = _shipment(files, ship_code, has_script=True)
+        launched = attachment.attach(name, _seconds(timeout))
+        made = cls(
+            launched.client, f"{name}-{uuid.uuid4().hex[:8]}", allow_pickle=True, launched=launched
+        )
+        made._shipping = shipment
+        shipment.has_shared_files = launched.launcher.has_shared_files
+        return made
+
+    @classmethod
+    def _launch(
+        cls,
+        kind: str,
+        plan: dict[str, Any],
+        naming: tuple[str | None, bool],
+        shipping: tuple[object, bool],
+        timeout: float,
+    ) -> Cluster:
+        from .._launch import attachment
+
+        refuse_import()
+        if (found := parent.task.module_cluster()) is not None:
+            return found
+        (name, keep), shipment = naming, _shipment(*shipping, has_script=True)
+        own_name = name if isinstance(name, str) else _free_name(kind)
+        _close_namesake(own_name)
+        launched = attachment.launch(kind, plan, name, keep=bool(keep), timeout=timeout)
+        made = cls(launched.client, own_name, allow_pickle=True, launched=launched)
+        made._shipping = shipment
+        shipment.has_shared_files = launched.launcher.has_shared_files
+        return made
+
+    def fetch(self, into: str | os.PathLike[str] | None = None) -> list[Path]:
+        """Copy the files that tasks have written on SSH hosts, also after the cluster has ended.
+
+        They get the same paths below this script's folder, or below ``into``. A file of yours is
+        never replaced: the copy is put beside it, with a warning. Returns the paths of the copies;
+        none where tasks write to this machine's files anyway.
+
+        Raises:
+            LaunchError: Some files could not be copied. All others were.
+        """
+        if isinstance(self._deployment, LaunchedDeployment):
+            return self._deployment.attachment.fetch(into)
+        if not self._is_local:
+            raise ConfigError("fetch: only for clusters of Cluster.local, ssh, slurm and attach")
+        return []
+
+    def shutdown(self, grace: Duration = 10.0) -> None:
+        """End a cluster of :meth:`ssh` or :meth:`slurm`, also a kept one, and close it.
+
+        Running tasks have ``grace`` to finish. All others are dropped with the cluster's data.
+
+        Raises:
+            ConfigError: The cluster was not started in one of these ways.
+            LaunchError: Nodes may still run, because their hosts did not answer.
+        """
+        self._check_open()
+        if not isinstance(self._deployment, LaunchedDeployment):
+            raise ConfigError("shutdown: only for clusters of Cluster.ssh, slurm and attach")
+        self._shutdown.keep_last_state()
+        problem = self._deployment.shut_down(_seconds(grace, "grace"))
+        self._shutdown.close(cancel=True)
+        if problem:
+            raise LaunchError(problem)
+
+    def _check_open(self) -> None:
+        if not self._open:
+            raise StoppedError(f"cluster {self.name!r} is closed; start or connect a new one")
+
+    def _open_faults(self) -> FaultController[LocalNode]:
+        self._check_open()
+        return self._faults
+
+    def _status(self, timeout: float = 5.0) -> dict[str, Any]:
+        """Return the leader's status; after the end of the nodes, the last one."""
+        if self._shutdown.last_status is not None and not self._open:
+            return self._shutdown.last_status
+        return self._client.status(None, timeout)
+
+    @classmethod
+    async def local_async(cls, n: int = 5, **options: Any) -> Cluster:
+        """:meth:`local` for a coroutine: ``async with await Cluster.local_async(3) as c``."""
+        return await asyncio.to_thread(cls.local, n, **options)
+
+    @classmethod
+    async def connect_async(cls, *addresses: str, **options: Any) -> Cluster:
+        """:meth:`connect` for a coroutine."""
+        return await asyncio.to_thread(cls.connect, *addresses, **options)
+
+    def executor(
+        self,
+        *,
+        max_workers: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        **options: Unpack[CallOptions],
+    ) -> Executor:
+        """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
+
+        Args:
+            max_workers: Most of its tasks that the cluster has at once; the others wait on this
+                side. ``None``: no bound but the cluster's.
+            initializer: Called in a runner before its first call of this executor. Where pickle is
+                not allowed, it must be a task of the nodes' ``--tasks``.
+            initargs: Its arguments, of any size.
+            **options: Options of all its tasks, as in ``options``.
+        """
+        from ..executor import Executor
+
+        return Executor(
+            max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
+        )
+
+    # --- inspection
+
+    @property
+    def nodes(self) -> list[LocalNode] | list[Member]:
+        """The nodes this script started; for a connection, the members."""
+        return self._deployment.local_nodes() or self.members()
+
+    @property
+    def leader(self) -> Leader | None:
+        """The current leader, or ``None``."""
+        status = self._status()
+        return Leader.from_status(status) if self._open else None
+
+    @property
+    def term(self) -> int:
+        """The highest term known."""
+        return int(self._status()["term"])
+
+    @property
+    def quorum(self) -> str:
+        """``"3 of 5 voters reachable, need 3"``."""
+        return quorum_text(self._status())
+
+    @property
+    def events(self) -> EventLog:
+        """The history of all nodes so far. Unfetched events of dead nodes are missing. In a cluster
+        of more than 16 members, those of workers and the loads are fetched from the first call on.
+        """
+        return self._events.read(self._deployment.local_nodes(), self._status)
+
+    def members(self) -> list[Member]:
+        """Every node as the leader knows it, voters that are gone with ``alive=False``: they keep
+        their seats until they come back, are replaced or removed."""
+        return list(self.snapshot().members)
+
+    def snapshot(self, node: AnyNode | None = None, timeout: Duration = 5.0) -> Snapshot:
+        """The cluster at this moment, as ``node`` sees it; by default its leader (or any node, if
+        none leads). Raises ``NoQuorumError`` if nobody answers."""
+        if node is None:
+            return Snapshot.from_status(self._status(_seconds(timeout)))
+        return Snapshot.from_status(self._client.status(self._address_of(node), _seconds(timeout)))
+
+    async def snapshot_async(
+        self, node: AnyNode | None = None, timeout: Duration = 5.0
+    ) -> Snapshot:
+        """Like :meth:`snapshot`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.snapshot, node, timeout))
+
+    def metrics(self) -> dict[str, int]:
+        """The cluster-wide counters: accepted, succeeded, retries, steals, late_completions and so
+        on."""
+        return dict(self.snapshot().counters)
+
+    def tasks(
+        self,
+        state: str | None = None,
+        limit: int | None = None,
+        timeout: Duration = 5.0,
+        *,
+        name: str | None = None,
+        key: str | None = None,
+    ) -> list[dict[str, Any]]:
+        """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
+        ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error``, ``waits_for``,
+        ``is_cleanup`` and ``cached_code`` (a hash, for cached calls that an edit would cancel).
+        ``state="quarantined"`` lists those whose nodes or runners died too often.
+        ``name`` selects those of a function (``app.mail`` or ``mail``), ``key`` those with that
+        key; of finished tasks, only failed ones keep their key.
+
+        At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
+
+        Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``. A cluster
+        that has ended with this object still lists its latest 5 000 tasks.
+        """
+        timeout, only = _seconds(timeout), selection.check_filter(name, key)
+        if self._shutdown.kept_tasks is not None:
+            return self._shutdown.kept_tasks.tasks(state, limit, *only[:2])
+        if limit is not None:
+            return self._client.tasks(state, limit, timeout, only)
+        rows = self._client.tasks(state, _LISTED + 1, timeout, only)
+        if len(rows) > _LISTED:
+            warnings.warn(
+                f"tasks(): there are more than the {_LISTED} that are listed; give limit=",
+                HustingsWarning,
+                stacklevel=2,
+            )
+        return rows[:_LISTED]
+
+    async def tasks_async(self, *args: Any, **options: Any) -> list[dict[str, Any]]:
+        """Like :meth:`tasks`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.tasks, *args, **options))
+
+    def cancel_all(
+        self,
+        *,
+        name: str | None = None,
+        key: str | None = None,
+        kill: bool = False,
+        timeout: Duration = 30.0,
+    ) -> list[str]:
+        """Cancel the unfinished tasks that :meth:`tasks` lists for ``name`` and ``key``, and return
+        the ids of those that were cancelled. Running tasks go on, unless ``kill`` is set. The
+        cleanups of cancelled tasks always do.
+
+        Raises:
+            ConfigError: Neither ``name`` nor ``key`` is given.
+        """
+        self._check_open()
+        only, timeout = selection.check_filter(name, key), _seconds(timeout)
+        if not any(only):
+            raise ConfigError("cancel_all: give name= or key=")
+        if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
+            cancel = functools.partial(self.cancel_all, name=name, key=key, kill=kill)
+            return list(workflow.once("cancel_all", "cancel_all", cancel, only=only, kill=kill))
+        # Tasks of this client that are still on their way count too.
+        self._client.await_answers(timeout)
+        done = selection.cancel_selected(self._client, only, kill, timeout)
+        return [task for task, is_cancelled in done.items() if is_cancelled]
+
+    def pause_function(self, name: str, timeout: Duration = 10.0) -> None:
+        """Start no task of the function with this full name until :meth:`resume_function`.
+
+        Its tasks are still accepted, and running ones finish. Their time limits keep counting. The
+        pause is in the log, so it outlasts leaders and restarts. With TLS it needs an admin.
+
+        Raises:
+            ConfigError: The cluster knows no such function, or has nodes of an earlier release.
+        """
+        self._check_open()
+        self._client.pause(name, True, _seconds(timeout))
+
+    def resume_function(self, name: str, timeout: Duration = 10.0) -> None:
+        """End :meth:`pause_function`."""
+        self._check_open()
+        self._client.pause(name, False, _seconds(timeout))
+
+    def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
+        kept = self._shutdown.kept_tasks
+        return super()._explain(task) if kept is None else kept.explain(super()._id_bytes(task))
+
+    def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
+        """Overrides the one that takes only whole ids."""
+        suffix = suffix_of(task)
+        return super()._id_bytes(selection.complete_id(self._client, suffix) if suffix else task)
+
+    def wait_leader(self, timeout: Duration = 30.0) -> Leader:
+        """Blocks until a node leads with its quorum. Raises ``NoQuorumError``."""
+        timeout = _seconds(timeout)
+        return self._known_leader(self._client.wait_leader(timeout), timeout)
+
+    async def wait_leader_async(self, timeout: Duration = 30.0) -> Leader:
+        """:meth:`wait_leader` for a coroutine; cancelling it ends the wait."""
+        timeout = _seconds(timeout)
+        return self._known_leader(await self._client.wait_leader_async(timeout), timeout)
+
+    def _known_leader(self, status: dict[str, Any], timeout: float) -> Leader:
+        leader = Leader.from_status(status)
+        if leader is None:
+            raise WaitTimeoutError(f"no leader is known after {timeout} s: {self.quorum}")
+        return leader
+
+    def wait_idle(self, timeout: Duration = 30.0) -> None:
+        """Blocks until the cluster holds no unfinished task. Raises ``WaitTimeoutError``."""
+        deadline = Deadline(timeout)
+        while True:
+            counters = self.metrics()
+            unfinished = counters.get("pending", 0) + counters.get("assigned", 0)
+            if unfinished == 0 and self._client.pending() == 0:
+                return
+            if deadline.passed():
+                raise WaitTimeoutError(f"{unfinished} tasks are unfinished after {timeout} s")
+            time.sleep(_POLL_S)
+
+    def watch(self, interval: float = 0.4, *, buttons: bool = True) -> Any:
+        """The live view as a widget of a notebook: who would lead next, nodes where they stand,
+        votes, handovers and steals as they happen, every term, and why tasks are where they are.
+        Needs anywidget.
+
+        It looks every ``interval`` seconds. With the nodes of :meth:`local` it has buttons that
+        kill, freeze, cut off and heal them, unless ``buttons=False``. Raises ``ConfigError``, and
+        ``HustingsError`` without ``anywidget``.
+        """
+        from ..integrations import notebook
+
+        return notebook.watch(self, interval, buttons)
+
+    def serve_page(self, port: int = 0, *, buttons: bool = True) -> LivePage:
+        """Serves the live view on this machine, at ``port`` of 127.0.0.1 (0: a free one), until
+        ``close()`` of what is returned, the end of its ``with`` block, or that of the cluster.
+
+        The buttons that kill, freeze, cut off and heal nodes work for whoever opens its ``url``,
+        which holds a secret; others who find the port only look.
+
+        Raises:
+            BindError: The port is taken.
+            ConfigError: ``port`` is none, or this cluster was not started by this script: nodes
+                have pages of their own (``hustings node --http``).
+        """
+        from ..integrations.dashboard.server import LivePage
+
+        self._check_open()
+        return LivePage(self, port, buttons=buttons)
+
+    # --- members
+
+    def add_node(
+        self,
+        name: str | None = None,
+        *,
+        voter: bool = False,
+        position: Position = (0.0, 0.0),
+        slots: int | None = None,
+        labels: Mapping[str, str] | None = None,
+        resources: Mapping[str, float] | None = None,
+        idle: LoadSource | float | None = None,
+        load: LoadSource | float | Mapping[str, Any] | None = None,
+        timeout: Duration = 60.0,
+    ) -> LocalNode:
+        """Starts a node on this machine and joins it to this local cluster.
+
+        Args:
+            name: Unique in the cluster; the next free ``n1``, ``n2``, ... by default.
+            voter: It gets a vote, after it has caught up with the log; otherwise it is a worker.
+                An even number of voters is warned about.
+            position: Its coordinates.
+            slots: Callbacks it runs at once; as many as the first node by default.
+            labels: Its labels; none by default.
+            resources: What it offers besides slots; nothing by default.
+            idle: How idle it says it is, from 0 to 1; it measures by default.
+            load: Another name of ``idle``.
+            timeout: Seconds until it must be a member (and vote).
+
+        Raises:
+            ConfigError: A bad argument, a name in use, or an eighth voter.
+            WaitTimeoutError: It was not admitted (or given its vote) in time; it keeps trying.
+        """
+        self._check_open()
+        local = self._deployment
+        if not isinstance(local, LocalDeployment):
+            raise ConfigError(
+                "add_node: only a local cluster starts nodes; elsewhere run `hustings node --join`"
+            )
+        name = local.name_new_node(name)
+        given = choose_load("load", idle, load)
+        if given is not None and not isinstance(given, Mapping):
+            given = source_of("idle", given).for_node(len(local.local_nodes()))
+        options: dict[str, Any] = {
+            "name": name,
+            "data_dir": node_dir(local.data_dir, name),
+            "listen": "127.0.0.1:0",
+            "position": check_position(position),
+            "labels": check_labels(labels),
+            "resources": check_resources(resources, cpu=False),
+            "load": given,
+        }
+        if slots is not None:
+            options["slots"] = check_slots(slots)
+        fresh = local.add(options, voter)
+        local.wait_member(fresh, _seconds(timeout))
+        return fresh
+
+    def move(self, node: AnyNode, position: Position, *, timeout: Duration = 10.0) -> None:
+        """Change a member's position; its reach is measured again at once. Its tasks stay on it.
+        A restarted node returns to its initial position.
+
+        Args:
+            node: The node's name, id or address.
+            position: Two coordinates, or one on a line.
+            timeout: Seconds until that must be committed.
+
+        Raises:
+            ConfigError: No such member, or no such place.
+            NoQuorumError: No majority could commit the change.
+        """
+        self._check_open()
+        place = check_position(position)
+        self._client.move_member(self._resolve(node).id, place, _seconds(timeout))
+
+    def remove_node(
+        self, node: AnyNode, *, grace: Duration = 10.0, timeout: Duration = 30.0
+    ) -> None:
+        """Removes a member for good: it hands back its work and, if it leads, leadership; then
+        its vote and its name go. A node of a local cluster is ended as well.
+
+        Args:
+            node: The node's name, id or address; it may be dead.
+            grace: Seconds it may take to finish running tasks; what is left runs elsewhere.
+            timeout: Seconds until the removal must be committed.
+
+        Raises:
+            UnsafeMembershipChangeError: No voter would be left, or no reachable majority of them.
+            MembershipChangeInProgressError: Members change one at a time.
+            NoQuorumError: No majority could decide it.
+            ConfigError: No such member.
+        """
+        self._check_open()
+        grace, timeout = _seconds(grace, "grace"), _seconds(timeout)
+        found = self._resolve(node)
+        identity = found.id
+        odd = self._client.remove_member(identity, check_only=True, timeout=timeout)
+        if self._answers(identity) if isinstance(found, Member) else found.state == "running":
+            with contextlib.suppress(HustingsError):  # gone or not done: its tasks go elsewhere
+                self._client.drain_node(found.address, grace)
+        self._client.remove_member(identity, timeout=timeout)
+        if odd:
+            warnings.warn(odd, HustingsWarning, stacklevel=2)
+        self._deployment.forget(found)
+
+    def _answers(self, identity: str) -> bool:
+        return any(m.id == identity and m.alive for m in self.members())
+
+    def restart(self, node: AnyNode | None) -> LocalNode:
+        """Start a killed or stopped node again. Without a data directory it starts empty, under a
+        new id; a voter then returns when it votes again, unless faults prevent that."""
+        fresh = super().restart(node)
+        self._deployment.wait_restarted(fresh)
+        return fresh
+
+    # --- draining and handovers
+
+    def drain(self, node: AnyNode, timeout: Duration = 30.0) -> int:
+        """Has a node hand over its leadership and its unstarted work; returns how many tasks it
+        handed back."""
+        address = self._address_of(node)
+        return self._client.drain_node(address, _seconds(timeout))
+
+    def undrain(self, node: AnyNode, timeout: Duration = 10.0) -> None:
+        """Let a node take work again after :meth:`drain`."""
+        self._client.undrain(self._address_of(node), _seconds(timeout))
+
+    def restart_runners(self) -> int:
+        """Replaces the processes that run tasks by fresh ones on all nodes, so that they import
+        edited modules anew. Tasks that run finish first. Returns how many there were.
+
+        Raises:
+            HustingsError: A node did not answer.
+        """
+        self._check_open()
+        if self._shipping is not None:
+            self._shipping.read_again()
+        edits.accept()
+        if "_project_code" in vars(self):
+            self._project_code.sources.read_again()
+        living = [member for member in self.members() if member.alive]
+        return sum(self._client.restart_runners(member.address) for member in living)
+
+    def handover(self, to: AnyNode | None = None, timeout: Duration | None = None) -> str:
+        """Moves leadership to ``to``, or to the best other voter; returns the new leader's id. The
+        leader first waits for the callbacks of its leadership: for a minute, or for ``timeout``
+        less a second."""
+        current.exempt_callback()
+        if timeout is None:
+            self.wait_leader(5.0)
+            timeout = _HANDOVER_S
+        target = None if to is None else resolve_member(to, self.members()).id
+        return self._client.handover(target, _seconds(timeout))
+
+    # --- failed tasks
+
+    def failed(
+        self,
+        *tasks: AnyTask,
+        name: str | None = None,
+        key: str | None = None,
+        node: str | None = None,
+        since: When | None = None,
+        until: When | None = None,
+        limit: int = 1000,
+        timeout: Duration = 10.0,
+    ) -> FailedTasks:
+        """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
+        ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
+        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until)
+        rows, total, evicted = self._client.failed(asked, limit, True, _seconds(timeout))
+        found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
+        found.total, found.evicted = total, evicted
+        return found
+
+    def retry(
+        self,
+        *tasks: AnyTask,
+        name: str | None = None,
+        key: str | None = None,
+        node: str | None = None,
+        since: When | None = None,
+        until: When | None = None,
+        resume: bool = False,
+        timeout: Duration = 30.0,
+    ) -> list[_core.Future[Any]]:
+        """Runs failed tasks again, each as a new task with the same arguments and options:
+        ``tasks``, or all that fit the filters and were not run again before. Returns the futures of
+        the new ones. A task begins with its first step, or with ``resume`` at the one that failed.
+
+        Raises:
+            ConfigError: Neither tasks nor a filter was given.
+            HustingsError: One of ``tasks`` cannot be run again; the others are.
+        """
+        told, evicted = self._retry(
+            build_filter(map(self._id_bytes, tasks), name, key, node, since, until), timeout, resume
+        )
+        refused = [f"{task}: {why}" for task, _, why in told if why]
+        if refused and tasks:
+            raise HustingsError("; ".join(refused[:10]))
+        if refused:
+            text = f"retry(): {len(refused)} tasks cannot be run again, such as {refused[0]}"
+            warnings.warn(text, HustingsWarning, stacklevel=2)
+        if evicted:
+            warnings.warn(f"retry(): {describe_evicted(evicted)}", HustingsWarning, stacklevel=2)
+        new_ids = dict.fromkeys(new for _, new, _ in told if new)
+        return [self._client.future(task_id_bytes(new)) for new in new_ids]
+
+    def _retry(
+        self, asked: Mapping[str, Any], timeout: Duration, resume: bool = False
+    ) -> tuple[list[tuple[str | None, str | None, str]], int]:
+        """Return what became of each task, and how many were evicted before."""
+        if not asked:
+            raise ConfigError("retry: give tasks, name=, key=, node= or since=")
+        evicted = self._client.failed(dict(asked), 1, False, _seconds(timeout))[2]
+        return self._client.retry(dict(asked), _seconds(timeout), resume), evicted
+
+    def requeue(self, task: AnyTask, timeout: Duration = 10.0) -> bool:
+        """Ends the running attempt of a task, also in a frozen runner, and starts the task again,
+        on another node if there is one. That costs neither a retry nor crash budget. False if the
+        task has no attempt: it waits, or has finished.
+
+        Raises:
+            TaskNotFoundError: The cluster does not know the task.
+        """
+        return self._client.requeue(self._id_bytes(task), _seconds(timeout))
+
+    # --- names of nodes
+
+    def _resolve(self, node: AnyNode) -> LocalNode | Member:
+        """Look among this script's nodes first, which needs no leader."""
+        return self._faults.find(node) or resolve_member(node, self.members())
+
+    def _address_of(self, node: AnyNode) -> str:
+        return str((self._resolve(node) if isinstance(node, str) else node).address)
+
+    # --- flushing and closing
+
+    def flush(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
+        """Blocks until everything submitted so far is accepted, which is when a majority holds it.
+
+        Raises:
+            UnacceptedError: Tasks are still unaccepted after ``timeout`` seconds, or were refused
+                and the script has not read their futures; see its ``task_ids``.
+        """
+        self._check_open()
+        self._client.flush(_seconds(timeout))
+
+    async def flush_async(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
+        """:meth:`flush` for a coroutine."""
+        self._check_open()
+        await self._client.flush_async(_seconds(timeout))
+
+    def close(self, timeout: Duration | None = None) -> None:
+        """Disconnects, once everything submitted is accepted; the tasks go on. A local cluster
+        ends at once, and says how many tasks were unfinished. Safe to call twice, and from any
+        thread.
+
+        Args:
+            timeout: Seconds to wait for acceptance; ``None``: the ``close_timeout`` of
+                :meth:`connect`.
+
+        Raises:
+            UnacceptedError: Tasks were not accepted in time, or were refused and the script has not
+                read their futures; see its ``task_ids``. The connection is closed all the same.
+        """
+        self._shutdown.close(None if timeout is None else _seconds(timeout), reports=True)
+
+    async def close_async(self, timeout: Duration | None = None) -> None:
+        """Like :meth:`close`, but never blocks the event loop."""
+        await asyncio.to_thread(self.close, timeout)
+
+    def __enter__(self) -> Cluster:
+        self._check_open()
+        with current.lock:
+            self._entries += 1
+        current.entered.set((*current.entered.get(), self))
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if self._step_out():
+            self._leave(error)
+
+    async def __aenter__(self) -> Cluster:
+        return self.__enter__()
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if not self._step_out():
+            return
+        leaving = asyncio.ensure_future(asyncio.to_thread(self._leave, error))
+        try:
+            await asyncio.shield(leaving)
+        except asyncio.CancelledError:
+            # Nobody waits for the tasks any more.
+            if self._deployment.owns_nodes:
+                await asyncio.to_thread(self._shutdown.end, "cancelled")
+            raise
+
+    def _step_out(self) -> bool:
+        """Whether that was the last ``with`` of this cluster; a forked child has none."""
+        if self._pid != os.getpid():
+            return False
+        entered = list(current.entered.get())
+        if self in entered:
+            del entered[len(entered) - 1 - entered[::-1].index(self)]
+        current.entered.set(tuple(entered))
+        with current.lock:
+            self._entries -= 1
+            return self._entries <= 0
+
+    def _leave(self, error: BaseException | None) -> None:
+        self._shutdown.leave(error)
+
+    def _end_with_script(self) -> None:
+        if self._pid == os.getpid():
+            self._shutdown.end_with_script()
+
+    def __repr__(self) -> str:
+        if not self._open:
+            return f"Cluster({self.name!r}, closed)"
+        return f"Cluster({self.name!r}, {self._deployment.describe()})"
+
+    def _repr_html_(self) -> str:
+        if not self._open:
+            return html_table(repr(self), (), ())
+        now = self.snapshot()
+        header = ("node", "role", "state", "score", "queued", "running", "address")
+        rows: list[tuple[object, ...]] = []
+        for m in now.members:
+            leads = now.leader is not None and m.id == now.leader.id
+            role = "leader" if leads else "voter" if m.voter else "worker"
+            state = "alive" if m.alive else "gone"
+            state = "cut off" if not m.alive and self._faults.links.is_cut(m.name) else state
+            rows.append((m.name, role, state, m.score_text, m.queued, m.running, m.address))
+        broken = [str(fault) for fault in self.faults()]
+        rows += [("", "", "fault", text, "", "", "") for text in broken[:MAX_SHOWN]]
+        if len(broken) > MAX_SHOWN:
+            rows.append(("", "", "fault", f"... and {len(broken) - MAX_SHOWN} more", "", "", ""))
+        return html_table(f"Cluster {self.name}: term {now.term}, {now.quorum}", header, rows)
+
+
+def _shipment(files: object, ship_code: bool, *, has_script: bool) -> Shipment:
+    from .._serialization.shipping.shipment import Shipment
+
+    return Shipment(files, ship_code=bool(ship_code), has_script=has_script)
+
+
+def _close_namesake(name: str) -> None:
+    with current.lock:
+        namesake = current.open_clusters.get(name)
+    if namesake is not None:
+        namesake.close()
+
+
+def _free_name(name: str) -> str:
+    """Return ``name`` for an unnamed cluster, with a number if a cluster in use has it."""
+    me = threading.get_ident()
+    with current.lock:
+        used = {x.name for x in current.open_clusters.values() if x._entries or x._thread != me}
+    others = (f"{name}-{number}" for number in itertools.count(2))
+    return next(found for found in itertools.chain([name], others) if found not in used)
+
+
+def _seconds(timeout: Duration, name: str = "timeout") -> float:
+    Deadline(timeout, name)
+    return float(as_seconds(name, timeout))
+
+
+__all__ = ["Cluster", "Submission", "current_cluster"]

@@ -1,0 +1,58 @@
+"""How the options of a call by name combine with those that its function declares."""
+
+import pickle
+
+import pytest
+
+import hustings as hs
+from hustings.options import TaskOptions
+
+
+def fail():
+    raise ConnectionError(hs.get_context().attempt)
+
+
+@hs.task(name="declared.task", retries=2)
+def failing_task():
+    fail()
+
+
+@hs.workflow(name="declared.workflow", retries=2)
+def failing_workflow():
+    hs.get_context().step(fail)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    node = hs.Node("a", slots=1, tasks=[__name__])
+    node.register("object", failing_task)
+    node.register("reference", f"{__name__}:failing_task")
+    node.register("copy", hs.task(retries=2)(lambda: fail()))
+    node.task(name="decorated", retries=2)(fail)
+    with hs.Node.start_all([node]) as nodes:
+        yield nodes.cluster
+
+
+@pytest.mark.parametrize(
+    "name", ["declared.task", "declared.workflow", "object", "reference", "copy", "decorated"]
+)
+@pytest.mark.parametrize(
+    ("options", "attempts"), [({}, 3), ({"retries": 0}, 1), ({"retries": 1}, 2)]
+)
+def test_an_option_of_the_call_wins_and_otherwise_the_declared_one(
+    cluster, name, options, attempts
+):
+    error = cluster.options(own_options=True, **options).submit(name).exception(60)
+    assert error.args == (attempts,)
+
+
+def test_a_cluster_below_the_feature_level_accepts_the_zero_too():
+    config = hs.Config(limits=hs.Limits(feature_level=13))
+    with hs.Cluster.local(1, slots=1, tasks=[__name__], config=config) as cluster:
+        call = cluster.options(own_options=True, retries=0, task_id="one", cache="v1")
+        assert call.submit("declared.task").exception(60).args == (1,)
+
+
+def test_pickled_options_have_no_attribute_that_earlier_releases_lack():
+    options = TaskOptions().with_options({"retries": 0})
+    assert vars(pickle.loads(pickle.dumps(options))) == vars(TaskOptions())
