@@ -62,7 +62,11 @@ def begin() -> None:
     _descriptor = os.dup(2)
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
-    faulthandler.enable()
+    if sys.version_info >= (3, 14):
+        # The native frames would push the task's own output out of `limits.task_output_bytes`.
+        faulthandler.enable(c_stack=False)
+    else:
+        faulthandler.enable()
     logging.getLogger().setLevel(logging.INFO)
     _set_up_logging()
 

@@ -74,7 +74,7 @@ settings! {
         /// A handover needs a voter whose score is better by at least this much.
         pub(crate) handover_margin: f64 = 0.25, [0.0, f64::INFINITY],
             "how much better a voter must be; above 1 for the classic score only";
-        /// A leader hands over only if its score is below this value
+        /// A leader hands over only if its score is below this value for `handover_dwell`.
         pub(crate) handover_floor: f64 = 0.65, [0.0, f64::INFINITY],
             "the leader yields only below this score; above 1 for the classic score only";
         pub(crate) handover_dwell: Duration = s(5), [0.0, 3600.0], "how long it must stay so";
@@ -86,7 +86,8 @@ settings! {
         /// Raft as in its paper: a voter campaigns after a random silence between `suspicion_min` and `suspicion_max`.
         /// Scores do not decide who leads.
         pub plain: bool = false, [0.0, 1.0],
-            "Raft as in its paper: a random timeout between the two of suspicion; no ranks, no poll, no handover by score";
+            "Raft as in its paper: a random timeout between the two of suspicion; \
+             no ranks, no poll, no handover by score";
         /// Most voters of a group. Only a simulation changes it.
         pub max_voters: usize = crate::election::membership::MAX_VOTERS;
     }
@@ -109,8 +110,8 @@ settings! {
         /// Shortest time between two requests of an idle node for work.
         pub cooldown: Duration = ms(0), [0.0, 3600.0],
             "least time between two requests of one thief";
-        /// Smallest idle share of the CPU of a node that steals. The load of its own tasks counts as idle. At 0 a busy node
-        /// may steal too, but comes after idle ones.
+        /// Smallest idle share of the CPU of a node that steals. The load of its own tasks counts as idle. At 0 a busy
+        /// node may steal too, but comes after idle ones.
         pub(crate) cpu_floor: f64 = 0.0, [0.0, 1.0],
             "how idle a thief's CPU must be; 0: busy nodes steal too, after idle ones";
         pub batch: u32 = 64, [1.0, 1024.0], "most tasks moved by one steal";
@@ -225,14 +226,15 @@ settings! {
             "their bytes; a larger item travels in pieces";
         pub stream_idle: Duration = s(30), [5.0, DAY] NOT_SIMULATED,
             "how long a generator waits for a sign of its reader";
-        /// The highest feature level that this node reports. The cluster does not rise above it while the node is a member.
+        /// The highest feature level that this node reports. The cluster does not rise above it while the node is a
+        /// member.
         pub feature_level: u32 = LATEST_LEVEL, [1.0, LATEST_LEVEL as f64],
             "highest feature level this node admits to know; while it is a member, the cluster stays there";
-        /// Log entries after which a snapshot is taken and the log is purged, once they have at least half the size of the
-        /// snapshot.
+        /// Log entries after which a snapshot is taken and the log is purged, once they have at least half the size of
+        /// the snapshot.
         pub log_entries: u64 = 20_000, [100.0, 1e7], "log entries after which a snapshot is taken";
-        /// Bytes of log entries after which a snapshot is taken and the log is purged. A voter needs about twice this in
-        /// memory and on disk, plus the size of the state.
+        /// Bytes of log entries after which a snapshot is taken and the log is purged. A voter needs about twice this
+        /// in memory and on disk, plus the size of the state.
         pub log_bytes: u64 = 64 << 20, [65_536.0, 64.0 * GIB],
             "bytes of log entries after which a snapshot is taken";
     }

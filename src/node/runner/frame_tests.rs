@@ -1,8 +1,8 @@
 //! Checks the frames between node and runner: round trips, limits, and invalid data.
 
 use super::*;
-use hustings_core::ids::BlobId;
 use crate::runner::stream::FrameReader;
+use hustings_core::ids::BlobId;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use std::io::Read;

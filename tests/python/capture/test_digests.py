@@ -33,7 +33,7 @@ def stable(text):
 @pytest.mark.parametrize("text", ALL)
 def test_released_digests_are_those_of_the_release(text):
     if (known := RELEASED.get(sys.implementation.cache_tag)) is None:
-        pytest.skip("platform: released digests differ by Python, and none are recorded for it")
+        pytest.skip("Python version: no released digests are recorded for it")
     if text in LIBRARIES and any(version(x) != was for x, was in known["libraries"].items()):
         pytest.skip("platform: released digests were recorded with other versions of libraries")
     value = evaluate(text)

@@ -66,7 +66,6 @@ DIFFERENT = [
     ("step(f, np.arange(99_999))", "step(f, np.arange(99_999).clip(1))"),
     ("step(f, deep(50))", "step(f, deep(51))"),
     ("step(lambda: f(1, 2))", "step(lambda: f(2, 1))"),
-    ("step(lambda: f('a', 100))", "step(lambda: f('a', 200))"),
     ("step(lambda: f(1))", "step(lambda: f(2))"),
     ("step(lambda x=1: f(x))", "step(lambda x=2: f(x))"),
     ("(lambda x: step(lambda: x))(1)", "(lambda x: step(lambda: x))(2)"),
@@ -86,6 +85,18 @@ def test_two_versions_of_a_call(versions, stable, monkeypatch):
         monkeypatch.setitem(sys.modules, "deployed", module)
         exec(COMMON + source, vars(module))
     assert (made[1].difference(calls.Call.decode(made[0].encode())) is None) == (versions in EQUAL)
+
+
+def test_lambdas_are_compared_exactly_only_within_one_version_of_python(monkeypatch):
+    def step(fn):
+        return calls.of_function(True, "step", fn, (), {})
+
+    recorded = step(lambda: print("a", 100))
+    assert step(lambda: print("a", 200)).difference(recorded)
+    assert step(lambda: print(100, "a")).difference(recorded)
+    monkeypatch.setattr(calls, "_PYTHON", bytes([4, 0, 0]))
+    assert step(lambda: print("a", 200)).difference(recorded)
+    assert step(lambda: print(100, "a")).difference(recorded) is None
 
 
 def test_stored_digests_do_not_change():

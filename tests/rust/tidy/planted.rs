@@ -135,7 +135,11 @@ fn lines_have_a_bound() {
     refused("src/a.rs", &comment(121), "121 columns");
     refused("src/a.rs", &format!("const A: u8 = {};", "1".repeat(90)), "105 columns");
     accepted("src/lib.rs", &format!("// {}▶", "─".repeat(140)));
-    accepted("src/core/config/settings.rs", &format!("    setting!({}),", "x".repeat(140)));
+    refused(
+        "src/core/config/settings.rs",
+        &format!("    setting!({}),", "x".repeat(140)),
+        "columns",
+    );
 }
 
 #[test]

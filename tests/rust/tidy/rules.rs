@@ -296,9 +296,8 @@ fn columns(path: &str, text: &str) -> Vec<Breach> {
         let prose = ["//", "#"].iter().any(|mark| start.starts_with(mark));
         let literal = start.starts_with('"') || line.ends_with('\\');
         let limit = if prose || literal { PROSE_COLUMNS } else { COLUMNS };
-        // Rows of the table of settings and lines of diagrams cannot be wrapped.
-        let whole =
-            start.starts_with("setting!(") || (prose && line.contains(['─', '▶', '◀', '│']));
+        // Lines of diagrams cannot be wrapped.
+        let whole = prose && line.contains(['─', '▶', '◀', '│']);
         if width > limit && !whole {
             found.push(breach(path, n + 1, format!("{width} columns (at most {limit})")));
         }

@@ -69,7 +69,7 @@ def content_digest(value: Any, code: Code) -> bytes:
 
 def content_digests(value: Any, code: Code) -> tuple[bytes, bytes]:
     """Return that digest, by which earlier releases have stored results, and the stable one. They
-    differ only for the values in ``libraries``."""
+    differ only for flags, subclasses of sets, and the values in ``libraries``."""
     first = _Pass(code)
     found = first.digest(value)
     return found, _Pass(code, is_stable=True).digest(value) if first.needs_stable else found
@@ -169,9 +169,14 @@ class _KeyPickler(Pickler):
             return _described("ref", self._of_ref(obj if kind is parts.Ref else obj._ref))
         if isinstance(obj, enum.Enum):
             own = {name: x for name, x in vars(obj).items() if not name[0] == name[-1] == "_"}
-            return _described(kind, obj.name, obj.value, own)
+            # Python 3.10 has no name for a combination of flags.
+            self._pass.needs_stable |= isinstance(obj, enum.Flag)
+            return _described(kind, None if self._pass.is_stable else obj.name, obj.value, own)
         if isinstance(obj, (set, frozenset)):
-            return _described(kind, set(obj), obj.__reduce__()[2:], getattr(obj, "__dict__", None))
+            self._pass.needs_stable, state = True, obj.__reduce__()[2:]
+            # Python 3.10 has an empty dictionary where later versions have no state.
+            state = tuple(None if x == {} else x for x in state) if self._pass.is_stable else state
+            return _described(kind, set(obj), state, getattr(obj, "__dict__", None))
         if kind is object:
             return _described("sentinel", sentinel_name(obj))
         if kind in (typing.TypeVar, typing.ParamSpec):
