@@ -1,6 +1,7 @@
 """Stored digests never change, and stable ones are equal exactly for equal values."""
 
 import json
+import re
 import sys
 from importlib.metadata import version
 
@@ -110,6 +111,8 @@ def test_different_values_have_different_digests():
         ("pathlib.Path('/a/b')", "pathlib.Path('/a') / 'b'"),
         ("numpy.eye(300)", "numpy.eye(300).T"),
         ("{8, 0}", "{0, 8}"),
+        ("pyarrow.array(['b', ''])", "pyarrow.array(['a', 'b', '', 'c'])[1:3]"),
+        ("pyarrow.array([''])", "pyarrow.array(['a', ''])[1:]"),
         ("polars.DataFrame({'a': [2, None]})", "polars.DataFrame({'a': [1, None]}) + 1"),
         ("polars.Series([[2], None])", "polars.Series([[1], [2], None])[1:]"),
         (
@@ -129,3 +132,74 @@ def test_the_summary_of_a_table_changes_with_its_texts_and_names(table):
     first, again, *others = [Summary(x).digest for x in tables]
     assert first == again
     assert first not in others
+
+
+COLUMNS = [
+    *(
+        f"polars.Series([N, None]).cast(polars.{x})"
+        for x in (
+            "UInt64",
+            "Int128",
+            "Boolean",
+            "Float32",
+            "Time",
+            "Duration",
+            "Datetime",
+            "Decimal(9, 2)",
+        )
+    ),
+    *(
+        f"polars.Series(['N', None]).cast(polars.{x})"
+        for x in ("Categorical", "Binary", "Enum(['0', '1'])")
+    ),
+    "polars.Series([[N, 2], None], dtype=polars.Array(polars.Int8, 2))",
+    "polars.Series([[{'a': [N]}, None], [], None])",
+    *(
+        f"pyarrow.array([N, None], pyarrow.{x})"
+        for x in (
+            "timestamp('ns', 'UTC')",
+            "duration('ns')",
+            "time64('ns')",
+            "date32()",
+            "decimal128(9, 2)",
+        )
+    ),
+    *(
+        f"pyarrow.array(['N', None], pyarrow.{x})"
+        for x in ("string_view()", "binary(1)", "json_()", "dictionary('int8', 'string')")
+    ),
+    *(
+        f"pyarrow.array([[N], None], pyarrow.{x})"
+        for x in ("list_(pyarrow.int8(), 1)", "list_view(pyarrow.int8())")
+    ),
+    "pyarrow.array([[('a', N)], None], pyarrow.map_('string', 'int8'))",
+    "pyarrow.RunEndEncodedArray.from_arrays([2], [N])",
+    "pyarrow.UnionArray.from_sparse(pyarrow.array([0], 'int8'), [pyarrow.array([N])])",
+    "pyarrow.chunked_array([pyarrow.array([x]).dictionary_encode() for x in 'aN'])",
+    "pyarrow.record_batch({'a': [N], 'b': [None]})",
+    *(
+        f"pandas.Series([N, None], dtype={x!r})"
+        for x in (
+            "Sparse[float]",
+            "boolean",
+            "string",
+            "category",
+            "int8[pyarrow]",
+            "timedelta64[ns]",
+        )
+    ),
+    "pandas.interval_range(N, 3)",
+    "pandas.period_range('202N', periods=2, freq='D')",
+    "numpy.array(['N'], 'T')",
+    "numpy.array([([N, 2],)], [('a', 'i1', 2)])[0]",
+    "numpy.longdouble(N)",
+    "numpy.datetime64(N, 's')",
+    "numpy.rec.array([(N, 2)])",
+]
+
+
+@pytest.mark.parametrize("text", COLUMNS)
+def test_each_kind_of_column_counts_by_its_values(text):
+    first, again, other = (stable(re.sub(r"N(?!one)", x, text)) for x in "001")
+    assert first == again
+    assert set(first).isdisjoint(other)

@@ -7,6 +7,7 @@ digests depend on it, so a change needs a feature level.
 from __future__ import annotations
 
 import array
+import importlib
 import marshal
 import sys
 from collections.abc import Callable
@@ -72,6 +73,9 @@ def _of_polars(polars: Any, value: Any) -> Parts:
         lists = valid.arr.to_list() if name == "Array" else valid
         lengths = lists.list.len().cast(polars.Int64)
         parts = [getattr(kind, "size", None), lengths, lists.filter(lengths > 0).explode()]
+    elif name == "String":
+        joined = _in_slices(valid, lambda x: _condensed([x.str.join("").item()]))
+        parts = [valid.str.len_bytes().cast(polars.Int64), joined]
     elif kind.is_float() or kind.is_temporal() or name in ("Int8", "Int16", "Int32", "Int64"):
         numbers = valid.to_physical().cast(polars.Float64 if kind.is_float() else polars.Int64)
         parts = _in_slices(numbers, _polars_numbers)
@@ -110,6 +114,8 @@ def _of_arrow(arrow: Any, value: Any) -> Parts:
             parts = valid.flatten()
         elif hasattr(valid, "value_lengths") and not types.is_map(kind):
             parts = [valid.value_lengths(), valid.flatten()]
+        elif str(kind).removeprefix("large_") in ("string", "binary") and len(valid):
+            parts = _arrow_texts(valid.cast("large_binary"))
         elif types.is_primitive(kind) and len(valid):
             valid = valid.cast("uint8") if types.is_boolean(kind) else valid
             width = valid.type.bit_width // 8
@@ -120,6 +126,15 @@ def _of_arrow(arrow: Any, value: Any) -> Parts:
     except arrow.ArrowNotImplementedError:
         nulls, parts = None, value.to_pylist()
     return ["arrow array", str(kind), len(value), nulls, parts]
+
+
+def _arrow_texts(texts: Any) -> list[Any]:
+    """Return the lengths of these texts, and a hash of all their bytes."""
+    _, offsets, data = texts.buffers()
+    ends = memoryview(offsets.slice(8 * texts.offset, 8 * len(texts) + 8)).cast("q")
+    size = ends[-1] - ends[0]
+    lengths = importlib.import_module("pyarrow.compute").binary_length(texts)
+    return [lengths, size and _core.fingerprint(memoryview(data.slice(ends[0], size)).cast("B"))]
 
 
 def _in_slices(column: Any, convert: Callable[[Any], Any]) -> list[Any]:
