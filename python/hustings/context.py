@@ -80,7 +80,10 @@ class TaskContext:
     """The GPUs that the task was given for ``resources={"gpu": ...}``: their numbers on the node,
     or their names where ``CUDA_VISIBLE_DEVICES`` of the node has names. In a process the task sees
     only these, and libraries count them from 0."""
+    # The released constructor has `_seat` and `_started_at`, which nothing reads.
+    _seat: Any = field(default=None, repr=False, compare=False)
     _info: Attempt | dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    _started_at: float = field(default=0.0, repr=False, compare=False)
     _is_same_in_replays = True
 
     @property
