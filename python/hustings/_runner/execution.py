@@ -17,9 +17,10 @@ from typing import Any, cast
 from .. import _core
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
+from .._platform.allocator import reuse_large_blocks
 from .._serialization import attempts, edits, future_arguments, names, typed
 from .._serialization.names import NUMBERS, WORKFLOW_MARK
-from .._serialization.portable import load
+from .._serialization.portable import PortableFunction, load
 from ..errors import CancelledError, StreamUnreadError, TaskTimeoutError
 from . import failures, gpus, preemption
 from .answers import Answer, Returned
@@ -38,8 +39,42 @@ cluster: Any = None
 
 
 def decode(fn: Any, payload: Any, attempt: Attempt) -> Decoded:
-    """Return the call of an attempt."""
-    args, kwargs = _arguments_of(attempt, payload, fn)
+    """Return the call of an attempt, with the values of the tasks that it waited for. Runs the
+    initializer that comes with it."""
+    if isinstance(fn, PortableFunction):
+        attempt.packages = fn.packages
+        fn = fn.enter(attempt.shared)
+    if type(payload) is not bytes and attempt.thread_slot is None:
+        reuse_large_blocks()
+    codec, is_typed = attempt.codec, False
+    if codec == "pickle":
+        require_pickle("arguments")
+        args, kwargs = load(payload, attempt.shared)
+    elif codec == "safe":
+        attempt.function = fn
+        (args, kwargs), is_typed = typed.loads(payload)
+    else:
+        args, kwargs = attempts.decode_json_arguments(codec, payload)
+    if inputs := attempt.inputs:
+        values = []
+        for at, name, kind, body in inputs:
+            value, has_types = (
+                typed.loads(body) if kind == "safe" else (decode_value(kind, body), False)
+            )
+            values.append((at, name, value))
+            is_typed |= has_types
+        args, kwargs = future_arguments.put_values((tuple(args), kwargs), values)
+    if kwargs and _EXECUTOR_INITIALIZER in kwargs:
+        from .preparation import prepare_for
+
+        prepare_for(kwargs.pop(_EXECUTOR_INITIALIZER))
+    try:
+        args, kwargs = typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
+    except Exception as error:
+        if not attempt.is_workflow and type(getattr(fn, WORKFLOW_MARK, None)) is not str:
+            raise
+        attempt.unbuilt = error  # a workflow that has begun waits for fitting code
+        args, kwargs = (), {}
     if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
         fn = _as_workflow(fn, attempt)
     return fn, args, kwargs
@@ -126,7 +161,7 @@ def _answer_of(attempt: Attempt, value: Any, marks: int) -> Answer:
             body = typed.dumps_result(value, "result", payload_limit(), attempt)
         else:
             body = attempts.encode_result(codec, value, payload_limit(), "result")
-        return Returned(body, marks)
+        return tuple.__new__(Returned, (body, marks))  # its constructor is Python code
     except TaskTimeoutError:
         raise
     except Exception as exc:
@@ -151,40 +186,6 @@ def _flush_children(submitted_to: Any) -> None:
     while executors is not None and executors.unsent(submitted_to):
         _core.call_paused(functools.partial(time.sleep, 0.02))
     submitted_to.flush(_CHILDREN_TIMEOUT_S)
-
-
-def _arguments_of(attempt: Attempt, payload: Any, fn: Any) -> tuple[Any, dict[str, Any]]:
-    """The arguments of an attempt, with the values of the tasks that it waited for. Runs the
-    initializer that comes with them."""
-    codec, is_typed = attempt.codec, False
-    if codec == "pickle":
-        require_pickle("arguments")
-        args, kwargs = load(payload, attempt.shared)
-    elif codec == "safe":
-        attempt.function = fn
-        (args, kwargs), is_typed = typed.loads(payload)
-    else:
-        args, kwargs = attempts.decode_json_arguments(codec, payload)
-    if inputs := attempt.inputs:
-        values = []
-        for at, name, kind, body in inputs:
-            value, has_types = (
-                typed.loads(body) if kind == "safe" else (decode_value(kind, body), False)
-            )
-            values.append((at, name, value))
-            is_typed |= has_types
-        args, kwargs = future_arguments.put_values((tuple(args), kwargs), values)
-    if kwargs and _EXECUTOR_INITIALIZER in kwargs:
-        from .preparation import prepare_for
-
-        prepare_for(kwargs.pop(_EXECUTOR_INITIALIZER))
-    try:
-        return typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
-    except Exception as error:
-        if not attempt.is_workflow and type(getattr(fn, WORKFLOW_MARK, None)) is not str:
-            raise
-        attempt.unbuilt = error  # a workflow that has begun waits for fitting code
-        return (), {}
 
 
 def decode_value(codec: str, body: Any, expected: typed.Expected | None = None) -> Any:

@@ -12,9 +12,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from .._base.attempt import Attempt
 from .._base.seeds import ignoring_seeds
-from .._platform.allocator import reuse_large_blocks
 from .._serialization import names
 from .._serialization.names import find, unwrap
 from .._serialization.portable import PortableFunction, load
@@ -137,13 +135,3 @@ def _import_reference(name: str, reference: str) -> Any:
                 f"is {file} the same version on every node?"
             ) from None
     return found
-
-
-def enter(fn: Any, payload: Any, attempt: Attempt) -> Any:
-    """In a runner: return the function to call, with the globals that it was submitted with."""
-    if isinstance(fn, PortableFunction):
-        attempt.packages = fn.packages
-        fn = fn.enter(attempt.shared)
-    if type(payload) is not bytes:
-        reuse_large_blocks()
-    return fn

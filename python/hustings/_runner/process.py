@@ -60,7 +60,7 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
     own, is_unwanted = scope.Scope(attempt.concurrency > 0), False
     try:
         try:
-            decoded = execution.decode(loading.enter(fn, payload, attempt), payload, attempt)
+            decoded = execution.decode(fn, payload, attempt)
             running.in_process, attempt.host, attempt.started_at = attempt, _HOST, time.time()
             alarm.begin(attempt)
             begin_work()
@@ -85,8 +85,14 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
                 preemption.check()
                 preemption.attempt = None
             running.in_process = None
-            _flush()
-            process_state.restore()
+            # What a task prints shall be seen even if its runner is killed later.
+            for stream in (sys.stdout, sys.stderr):
+                try:
+                    stream.flush()
+                except Exception:  # a callback may have closed or replaced it
+                    continue
+            if process_state.changes:
+                process_state.restore()
     # SystemExit and KeyboardInterrupt end the attempt, not the runner.
     except BaseException as error:
         return failures.of_attempt(attempt, error)
@@ -133,15 +139,6 @@ def _encode_item(attempt: Attempt, value: Any, what: str = "result") -> bytes:
         return execution.encode_result(attempt.codec, value, what)
     preemption.check()
     return typed.dumps_result(value, what, payload_limit(), attempt)
-
-
-def _flush() -> None:
-    # What a task prints shall be seen even if its runner is killed later.
-    for stream in (sys.stdout, sys.stderr):
-        try:
-            stream.flush()
-        except Exception:  # a callback may have closed or replaced it
-            continue
 
 
 def provide(slots: int, gpus: str | None) -> None:

@@ -25,7 +25,7 @@ _set_timer, _set_alarm, _set_mask = signals.set_timer, signals.set_alarm, signal
 
 _TIMER, _HANDLER, _VARIABLE, _MASK = range(4)
 """The order in which changes are taken back: a signal that waits must find its old handler."""
-_changes: dict[tuple[int, Any], Callable[[], object]] = {}
+changes: dict[tuple[int, Any], Callable[[], object]] = {}
 """Changes of the present task to this process, each with the function that undoes it."""
 
 
@@ -40,8 +40,8 @@ def install() -> None:
 
 
 def _note(kind: int, name: Any, take_back: Callable[..., object], *arguments: Any) -> None:
-    if (kind, name) not in _changes and not _is_importing():
-        _changes[kind, name] = functools.partial(take_back, *arguments)
+    if (kind, name) not in changes and not _is_importing():
+        changes[kind, name] = functools.partial(take_back, *arguments)
 
 
 def _note_variable(change: Callable[..., None]) -> Callable[..., None]:
@@ -109,17 +109,16 @@ def _is_importing() -> bool:
 
 def restore() -> None:
     """Takes back what the task has changed."""
-    if _changes:
-        for _, take_back in sorted(_changes.items(), key=operator.itemgetter(0)):
-            take_back()
-        _changes.clear()
+    for _, take_back in sorted(changes.items(), key=operator.itemgetter(0)):
+        take_back()
+    changes.clear()
 
 
 def record() -> Callable[[], None]:
     """Returns a function that repeats the task's changes to folder, environment and handlers."""
     folder = os.getcwd()
-    variables = {key: os.environb.get(key) for kind, key in _changes if kind == _VARIABLE}
-    handlers = {number: signal.getsignal(number) for kind, number in _changes if kind == _HANDLER}
+    variables = {key: os.environb.get(key) for kind, key in changes if kind == _VARIABLE}
+    handlers = {number: signal.getsignal(number) for kind, number in changes if kind == _HANDLER}
 
     def repeat() -> None:
         os.chdir(folder)
@@ -136,4 +135,4 @@ def record() -> Callable[[], None]:
 
 def keep() -> None:
     """Keeps all changes made so far for the tasks that follow."""
-    _changes.clear()
+    changes.clear()

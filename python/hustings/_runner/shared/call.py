@@ -19,7 +19,7 @@ from ..._base import tracing
 from ..._base.attempt import Attempt
 from ..._serialization import names
 from ...errors import TooManyParentsError
-from .. import alarm, branches, execution, failures, loading, preemption, process
+from .. import alarm, branches, execution, failures, preemption, process
 from ..answers import Answer
 from ..interpreter import output
 from ..leftovers import scope, threads, variables
@@ -68,7 +68,6 @@ class Call:
     def begin(self, fn: Any, payload: Any) -> None:
         """Create its task."""
         try:
-            fn = loading.enter(fn, payload, self.attempt)
             decoded = execution.decode(fn, payload, self.attempt)
         except BaseException as error:
             return self._answer(failures.of_attempt(self.attempt, error))
