@@ -115,11 +115,11 @@ class ImportTimes:
 
 import_times = ImportTimes()
 sys.meta_path.insert(0, import_times)
-_imported: dict[str, tuple[ModuleSpec, int | None]] = {}
+_imported: dict[str, tuple[ModuleSpec, bytes | None]] = {}
 
 
-def imported_checksum(spec: ModuleSpec) -> int | None:
-    """Return the checksum of the source that a module was imported from; ``None`` if that was gone
+def imported_source(spec: ModuleSpec) -> bytes | None:
+    """Return the source that a module was imported from; ``None`` if that was gone
     at the first call. A reload gives a module a new spec."""
     if _imported.get(spec.name, (None,))[0] is not spec:
         found = None
@@ -129,7 +129,7 @@ def imported_checksum(spec: ModuleSpec) -> int | None:
             is_shipped = type(spec.loader).__module__.startswith("hustings.")
             is_newer = not is_shipped and status.st_ctime > import_times.of(spec.name)
             if not (is_newer or is_edited(spec) or _has_old_bytecode(spec, source, status)):
-                found = checksum(source)
+                found = source
         _imported[spec.name] = spec, found
     return _imported[spec.name][1]
 

@@ -15,7 +15,7 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from .._base.attempt import Attempt
-from .._inspect.modules import checksum, imported_checksum
+from .._inspect.modules import imported_source
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
 from .._serialization import edits, names
@@ -95,13 +95,12 @@ def require_same_files(name: str, content: Any) -> None:
 
 def _has_source(module: str, bundle: Bundle) -> bool:
     """Return True if this process has, or would import, the bundle's version of a module."""
-    wanted = checksum(bundle.source_of(module))
     with contextlib.suppress(ImportError, OSError, ValueError):
         spec = importlib.util.find_spec(module)
         if spec is not None and spec.origin is not None:
-            if module in sys.modules:
-                return imported_checksum(spec) == wanted
-            return checksum(Path(spec.origin).read_bytes()) == wanted
+            own = imported_source(spec) if module in sys.modules else Path(spec.origin).read_bytes()
+            # By lines, since Git on Windows changes their endings.
+            return own is not None and own.splitlines() == bundle.source_of(module).splitlines()
     return False
 
 

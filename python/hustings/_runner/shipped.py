@@ -12,7 +12,7 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from typing import Any
 
-from .._inspect.modules import checksum, imported_checksum, spec_of
+from .._inspect.modules import imported_source, spec_of
 from .._serialization.shipping.bundle import Bundle
 from . import host_files, preemption
 from .interpreter import process_state
@@ -145,5 +145,5 @@ def stale_modules(bundle: Bundle) -> Iterator[str]:
     """Yield the imported modules that were not imported from the bundle's sources."""
     for name in sorted(bundle.manifest.modules.keys() & sys.modules.copy().keys()):
         spec = spec_of(name)
-        if spec is None or imported_checksum(spec) != checksum(bundle.source_of(name)):
+        if spec is None or imported_source(spec) != bundle.source_of(name):
             yield name

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 
-from ..._inspect.modules import checksum, imported_checksum
+from ..._inspect.modules import checksum, imported_source
 
 NAME_BYTES, ENTRY_BYTES, HEAD_BYTES = 4, 8, 17
 COMPLETE, PARTIAL = b"c", b"p"
@@ -21,11 +21,7 @@ Elsewhere it belongs to the node, like an installed package."""
 
 def entry_of(name: str, source: str | bytes) -> bytes:
     """Return the entry of a module. Line endings do not count."""
-    return _entry(name, checksum(source))
-
-
-def _entry(name: str, of_source: int) -> bytes:
-    return b"".join(x.to_bytes(NAME_BYTES, "little") for x in (checksum(name), of_source))
+    return b"".join(checksum(x).to_bytes(NAME_BYTES, "little") for x in (name, source))
 
 
 _compared: dict[str, None] = {}
@@ -72,5 +68,5 @@ def _differs(name: str, listed: bytes, reloaded: Mapping[str, str]) -> bool:
         return False
     if name in reloaded:
         return entry_of(name, reloaded[name]) not in entries
-    _compared[name], found = None, imported_checksum(spec)
-    return found is None or _entry(name, found) not in entries
+    _compared[name], found = None, imported_source(spec)
+    return found is None or entry_of(name, found) not in entries
