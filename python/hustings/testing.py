@@ -261,7 +261,7 @@ class InlineCluster(BaseCluster):
 
 
 class _ThreadSlot:
-    """What a task that runs on the spot may ask and tell; see ``threads.ThreadSlot``."""
+    """The host of an inline attempt; see ``threads.ThreadSlot``."""
 
     name = node = "inline"
     seq = 0

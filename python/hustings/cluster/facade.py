@@ -96,7 +96,7 @@ MAX_SHOWN = 12
 CLOSE_TIMEOUT_S = 60.0
 """How long a connection that is closed waits for the acceptance of what was submitted."""
 ON_EXIT = ("finish", "cancel")
-"""What becomes of unfinished tasks at the end of a local cluster's ``with``."""
+"""The choices for unfinished tasks at the end of a local cluster's ``with``."""
 UNNAMED = "local"
 """The name of a local cluster that was given none."""
 _CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
@@ -831,7 +831,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """Serves the live view on this machine, at ``port`` of 127.0.0.1 (0: a free one), until
         ``close()`` of what is returned, the end of its ``with`` block, or that of the cluster.
 
-        The buttons that kill, freeze, cut off and heal nodes work for whoever opens its ``url``,
+        The buttons that kill, freeze, cut off and heal nodes work for anyone with its ``url``,
         which holds a secret; others who find the port only look.
 
         Raises:

@@ -69,7 +69,7 @@ _INHERITED = (
 
 
 def default_name(tls: str | None) -> str:
-    """That of the certificate, else one of this process."""
+    """Return the certificate's name, or else one made of the host and the process id."""
     if tls is not None:
         return certs.read(tls).name
     return f"{socket.gethostname().split('.')[0]}-{os.getpid()}"
@@ -143,11 +143,11 @@ class Node(FixedIdle):
     or asks to become a voter with ``voter=True``. With neither it founds a cluster of its own, and
     warns. ``advertise``: the ``HOST:PORT`` under which the others reach the node, where that is not
     where it listens: behind a port mapping, or with ``listen="0.0.0.0:7400"``. ``allow_faults``:
-    whoever can reach it may break its links and its clock (``Cluster.partition`` and so on).
+    any client may break its links and its clock (``Cluster.partition`` and so on).
 
     ``listen_clients``: a listener of their own for clients, so that a firewall can part them from
-    the nodes. Then ``listen`` is for nodes alone, and each listener sends whoever belongs to the
-    other there. ``advertise_clients`` is to it what ``advertise`` is to ``listen``.
+    the nodes. Then ``listen`` is for nodes alone, and each listener redirects the callers of the
+    other. ``advertise_clients`` is to it what ``advertise`` is to ``listen``.
 
     ``tasks``: modules that set an application up and hold its tasks, or import them. The node
     registers these tasks, and its runners import the modules before anything else.
@@ -756,7 +756,7 @@ class Node(FixedIdle):
 
     @property
     def events(self) -> EventLog:
-        """What happened on this node."""
+        """The events of this node."""
         return NodeGroup([self]).events
 
     @property

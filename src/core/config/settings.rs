@@ -36,7 +36,7 @@ settings! {
         /// Greatest distance at which the leader may assign tasks; infinite by default.
         pub assign_reach: f64 = f64::INFINITY, [0.001, f64::INFINITY],
             "how far the leader may assign";
-        /// What happens to a task that only nodes beyond `assign_reach` could run.
+        /// The policy for a task that only nodes beyond `assign_reach` could run.
         pub(crate) out_of_reach: OutOfReach = OutOfReach::Wait;
         /// If true, idempotent tasks that take too long get a copy on another node.
         pub(crate) speculate: bool = true, [0.0, 1.0],
