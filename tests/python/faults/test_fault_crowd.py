@@ -77,7 +77,8 @@ def test_a_client_that_reads_nothing_costs_nobody_else_anything(
     tmp_path: Path, record_property: Any
 ) -> None:
     with (
-        voters(tmp_path, slots=2) as group,
+        # The freed pages that mimalloc keeps vary by more than a copy of all results, and would hide one.
+        voters(tmp_path, slots=2, environment={"HUSTINGS_MALLOC": "system"}) as group,
         hs.Cluster.connect(*group.places, timeout=60) as client,
     ):
         eventually(lambda: whole(client), 60)
@@ -98,8 +99,8 @@ def test_a_client_that_reads_nothing_costs_nobody_else_anything(
             record_property("others_p99_ms", round(sorted(trips)[98] * 1e3, 1))
             grown = max(rss_mib(pid) - mib for pid, mib in before.items())
             record_property("node_grew_mib", round(grown, 1))
-            # Once as state, and not again for each message that it does not take.
-            assert grown < 5 * RESULTS * RESULT_BYTES / 2**20
+            # As state and in the log, and not again for each message that it does not take.
+            assert grown < 3.5 * RESULTS * RESULT_BYTES / 2**20
             slow.send_signal(signal.SIGCONT)
             assert slow.wait(100) == 0
         finally:
