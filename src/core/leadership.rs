@@ -12,9 +12,9 @@
 //! All times are of a clock that runs through pauses of the process and of the machine.
 
 use crate::MonotonicTime;
+use crate::convert::Convert;
 use crate::election::answers::majority_time;
 use crate::ids::{NodeId, Term};
-use crate::proto as pb;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,15 +33,9 @@ pub struct LeaseRecord {
     pub length_ms: u64,
 }
 
+record! { LeaseRecord = pb::LeaseRecord { token, length_ms } }
+
 impl LeaseRecord {
-    pub(crate) fn from_proto(pb::LeaseRecord { token, length_ms }: pb::LeaseRecord) -> Self {
-        LeaseRecord { token, length_ms }
-    }
-
-    pub(crate) fn to_proto(self) -> pb::LeaseRecord {
-        pb::LeaseRecord { token: self.token, length_ms: self.length_ms }
-    }
-
     fn length(self) -> Duration {
         Duration::from_millis(self.length_ms)
     }

@@ -1,6 +1,9 @@
 //! The decisions of a node, as pure functions of `(now, event)`: no clock, socket, thread, file, process or Python.
 #![forbid(unsafe_code)]
 
+#[macro_use]
+mod convert;
+
 pub mod batching;
 pub mod client;
 pub mod config;
@@ -28,6 +31,8 @@ pub mod trace;
 pub mod values;
 mod work;
 pub mod worker;
+
+pub use convert::{Convert, Keep};
 
 /// Microseconds since this process started, monotonic. Never compared between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

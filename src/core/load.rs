@@ -1,5 +1,7 @@
 //! The load that a node measures, and its position.
 
+use crate::proto as pb;
+
 /// One sample of a node's resources. Ratios are in [0, 1]; 1 means idle or plenty.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
@@ -18,6 +20,25 @@ pub struct Load {
     /// Share of the CPU that this node's own tasks use. It counts as idle when the node asks for work, and is not sent
     /// to other nodes.
     pub tasks_cpu: f64,
+}
+
+impl Load {
+    pub fn to_proto(self) -> pb::Load {
+        let Load { cpu_available, memory_available, uptime_s, synthetic, .. } = self;
+        pb::Load { cpu_available, memory_available, uptime_s, synthetic }
+    }
+
+    /// Invalid ratios become 0.
+    pub fn from_proto(load: pb::Load) -> Self {
+        let within = |x: f64, most| if x.is_finite() { x.clamp(0.0, most) } else { 0.0 };
+        Load {
+            cpu_available: within(load.cpu_available, 1.0),
+            memory_available: within(load.memory_available, 1.0),
+            uptime_s: within(load.uptime_s, f64::MAX),
+            synthetic: load.synthetic,
+            ..Load::default()
+        }
+    }
 }
 
 /// Position of a node. Distances only affect tasks.

@@ -3,17 +3,20 @@
 //!
 //! Elections have their own messages in [`crate::election`], because a heartbeat must never wait behind tasks.
 
+use crate::convert::Convert;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::load::{Load, Position};
-use crate::proto::DiagnosisKind;
+use crate::proto as pb;
 use crate::record::Record;
 use crate::registry::Registry;
 use crate::state::active::Holder;
 use crate::state::command::{Batch, Command, Function, Member, Outcome, Released, TaskSpec};
 use crate::task::Limit;
+use crate::task::task_id;
 pub use crate::task::{Assignment, Ended};
 use crate::values::{ValueChange, ValueStatus};
 use bytes::Bytes;
+use pb::DiagnosisKind;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -296,9 +299,9 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    pub fn into_proto(self) -> crate::proto::Diagnosis {
+    pub fn into_proto(self) -> pb::Diagnosis {
         let task_id = crate::task::id_bytes(self.task.to_bytes());
-        crate::proto::Diagnosis { task_id, kind: self.kind as i32, text: self.text }
+        pb::Diagnosis { task_id, kind: self.kind as i32, text: self.text }
     }
 }
 
@@ -511,6 +514,28 @@ pub struct NodeStatus {
     pub certificate_expires_s: u64,
 }
 
+record! {
+    NodeStatus = pb::NodeStatus {
+        score, queued, runners, running, paused, starting, draining, certificate_expires_s, progress
+    }
+    write(it) {
+        load: Some(it.load.to_proto()),
+        values: (it.values != ValueStatus::default()).then(|| it.values.to_proto())
+    }
+    read(it, keep) {
+        load: Load::from_proto(it.load.unwrap_or_default()),
+        values: ValueStatus::from_proto(it.values.unwrap_or_default())?,
+        round_trip: Duration::ZERO
+    }
+}
+
+// The progress of an attempt. Invalid numbers become 0, and a long note is cut.
+convert! {
+    (TaskId, FencingToken, Progress) = pb::Progress,
+    |(task, token, it)| pb::Progress { task_id: task.write(), token: token.0, ..it.write() },
+    |it, _| Ok((task_id(&it.task_id)?, FencingToken(it.token), Progress::from_proto(it)))
+}
+
 impl NodeStatus {
     /// The running tasks that are not [`NodeStatus::starting`].
     pub(crate) fn started(&self) -> impl Iterator<Item = TaskId> {
@@ -535,7 +560,7 @@ impl Progress {
     const MAX_NOTE: usize = 1_024;
 
     /// Brings the numbers and the note within their bounds.
-    pub fn from_proto(progress: crate::proto::Progress) -> Self {
+    pub fn from_proto(progress: pb::Progress) -> Self {
         let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
         let mut note = progress.note;
         note.truncate(
@@ -544,9 +569,9 @@ impl Progress {
         Progress { done: number(progress.done), total: number(progress.total), note }
     }
 
-    pub fn into_proto(self) -> crate::proto::Progress {
+    pub fn into_proto(self) -> pb::Progress {
         let Progress { done, total, note } = self;
-        crate::proto::Progress { done, total, note, ..Default::default() }
+        pb::Progress { done, total, note, ..Default::default() }
     }
 }
 

@@ -3,6 +3,7 @@
 use super::connection::Connection;
 use super::table::{Entry, Stage};
 use super::{Effect, Future, Session, Settled, wire};
+use crate::convert::Convert;
 use crate::error::Error;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::Progress;
@@ -113,7 +114,7 @@ impl<F: Future> Session<F> {
             return self.on_unknown(id);
         }
         // Skip outcomes of a kind that this version does not know; a newer client may ask for them.
-        let Ok(outcome) = Outcome::from_proto(message.result) else { return };
+        let Ok(outcome) = Outcome::read(message.result, None) else { return };
         let blob = if let Outcome::Value(Payload { blob, .. }) = outcome { blob } else { None };
         let (attempts, node, output) = (message.attempts, NodeId(message.node), message.output);
         let settled = Settled::Outcome { outcome, attempts, node, output };

@@ -87,7 +87,7 @@ fn an_answer_that_its_outcome_overtook_is_not_taken_for_the_next_submission() {
 #[test]
 fn a_second_copy_of_an_outcome_does_not_settle_another_call_with_its_id() {
     let outcome = || {
-        let result = Some(crate::task::Outcome::Cancelled.to_proto());
+        let result = crate::Convert::write(&crate::task::Outcome::Cancelled);
         let outcome = pb::Outcome { task_id: wire::id_bytes(ID), result, ..Default::default() };
         Event::Outcomes(pb::OutcomesResponse { outcomes: vec![outcome], ..Default::default() })
     };

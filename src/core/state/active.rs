@@ -1,10 +1,11 @@
 //! Unfinished tasks, and counters of finished ones.
 
 use super::history::{Step, StepKind, TaskHistory};
-use super::messages::{Keep, ids_from_proto, ids_to_proto, keep_arguments};
+use crate::Keep;
+use crate::convert::Convert;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::proto as pb;
-use crate::task::{TaskSpec, id_bytes};
+use crate::task::TaskSpec;
 use bytes::Bytes;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -54,6 +55,26 @@ pub struct Activity {
     /// A failure that the history does not show: of the step that waits for its retry, or of the task that this one
     /// runs again.
     pub(crate) other_failure: Option<FailedOn>,
+}
+
+record! {
+    Activity = pb::UnfinishedTask {
+        holder, copy, attempts as attempt, steals, deaths, joined, failures, crashes, reported,
+        output, polls, is_suspended
+    }
+    write(it) {
+        replaced_task: it.replaced.as_ref().map(|it| it.0).write(),
+        replaced_node: it.replaced.as_ref().map(|it| it.1).write(),
+        failed_node: it.other_failure.map(|it| it.node).write(),
+        failed_ms: it.other_failure.map_or(0, |it| it.at_ms);
+        ..Default::default()
+    }
+    read(it, keep) {
+        replaced: TaskId::from_bytes(&it.replaced_task)
+            .map(|id| Box::new((id, NodeId(it.replaced_node)))),
+        other_failure: (it.failed_node != 0)
+            .then_some(FailedOn { node: NodeId(it.failed_node), at_ms: it.failed_ms })
+    }
 }
 
 /// Where a task has failed.
@@ -150,15 +171,7 @@ pub struct Counters {
     pub duplicates: u64,
 }
 
-impl Holder {
-    pub(super) fn to_proto(self) -> pb::Holder {
-        pb::Holder { node: self.node.0, token: self.token.0, attempt: self.attempt }
-    }
-
-    pub(super) fn from_proto(pb::Holder { node, token, attempt }: pb::Holder) -> Self {
-        Holder { node: NodeId(node), token: FencingToken(token), attempt }
-    }
-}
+record! { Holder = pb::Holder { node, token, attempt } }
 
 impl ActiveTask {
     /// The `number`th task, which is accepted at `at_ms`.
@@ -176,62 +189,26 @@ impl ActiveTask {
 
     pub(super) fn to_proto(&self) -> pb::UnfinishedTask {
         pb::UnfinishedTask {
-            task: Some(self.spec.to_proto()),
-            holder: self.holder.map(Holder::to_proto),
-            copy: self.copy.map(Holder::to_proto),
-            attempts: self.attempt,
-            steals: self.steals,
-            history: Some(self.story.to_proto()),
+            task: self.spec.write(),
+            history: self.story.write(),
             ready_ms: self.ready_ms,
-            deaths: self.deaths.clone(),
-            joined: ids_to_proto(&self.joined),
-            failures: self.failures,
-            crashes: self.crashes,
-            reported: self.reported.0,
-            output: self.output.clone(),
             fingerprint: self.fingerprint,
-            steps: Vec::new(),
-            polls: self.polls,
-            is_suspended: self.is_suspended,
             number: self.number,
-            replaced_task: self
-                .replaced
-                .as_ref()
-                .map(|it| id_bytes(it.0.to_bytes()))
-                .unwrap_or_default(),
-            replaced_node: self.replaced.as_ref().map_or(0, |it| it.1.0),
-            failed_node: self.other_failure.map_or(0, |it| it.node.0),
-            failed_ms: self.other_failure.map_or(0, |it| it.at_ms),
+            ..self.activity.get().to_proto()
         }
     }
 
-    pub(super) fn from_proto(task: pb::UnfinishedTask, keep: Keep<'_>) -> Result<Self, String> {
-        let spec = TaskSpec::from_proto(task.task.ok_or("unfinished.task: missing")?);
-        let mut spec = spec.map_err(|(_, text)| text)?;
-        keep_arguments(&mut spec, keep);
-        let activity = Activity {
-            holder: task.holder.map(Holder::from_proto),
-            copy: task.copy.map(Holder::from_proto),
-            attempt: task.attempts,
-            steals: task.steals,
-            deaths: task.deaths,
-            joined: ids_from_proto(&task.joined)?,
-            failures: task.failures,
-            crashes: task.crashes,
-            reported: FencingToken(task.reported),
-            output: keep(&task.output),
-            polls: task.polls,
-            is_suspended: task.is_suspended,
-            replaced: TaskId::from_bytes(&task.replaced_task)
-                .map(|id| Box::new((id, NodeId(task.replaced_node)))),
-            other_failure: (task.failed_node != 0)
-                .then_some(FailedOn { node: NodeId(task.failed_node), at_ms: task.failed_ms }),
-        };
+    pub(super) fn from_proto(mut task: pb::UnfinishedTask, keep: Keep<'_>) -> Result<Self, String> {
+        let spec = read!(task, task.task.take(), Some(keep));
+        let story = TaskHistory::from_proto(task.history.take().unwrap_or_default())?;
+        let pb::UnfinishedTask { ready_ms, fingerprint, number, .. } = task;
+        let activity = Activity::read(task, Some(keep))?;
+        let activity = LazyActivity((activity != NO_ACTIVITY).then(|| Box::new(activity)));
         Ok(ActiveTask {
-            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
-            ready_ms: task.ready_ms,
-            activity: LazyActivity((activity != NO_ACTIVITY).then(|| Box::new(activity))),
-            ..ActiveTask::new(Arc::new(spec), task.fingerprint, task.number, 0)
+            story,
+            ready_ms,
+            activity,
+            ..ActiveTask::new(spec, fingerprint, number, 0)
         })
     }
 
@@ -324,44 +301,16 @@ impl ActiveTask {
     }
 }
 
+record! {
+    Counters = pb::Counters {
+        accepted, succeeded, failed, cancelled, expired, lost, retries, reassigned, steals, copies,
+        copies_first, late_completions, duplicates
+    }
+    write(it) { pending: 0, assigned: 0, delayed: 0, blocked: 0 }
+    read(it, keep) {}
+}
+
 impl Counters {
-    pub(super) fn to_proto(self) -> pb::Counters {
-        pb::Counters {
-            accepted: self.accepted,
-            succeeded: self.succeeded,
-            failed: self.failed,
-            cancelled: self.cancelled,
-            expired: self.expired,
-            lost: self.lost,
-            retries: self.retries,
-            reassigned: self.reassigned,
-            steals: self.steals,
-            copies: self.copies,
-            copies_first: self.copies_first,
-            late_completions: self.late_completions,
-            duplicates: self.duplicates,
-            ..pb::Counters::default()
-        }
-    }
-
-    pub(super) fn from_proto(counters: &pb::Counters) -> Self {
-        Counters {
-            accepted: counters.accepted,
-            succeeded: counters.succeeded,
-            failed: counters.failed,
-            cancelled: counters.cancelled,
-            expired: counters.expired,
-            lost: counters.lost,
-            retries: counters.retries,
-            reassigned: counters.reassigned,
-            steals: counters.steals,
-            copies: counters.copies,
-            copies_first: counters.copies_first,
-            late_completions: counters.late_completions,
-            duplicates: counters.duplicates,
-        }
-    }
-
     pub fn finished(&self) -> u64 {
         self.succeeded + self.failed + self.cancelled + self.expired + self.lost
     }

@@ -386,7 +386,10 @@ pub struct Member {
 impl Default for Member {
     /// A node with one slot.
     fn default() -> Self {
-        Member { slots: 1, ..Member::from_proto(Default::default()) }
+        let Ok(empty) = Member::from_proto(Default::default()) else {
+            unreachable!("no field is checked")
+        };
+        Member { slots: 1, ..empty }
     }
 }
 

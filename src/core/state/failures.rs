@@ -8,13 +8,13 @@ use super::command::Rules;
 use super::evictions::{Evicted, EvictionOrder, Evictions};
 use super::retention::Done;
 use super::snapshot::Records;
+use crate::convert::Convert;
 use crate::ids::{FunctionHash, TaskId};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
 use crate::shared_map::SharedMap;
-use crate::task::{Limit, Payload, TaskSpec, id_bytes, task_id};
+use crate::task::{Limit, Payload, TaskSpec};
 use crate::values::table::{Use as ValueUse, ValueTable};
-use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -64,6 +64,14 @@ pub struct Failures {
     pub(super) evictions: Evictions,
 }
 
+record! {
+    FailedTask = pb::KeptFailure {
+        finished as done, task as spec, has_arguments, node_name, retried_as, is_resumable
+    }
+    write(it) { newest_limit: None }
+    read(it, keep) {}
+}
+
 impl FailedTask {
     /// When the task failed, by the clock of the log.
     fn at_ms(&self) -> u64 {
@@ -86,41 +94,16 @@ impl FailedTask {
         let missing = inputs.filter(|(_, input)| !input.has_come && !input.is_order_only());
         missing.map(|(at, input)| (input.task, self.spec.id, at))
     }
-
-    fn to_proto(&self, newest_limit: Option<Arc<Limit>>) -> pb::KeptFailure {
-        pb::KeptFailure {
-            is_resumable: self.is_resumable,
-            newest_limit: newest_limit.map(|limit| limit.to_proto()),
-            finished: Some(self.done.to_proto()),
-            task: Some(self.spec.to_proto()),
-            has_arguments: self.has_arguments,
-            node_name: self.node_name.clone(),
-            retried_as: self.retried_as.map_or_else(Bytes::new, |id| id_bytes(id.to_bytes())),
-        }
-    }
-
-    fn from_proto(kept: pb::KeptFailure) -> Result<Self, String> {
-        let spec = TaskSpec::from_proto(kept.task.ok_or("failure.task: missing")?);
-        let retried_as = (!kept.retried_as.is_empty()).then(|| task_id(&kept.retried_as));
-        Ok(FailedTask {
-            done: Arc::new(Done::from_proto(
-                kept.finished.ok_or("failure.finished: missing")?,
-                &Bytes::copy_from_slice,
-            )?),
-            spec: Arc::new(spec.map_err(|(_, text)| text)?),
-            has_arguments: kept.has_arguments,
-            node_name: kept.node_name,
-            retried_as: retried_as.transpose()?,
-            is_resumable: kept.is_resumable,
-        })
-    }
 }
 
 impl Failures {
     pub(super) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
         self.tasks.values().try_for_each(|task| {
             let limit = task.spec.limit.as_ref().map(|limit| self.newest_limit(limit));
-            records.put(Record::Failed(task.to_proto(limit)))
+            records.put(Record::Failed(pb::KeptFailure {
+                newest_limit: limit.write(),
+                ..task.to_proto()
+            }))
         })
     }
 
@@ -130,8 +113,8 @@ impl Failures {
         mut kept: pb::KeptFailure,
         function_bytes: impl Fn(FunctionHash) -> u64,
     ) -> Result<(), String> {
-        let limit = kept.newest_limit.take().map(Limit::from_proto);
-        let task = FailedTask::from_proto(kept)?;
+        let limit = kept.newest_limit.take().map(Limit::from_proto).transpose()?;
+        let task = FailedTask::read(kept, Some(&bytes::Bytes::copy_from_slice))?;
         let bytes = function_bytes(task.spec.function.hash);
         self.insert(task, bytes);
         limit.into_iter().for_each(|limit| self.note_limit(&Arc::new(limit)));

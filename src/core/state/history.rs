@@ -1,7 +1,7 @@
 //! The history of one task, of bounded length. It is kept with the outcome.
 
+use crate::convert::Convert;
 use crate::ids::NodeId;
-use crate::proto as pb;
 
 /// Steps kept of one task: the first and the last ones.
 pub const MAX_STEPS: usize = 32;
@@ -64,52 +64,14 @@ pub enum StepKind {
     Requeued,
 }
 
+choice! {
+    StepKind = pb::TaskStepKind {
+        Assigned, Stolen, Failed, TimedOut, Crashed, HandedBack, NodeLost, Replaced, Copied,
+        NotLoaded, Suspended, Cached, SignalsDropped, Paused, Requeued, MatchedByPosition
+    }
+}
+
 impl StepKind {
-    fn to_proto(self) -> pb::TaskStepKind {
-        match self {
-            StepKind::Assigned => pb::TaskStepKind::Assigned,
-            StepKind::Stolen => pb::TaskStepKind::Stolen,
-            StepKind::Failed => pb::TaskStepKind::Failed,
-            StepKind::TimedOut => pb::TaskStepKind::TimedOut,
-            StepKind::Crashed => pb::TaskStepKind::Crashed,
-            StepKind::HandedBack => pb::TaskStepKind::HandedBack,
-            StepKind::NodeLost => pb::TaskStepKind::NodeLost,
-            StepKind::Replaced => pb::TaskStepKind::Replaced,
-            StepKind::Copied => pb::TaskStepKind::Copied,
-            StepKind::NotLoaded => pb::TaskStepKind::NotLoaded,
-            StepKind::Suspended => pb::TaskStepKind::Suspended,
-            StepKind::Cached => pb::TaskStepKind::Cached,
-            StepKind::SignalsDropped => pb::TaskStepKind::SignalsDropped,
-            StepKind::Paused => pb::TaskStepKind::Paused,
-            StepKind::Requeued => pb::TaskStepKind::Requeued,
-            StepKind::MatchedByPosition => pb::TaskStepKind::MatchedByPosition,
-        }
-    }
-
-    fn from_proto(kind: pb::TaskStepKind) -> Result<Self, String> {
-        Ok(match kind {
-            pb::TaskStepKind::Assigned => StepKind::Assigned,
-            pb::TaskStepKind::Stolen => StepKind::Stolen,
-            pb::TaskStepKind::Failed => StepKind::Failed,
-            pb::TaskStepKind::TimedOut => StepKind::TimedOut,
-            pb::TaskStepKind::Crashed => StepKind::Crashed,
-            pb::TaskStepKind::HandedBack => StepKind::HandedBack,
-            pb::TaskStepKind::NodeLost => StepKind::NodeLost,
-            pb::TaskStepKind::Replaced => StepKind::Replaced,
-            pb::TaskStepKind::Copied => StepKind::Copied,
-            pb::TaskStepKind::NotLoaded => StepKind::NotLoaded,
-            pb::TaskStepKind::Suspended => StepKind::Suspended,
-            pb::TaskStepKind::Cached => StepKind::Cached,
-            pb::TaskStepKind::SignalsDropped => StepKind::SignalsDropped,
-            pb::TaskStepKind::Paused => StepKind::Paused,
-            pb::TaskStepKind::Requeued => StepKind::Requeued,
-            pb::TaskStepKind::MatchedByPosition => StepKind::MatchedByPosition,
-            pb::TaskStepKind::Unspecified => {
-                return Err("a step of a task's history is of a later version".into());
-            }
-        })
-    }
-
     /// The word shown to people.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -133,34 +95,10 @@ impl StepKind {
     }
 }
 
+record! { Step = pb::TaskStep { at_ms, node, attempt, kind } }
+record! { TaskHistory = pb::TaskHistory { submitted_ms, steps, skipped } }
+
 impl TaskHistory {
-    pub(super) fn to_proto(&self) -> pb::TaskHistory {
-        let step = |step: &Step| pb::TaskStep {
-            at_ms: step.at_ms,
-            node: step.node.0,
-            attempt: step.attempt,
-            kind: step.kind.to_proto() as i32,
-        };
-        pb::TaskHistory {
-            submitted_ms: self.submitted_ms,
-            steps: self.steps.iter().map(step).collect(),
-            skipped: self.skipped,
-        }
-    }
-
-    pub(super) fn from_proto(history: pb::TaskHistory) -> Result<Self, String> {
-        let step = |step: &pb::TaskStep| {
-            Ok(Step {
-                at_ms: step.at_ms,
-                node: NodeId(step.node),
-                attempt: step.attempt,
-                kind: StepKind::from_proto(step.kind())?,
-            })
-        };
-        let steps = history.steps.iter().map(step).collect::<Result<_, String>>()?;
-        Ok(TaskHistory { submitted_ms: history.submitted_ms, steps, skipped: history.skipped })
-    }
-
     pub fn begin(submitted_ms: u64) -> Self {
         TaskHistory { submitted_ms, ..TaskHistory::default() }
     }

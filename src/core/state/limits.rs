@@ -154,7 +154,7 @@ impl LimitedKeys {
 
     /// A key of a snapshot. Its tasks came before.
     pub(super) fn take_key(&mut self, told: pb::LimitedKey) -> Result<(), String> {
-        let limit = Arc::new(Limit::from_proto(told.limit.ok_or("limited_key.limit: missing")?));
+        let limit: Arc<Limit> = read!(limit, told.limit, None);
         let known = self
             .by_key
             .remove(&limit.key)

@@ -1,6 +1,7 @@
 //! What a task requires of a node, what a node offers, and what is in use. All are hard constraints.
 
 use super::command::Member;
+use crate::convert::Convert;
 use crate::proto as pb;
 use std::collections::BTreeMap;
 
@@ -34,27 +35,28 @@ impl Default for Needs {
     }
 }
 
+record! {
+    Needs = pb::Needs { labels, resources }
+    write(it) { slots: it.slots }
+    read(it, keep) { slots: it.slots.max(1) }
+}
+
+// If a label or resource appears twice, the last one counts.
+convert! {
+    BTreeMap<String, String> = Vec<pb::Label>,
+    |all| all.clone().into_iter().map(|(name, value)| pb::Label { name, value }).collect(),
+    |all, _| Ok(all.into_iter().map(|label| (label.name, label.value)).collect())
+}
+convert! {
+    BTreeMap<String, u64> = Vec<pb::Resource>,
+    |all| all.iter().map(|(name, n)| pb::Resource { name: name.into(), thousandths: *n }).collect(),
+    |all, _| Ok(all.into_iter().map(|resource| (resource.name, resource.thousandths)).collect())
+}
+
 impl Needs {
     /// True if the task needs only one slot.
     pub fn is_plain(&self) -> bool {
         self.slots <= 1 && self.labels.is_empty() && self.resources.is_empty()
-    }
-
-    /// If a label or resource appears twice, the last one counts.
-    pub fn from_proto(needs: pb::Needs) -> Self {
-        Needs {
-            slots: needs.slots.max(1),
-            labels: labels_from_proto(needs.labels),
-            resources: resources_from_proto(needs.resources),
-        }
-    }
-
-    pub fn to_proto(&self) -> pb::Needs {
-        pb::Needs {
-            slots: self.slots,
-            labels: labels_to_proto(&self.labels),
-            resources: resources_to_proto(&self.resources),
-        }
     }
 
     /// Refuses requirements that no node can meet.
@@ -127,28 +129,6 @@ impl Taken {
         };
         self.amounts.iter().map(share).max().unwrap_or(0)
     }
-}
-
-pub(crate) fn labels_to_proto(labels: &BTreeMap<String, String>) -> Vec<pb::Label> {
-    let label =
-        |(name, value): (&String, &String)| pb::Label { name: name.clone(), value: value.clone() };
-    labels.iter().map(label).collect()
-}
-
-pub(crate) fn labels_from_proto(labels: Vec<pb::Label>) -> BTreeMap<String, String> {
-    labels.into_iter().map(|label| (label.name, label.value)).collect()
-}
-
-pub(crate) fn resources_to_proto(resources: &BTreeMap<String, u64>) -> Vec<pb::Resource> {
-    let resource = |(name, thousandths): (&String, &u64)| pb::Resource {
-        name: name.clone(),
-        thousandths: *thousandths,
-    };
-    resources.iter().map(resource).collect()
-}
-
-pub(crate) fn resources_from_proto(resources: Vec<pb::Resource>) -> BTreeMap<String, u64> {
-    resources.into_iter().map(|resource| (resource.name, resource.thousandths)).collect()
 }
 
 pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
@@ -230,11 +210,11 @@ mod tests {
     #[test]
     fn needs_survive_a_message_and_lies_are_refused_by_field() {
         let all = needs(2, Some("eu"), 500);
-        assert_eq!(Needs::from_proto(all.to_proto()), all);
-        assert!(all.check().is_ok() && Needs::from_proto(pb::Needs::default()).is_plain());
+        assert_eq!(Needs::from_proto(all.to_proto()).unwrap(), all);
+        assert!(all.check().is_ok() && Needs::from_proto(pb::Needs::default()).unwrap().is_plain());
         let lie = |thousandths| pb::Resource { name: "gpu".to_owned(), thousandths };
         let told = |resource| pb::Needs { resources: vec![resource], ..pb::Needs::default() };
-        let refused = |needs| Needs::from_proto(needs).check().unwrap_err();
+        let refused = |needs| Needs::from_proto(needs).unwrap().check().unwrap_err();
         assert!(refused(told(lie(0))).contains("gpu=0"));
         assert!(refused(told(lie(u64::MAX))).contains("out of bounds"));
         let slots = pb::Needs { slots: 9_999, ..pb::Needs::default() };

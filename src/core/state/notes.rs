@@ -2,8 +2,10 @@
 //! skip them, and they need no feature level.
 
 use super::ClusterState;
+use crate::convert::Convert;
 use crate::ids::{ClusterId, LogIndex, Term};
 use crate::proto as pb;
+use crate::proto::offer::Note as Case;
 
 /// Recoveries that are remembered. Nodes of earlier clusters are refused like any stranger.
 const MAX_RECOVERIES: usize = 16;
@@ -36,6 +38,8 @@ pub(super) struct Notes {
     pub(super) is_recovering: bool,
 }
 
+record! { Notes = pb::Notes { wall_offset_ms, recoveries, is_recovering } }
+
 impl Notes {
     pub(super) fn apply(&mut self, note: Note) {
         match note {
@@ -47,42 +51,15 @@ impl Notes {
             }
         }
     }
-
-    pub(super) fn to_proto(&self) -> Option<pb::Notes> {
-        (*self != Notes::default()).then(|| pb::Notes {
-            wall_offset_ms: self.wall_offset_ms,
-            recoveries: self.recoveries.iter().map(|recovery| recovery.to_proto()).collect(),
-            is_recovering: self.is_recovering,
-        })
-    }
-
-    pub(super) fn from_proto(notes: pb::Notes) -> Result<Self, String> {
-        let recoveries = notes.recoveries.iter().map(Recovery::from_proto);
-        Ok(Notes {
-            wall_offset_ms: notes.wall_offset_ms,
-            recoveries: recoveries.collect::<Result<_, _>>()?,
-            is_recovering: notes.is_recovering,
-        })
-    }
 }
 
-impl Note {
-    pub(super) fn to_proto(self) -> pb::offer::Note {
-        match self {
-            Note::WallOffset(offset_ms) => pb::offer::Note::WallOffsetMs(offset_ms),
-            Note::Recovered(recovery) => pb::offer::Note::Recovered(recovery.to_proto()),
-        }
-    }
-
-    pub(super) fn from_proto(note: pb::offer::Note) -> Result<Self, String> {
-        Ok(match note {
-            pb::offer::Note::WallOffsetMs(offset_ms) => Note::WallOffset(offset_ms),
-            pb::offer::Note::Recovered(recovery) => {
-                Note::Recovered(Recovery::from_proto(&recovery)?)
-            }
-        })
-    }
+oneof! {
+    Note = Case
+    values { WallOffsetMs as WallOffset.0, Recovered as Recovered.0, }
+    write {}
+    read(keep) {}
 }
+convert!(Recovery = pb::Recovery, |it| it.to_proto(), |it, _| Recovery::from_proto(&it));
 
 impl Recovery {
     pub fn to_proto(self) -> pb::Recovery {

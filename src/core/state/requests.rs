@@ -2,7 +2,7 @@
 //! and orders none twice.
 
 use super::ClusterState;
-use crate::proto as pb;
+use crate::convert::Convert;
 
 /// All open requests. A change replaces the list as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,15 +12,7 @@ pub struct NodeRequests {
     pub names: Vec<String>,
 }
 
-impl NodeRequests {
-    pub(super) fn from_proto(pb::NodeRequests { revision, names }: pb::NodeRequests) -> Self {
-        NodeRequests { revision, names }
-    }
-
-    pub(super) fn to_proto(&self) -> pb::NodeRequests {
-        pb::NodeRequests { revision: self.revision, names: self.names.clone() }
-    }
-}
+record! { NodeRequests = pb::NodeRequests { revision, names } }
 
 impl ClusterState {
     pub fn node_requests(&self) -> &NodeRequests {

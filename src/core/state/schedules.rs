@@ -6,12 +6,12 @@ use super::command::{Outcome, TaskSpec};
 use super::history::{Step, StepKind};
 use super::journal::cleanup_id;
 use super::needs::check_word;
+use crate::convert::Convert;
 use crate::ids::{FencingToken, SessionId, TaskId};
 use crate::messages::Change;
 use crate::proto as pb;
-use crate::task::{Lineage, id_bytes, task_id};
+use crate::task::Lineage;
 use crate::values::table::Use;
-use bytes::Bytes;
 use std::sync::Arc;
 
 /// Schedules of one cluster.
@@ -109,69 +109,38 @@ pub struct Fire {
     pub scheduled_for_ms: u64,
 }
 
-impl Schedule {
-    pub fn from_proto(told: pb::Schedule) -> Result<Self, String> {
-        let (catch_up, overlap) = (told.catch_up(), told.overlap());
-        let mut task = told.task.ok_or("schedule.task: missing")?;
-        task.task_id = id_bytes(PATTERN.to_bytes());
-        let task = TaskSpec::from_proto(task).map_err(|(_, text)| text)?;
-        let task = TaskSpec { session: SessionId::default(), lineage: None, ..task };
-        let pace = match (told.every_ms, told.cron) {
-            (0, pattern) if !pattern.is_empty() => Pace::Cron { pattern, timezone: told.timezone },
-            (every_ms, pattern) if every_ms > 0 && pattern.is_empty() => Pace::Every(every_ms),
-            _ => return Err("schedule: give either every_ms or cron".into()),
-        };
-        Ok(Schedule {
-            name: told.name,
-            task: Arc::new(task),
-            pace,
-            catch_up: match catch_up {
-                pb::CatchUp::Unspecified | pb::CatchUp::Once => CatchUp::Once,
-                pb::CatchUp::All => CatchUp::All,
-                pb::CatchUp::Never => CatchUp::Never,
-            },
-            overlap: match overlap {
-                pb::Overlap::Unspecified | pb::Overlap::Skip => Overlap::Skip,
-                pb::Overlap::Allow => Overlap::Allow,
-                pb::Overlap::Replace => Overlap::Replace,
-            },
-            declared_ms: told.declared_ms,
-            module: told.module,
-        })
-    }
-
-    pub fn to_proto(&self) -> pb::Schedule {
-        let (every_ms, cron, timezone) = match &self.pace {
-            Pace::Every(ms) => (*ms, String::new(), String::new()),
-            Pace::Cron { pattern, timezone } => (0, pattern.clone(), timezone.clone()),
-        };
-        let catch_up = match self.catch_up {
-            CatchUp::Once => pb::CatchUp::Unspecified,
-            CatchUp::All => pb::CatchUp::All,
-            CatchUp::Never => pb::CatchUp::Never,
-        };
-        let overlap = match self.overlap {
-            Overlap::Skip => pb::Overlap::Unspecified,
-            Overlap::Allow => pb::Overlap::Allow,
-            Overlap::Replace => pb::Overlap::Replace,
-        };
-        pb::Schedule {
-            name: self.name.clone(),
-            task: Some(pb::TaskSpec {
-                task_id: Bytes::new(),
-                session_id: Bytes::new(),
-                ..self.task.to_proto()
-            }),
-            every_ms,
-            cron,
-            timezone,
-            catch_up: catch_up as i32,
-            overlap: overlap as i32,
-            declared_ms: self.declared_ms,
-            module: self.module.clone(),
+record! {
+    Schedule = pb::Schedule { name, declared_ms, module }
+    write(it) {
+        task: Some(pb::TaskSpec { task_id: "".into(), session_id: "".into(), ..it.task.write() }),
+        catch_up: it.catch_up.write(),
+        overlap: it.overlap.write();
+        ..match it.pace.clone() {
+            Pace::Every(every_ms) => pb::Schedule { every_ms, ..Default::default() },
+            Pace::Cron { pattern: cron, timezone } => {
+                pb::Schedule { cron, timezone, ..Default::default() }
+            }
         }
     }
+    read(it, keep) {
+        task: {
+            let task = it.task.ok_or("schedule.task: missing")?;
+            let task = TaskSpec::read(pb::TaskSpec { task_id: PATTERN.write(), ..task }, keep)?;
+            Arc::new(TaskSpec { session: SessionId::default(), lineage: None, ..task })
+        },
+        pace: match (it.every_ms, it.cron) {
+            (0, pattern) if !pattern.is_empty() => Pace::Cron { pattern, timezone: it.timezone },
+            (every_ms, pattern) if every_ms > 0 && pattern.is_empty() => Pace::Every(every_ms),
+            _ => return Err("schedule: give either every_ms or cron".into()),
+        },
+        catch_up: Convert::read(it.catch_up, keep).unwrap_or(CatchUp::Once),
+        overlap: Convert::read(it.overlap, keep).unwrap_or(Overlap::Skip)
+    }
+}
+choice! { CatchUp = pb::CatchUp { All, Never; Unspecified as Once {} } }
+choice! { Overlap = pb::Overlap { Allow, Replace; Unspecified as Skip {} } }
 
+impl Schedule {
     /// Does not parse the cron pattern; the leader does that.
     pub fn check(&self) -> Result<(), String> {
         check_word("schedule.name", &self.name)?;
@@ -196,45 +165,12 @@ impl Schedule {
     }
 }
 
-impl Scheduled {
-    pub(super) fn to_proto(&self) -> pb::ScheduledTask {
-        pb::ScheduledTask {
-            schedule: Some(self.schedule.to_proto()),
-            due_ms: self.due_ms,
-            paused: self.paused,
-            last_run: self.last_run.map_or_else(Bytes::new, |task| id_bytes(task.to_bytes())),
-            last_ms: self.last_ms,
-            runs: self.runs,
-            skipped: self.skipped,
-        }
-    }
-
-    pub(super) fn from_proto(told: pb::ScheduledTask) -> Result<Self, String> {
-        let last_run = (!told.last_run.is_empty()).then(|| task_id(&told.last_run)).transpose()?;
-        Ok(Scheduled {
-            schedule: Arc::new(Schedule::from_proto(told.schedule.ok_or("scheduled: empty")?)?),
-            due_ms: told.due_ms,
-            paused: told.paused,
-            last_run,
-            last_ms: told.last_ms,
-            runs: told.runs,
-            skipped: told.skipped,
-        })
-    }
+record! {
+    Scheduled = pb::ScheduledTask { schedule, due_ms, paused, last_run, last_ms, runs, skipped }
 }
 
-impl Fire {
-    pub(super) fn to_proto(&self) -> pb::FireSchedule {
-        let Fire { name, due_ms, next_ms, run, by_hand, scheduled_for_ms } = self.clone();
-        let task_id = by_hand.map_or_else(Bytes::new, |task| id_bytes(task.to_bytes()));
-        pb::FireSchedule { name, due_ms, next_ms, run, task_id, scheduled_for_ms }
-    }
-
-    pub(super) fn from_proto(told: pb::FireSchedule) -> Result<Self, String> {
-        let pb::FireSchedule { name, due_ms, next_ms, run, task_id: id, scheduled_for_ms } = told;
-        let by_hand = (!id.is_empty()).then(|| task_id(&id)).transpose()?;
-        Ok(Fire { name, due_ms, next_ms, run, by_hand, scheduled_for_ms })
-    }
+record! {
+    Fire = pb::FireSchedule { name, due_ms, next_ms, run, task_id as by_hand, scheduled_for_ms }
 }
 
 impl ClusterState {

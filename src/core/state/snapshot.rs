@@ -3,19 +3,20 @@
 
 use super::ClusterState;
 use super::active::{ActiveTask, Counters};
-use super::command::{Function, Member, Rules};
+use super::command::{Function, Member};
 use super::journal::entry::{Entry, Key};
-use super::messages::Keep;
 use super::notes::Notes;
 use super::outline::LogOutline;
 use super::requests::NodeRequests;
 use super::schedules::Scheduled;
+use crate::Keep;
+use crate::convert::Convert;
 use crate::feature::LATEST_LEVEL;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
-use crate::task::{Interner, function_hash, function_hash_to_proto, id_bytes, task_id};
+use crate::task::{Interner, id_bytes, task_id};
 use bytes::Bytes;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -99,7 +100,7 @@ impl ClusterState {
             records.put(Record::Function(function.to_proto()))?;
         }
         for (name, hash) in &self.newest {
-            let hash = function_hash_to_proto(*hash);
+            let hash = hash.write();
             records.put(Record::FunctionName(pb::FunctionName { name: name.clone(), hash }))?;
         }
         for known in self.limited_keys.values() {
@@ -136,7 +137,7 @@ impl ClusterState {
             level: self.level(),
             applied: self.applied,
             clock_ms: self.clock_ms,
-            rules: self.rules.map(Rules::to_proto),
+            rules: self.rules.write(),
             counters: Some(self.counters.to_proto()),
             expelled: self.expelled.iter().map(|node| node.0).collect(),
             forgotten_ms: self.retention.forgotten_ms(),
@@ -146,7 +147,7 @@ impl ClusterState {
             node_requests: (self.node_requests.revision > 0).then(|| self.node_requests.to_proto()),
             lease: (self.lease.token > 0).then(|| self.lease.to_proto()),
             last_token: self.last_token.0,
-            notes: self.notes.to_proto(),
+            notes: (self.notes != Notes::default()).then(|| self.notes.to_proto()),
             outline: self.outline.to_proto(),
             evicted_failures: self.failures.evictions.to_proto(),
             departed: self.departed.clone().into(),
@@ -164,14 +165,14 @@ impl ClusterState {
             raised: head.level.saturating_sub(1),
             applied: head.applied,
             clock_ms: head.clock_ms,
-            rules: head.rules.map(Rules::from_proto),
-            counters: Counters::from_proto(&head.counters.unwrap_or_default()),
+            rules: read!(rules, head.rules, None),
+            counters: Counters::from_proto(head.counters.unwrap_or_default())?,
             expelled: head.expelled.into_iter().map(NodeId).collect(),
             departed: head.departed.into(),
             schedule_changes: head.schedule_changes,
             paused: head.paused.into_iter().collect(),
-            node_requests: head.node_requests.map(NodeRequests::from_proto).unwrap_or_default(),
-            lease: head.lease.map(LeaseRecord::from_proto).unwrap_or_default(),
+            node_requests: NodeRequests::from_proto(head.node_requests.unwrap_or_default())?,
+            lease: LeaseRecord::from_proto(head.lease.unwrap_or_default())?,
             last_token: FencingToken(head.last_token),
             notes: Notes::from_proto(head.notes.unwrap_or_default())?,
             outline: head.outline.map(LogOutline::from_proto).unwrap_or_default(),
@@ -217,10 +218,10 @@ impl ClusterState {
                 self.functions.insert(function.hash, Arc::new(function));
             }
             Record::FunctionName(pb::FunctionName { name, hash }) => {
-                self.newest.insert(name, function_hash(&hash)?);
+                self.newest.insert(name, read!(hash, hash, None));
             }
             Record::Member(member) => {
-                let member = Member::from_proto(member);
+                let member = Member::from_proto(member)?;
                 self.members.insert(member.id, member);
             }
             Record::Scheduled(scheduled) => {

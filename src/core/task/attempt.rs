@@ -1,9 +1,10 @@
 //! One attempt of a task: its assignment and its report.
 
-use super::{Failure, Marks, Payload, Retry, TaskSpec, id_bytes, task_id};
+use super::{Failure, Marks, Payload, Retry, TaskSpec};
+use crate::convert::Convert;
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{FencingToken, TaskId};
-use crate::proto as pb;
+use crate::proto::report::Result as Case;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,23 +21,7 @@ pub struct Assignment {
     pub end_by_ms: u64,
 }
 
-impl Assignment {
-    pub fn from_proto(told: pb::Assignment) -> Result<Self, String> {
-        let task = told.task.ok_or("assignment.task: missing")?;
-        let spec = Arc::new(TaskSpec::from_proto(task).map_err(|(_, text)| text)?);
-        let (token, attempt, end_by_ms) = (FencingToken(told.token), told.attempt, told.end_by_ms);
-        Ok(Assignment { spec, token, attempt, end_by_ms })
-    }
-
-    pub fn to_proto(&self) -> pb::Assignment {
-        pb::Assignment {
-            task: Some(self.spec.to_proto()),
-            token: self.token.0,
-            attempt: self.attempt,
-            end_by_ms: self.end_by_ms,
-        }
-    }
-}
+record! { Assignment = pb::Assignment { task as spec, token, attempt, end_by_ms } }
 
 /// The result of one attempt, as its node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,28 +39,21 @@ pub enum Report {
     Stopped,
 }
 
+oneof! {
+    Report = Case
+    values {
+        Value as Value.0, Failure as Failure.0, Crashed as Crashed.0, TimedOutMs as TimedOut.0,
+    }
+    write {
+        // `NotLoaded` is never in the log. The others hold only text and numbers.
+        Report::NotLoaded(failure) => Case::Failure(failure.write()),
+        Report::CrashedTogether(text, _) => Case::Crashed(text.clone()),
+        Report::Stopped => Case::Crashed("its node stopped".to_owned()),
+    }
+    read(keep) {}
+}
+
 impl Report {
-    pub fn from_proto(result: Option<pb::report::Result>) -> Result<Self, String> {
-        use pb::report::Result as R;
-        Ok(match result.ok_or("report.result: missing, or of a later version")? {
-            R::Value(payload) => Report::Value(Payload::from_proto(payload)?),
-            R::Failure(failure) => Report::Failure(Failure::from_proto(failure)),
-            R::Crashed(text) => Report::Crashed(text),
-            R::TimedOutMs(ms) => Report::TimedOut(ms),
-        })
-    }
-
-    pub fn to_proto(&self) -> pb::report::Result {
-        use pb::report::Result as R;
-        match self {
-            Report::Value(payload) => R::Value(payload.to_proto()),
-            Report::Failure(failure) | Report::NotLoaded(failure) => R::Failure(failure.to_proto()),
-            Report::Crashed(text) | Report::CrashedTogether(text, _) => R::Crashed(text.clone()),
-            Report::TimedOut(ms) => R::TimedOutMs(*ms),
-            Report::Stopped => R::Crashed("its node stopped".to_owned()),
-        }
-    }
-
     /// The lowest feature level that every member must know before the report may enter the log.
     pub fn level(&self) -> u32 {
         match self {
@@ -127,44 +105,29 @@ pub struct Ended {
     pub took: Duration,
 }
 
+record! {
+    Ended = pb::Report { task_id as task, token, output }
+    write(it) {
+        duration_us: it.took.as_micros() as u64,
+        result: it.report.write(),
+        not_loaded: matches!(it.report, Report::NotLoaded(_)),
+        stopped: it.report == Report::Stopped,
+        crashed_calls: if let Report::CrashedTogether(_, calls) = it.report { calls } else { 0 }
+    }
+    read(it, keep) {
+        took: Duration::from_micros(it.duration_us),
+        report: match (read!(result, it.result, keep), it.crashed_calls) {
+            (Report::Failure(failure), _) if it.not_loaded => Report::NotLoaded(failure),
+            (Report::Crashed(_), _) if it.stopped => Report::Stopped,
+            (Report::Crashed(text), calls @ 2..) => Report::CrashedTogether(text, calls),
+            (report, _) => report,
+        }
+    }
+}
+
 impl Ended {
     /// An attempt that ended before it started.
     pub fn without_start(task: TaskId, token: FencingToken, report: Report) -> Self {
         Ended { task, token, report, output: Bytes::new(), took: Duration::ZERO }
-    }
-
-    pub fn from_proto(told: pb::Report) -> Result<Self, String> {
-        Ok(Ended {
-            task: task_id(&told.task_id)?,
-            token: FencingToken(told.token),
-            report: match Report::from_proto(told.result)? {
-                Report::Failure(failure) if told.not_loaded => Report::NotLoaded(failure),
-                Report::Crashed(_) if told.stopped => Report::Stopped,
-                Report::Crashed(text) if told.crashed_calls > 1 => {
-                    Report::CrashedTogether(text, told.crashed_calls)
-                }
-                report => report,
-            },
-            output: told.output,
-            took: Duration::from_micros(told.duration_us),
-        })
-    }
-
-    /// Payload and output are shared, not copied.
-    pub fn to_proto(&self) -> pb::Report {
-        pb::Report {
-            task_id: id_bytes(self.task.to_bytes()),
-            token: self.token.0,
-            duration_us: self.took.as_micros() as u64,
-            result: Some(self.report.to_proto()),
-            output: self.output.clone(),
-            not_loaded: matches!(self.report, Report::NotLoaded(_)),
-            stopped: self.report == Report::Stopped,
-            crashed_calls: if let Report::CrashedTogether(_, calls) = self.report {
-                calls
-            } else {
-                0
-            },
-        }
     }
 }

@@ -91,8 +91,7 @@ impl Declaration {
 
     fn checked(options: pb::TaskSpec) -> Result<Self, String> {
         let (task_id, codec) = (id_bytes(ANY_ID), Codec::Json.to_proto());
-        let spec = TaskSpec::from_proto(pb::TaskSpec { task_id, codec, ..options });
-        let spec = spec.map_err(|(_, why)| why)?;
+        let spec = TaskSpec::from_proto(pb::TaskSpec { task_id, codec, ..options })?;
         spec.limit.as_ref().map_or(Ok(()), |limit| limit.check())?;
         spec.retry_rules.as_ref().map_or(Ok(()), |rules| rules.check())?;
         Ok(Declaration(Arc::new(spec)))
@@ -175,7 +174,8 @@ impl Declaration {
             if set.has("resources") {
                 (needs.slots, needs.resources) = (1, Vec::new());
             }
-            call.needs = Some(Arc::new(Needs::from_proto(needs))).filter(|needs| !needs.is_plain());
+            call.needs =
+                Needs::from_proto(needs).ok().map(Arc::new).filter(|needs| !needs.is_plain());
         }
         if call.priority == DEFAULT_PRIORITY && !set.has("priority") {
             call.priority = own.priority;

@@ -20,7 +20,6 @@ pub use attempt::{Assignment, Ended, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
 pub use declaration::{Declaration, ExplicitFields};
 pub use encoding::{digest, digest_bytes, id_bytes, task_id};
-pub(crate) use encoding::{function_hash, function_hash_to_proto};
 pub use interner::Interner;
 pub use options::{DedupKey, Limit, OnDuplicate, Timing};
 pub use outcome::{Failure, Outcome};

@@ -1,6 +1,6 @@
 //! The options of a task that decide when it may start: times, keys and limits.
 
-use crate::proto as pb;
+use crate::convert::Convert;
 use crate::state::needs::{THOUSANDTHS, check_word};
 use std::fmt;
 use std::sync::Arc;
@@ -48,22 +48,10 @@ pub struct Limit {
     pub per_second: u64,
 }
 
+// Does not check bounds; see `Limit::check`.
+record! { Limit = pb::Limit { key, concurrent, per_second_thousandths as per_second } }
+
 impl Limit {
-    /// Does not check bounds; see [`Limit::check`].
-    pub fn from_proto(limit: pb::Limit) -> Self {
-        let pb::Limit { key, concurrent, per_second_thousandths: per_second } = limit;
-        Limit { key: key.into(), concurrent, per_second }
-    }
-
-    pub fn to_proto(&self) -> pb::Limit {
-        let Limit { key, concurrent, per_second } = self;
-        pb::Limit {
-            key: key.to_string(),
-            concurrent: *concurrent,
-            per_second_thousandths: *per_second,
-        }
-    }
-
     pub fn check(&self) -> Result<(), String> {
         check_word("limit.key", &self.key)?;
         let Limit { key, concurrent, per_second } = self;

@@ -1,7 +1,8 @@
 //! How a task has ended.
 
 use super::{Payload, Retry};
-use crate::proto as pb;
+use crate::convert::Convert;
+use crate::proto::outcome::Result as Case;
 use bytes::Bytes;
 
 /// An exception of user code.
@@ -17,6 +18,22 @@ pub struct Failure {
     pub pickled: Bytes,
     /// Whether and when another attempt may follow.
     pub retry: Retry,
+}
+
+record! {
+    Failure = pb::Failure { type_name, message, traceback, pickled }
+    write(it) {
+        no_retry: it.retry == Retry::Never,
+        suspended: it.retry == Retry::Suspended,
+        retry_in_ms: if let Retry::In(ms) = it.retry { Some(ms) } else { None }
+    }
+    read(it, keep) {
+        retry: match it.retry_in_ms {
+            _ if it.suspended => Retry::Suspended,
+            _ if it.no_retry => Retry::Never,
+            ms => ms.map_or(Retry::AfterBackoff, Retry::In),
+        }
+    }
 }
 
 impl Failure {
@@ -40,24 +57,6 @@ impl Failure {
         let line: String = line.chars().take(LONGEST).collect();
         if line.is_empty() { class.to_owned() } else { format!("{class}: {line}{cut}") }
     }
-
-    pub fn from_proto(failure: pb::Failure) -> Self {
-        let pb::Failure { type_name, message, traceback, pickled, .. } = failure;
-        let retry = match failure.retry_in_ms {
-            _ if failure.suspended => Retry::Suspended,
-            _ if failure.no_retry => Retry::Never,
-            Some(ms) => Retry::In(ms),
-            None => Retry::AfterBackoff,
-        };
-        Failure { type_name, message, traceback, pickled, retry }
-    }
-
-    pub fn to_proto(&self) -> pb::Failure {
-        let Failure { type_name, message, traceback, pickled, retry } = self.clone();
-        let (no_retry, suspended) = (retry == Retry::Never, retry == Retry::Suspended);
-        let retry_in_ms = if let Retry::In(ms) = retry { Some(ms) } else { None };
-        pb::Failure { type_name, message, traceback, pickled, no_retry, retry_in_ms, suspended }
-    }
 }
 
 /// The final outcome of a task. It never changes.
@@ -78,33 +77,17 @@ pub enum Outcome {
     PastDeadline(u64),
 }
 
+oneof! {
+    Outcome = Case
+    values {
+        Value as Value.0, Failure as Failure.0, Lost as Lost.0, TimedOutMs as TimedOut.0,
+        NeverStartedMs as NeverStarted.0, PastDeadlineMs as PastDeadline.0,
+    }
+    write { Outcome::Cancelled => Case::Cancelled(true) }
+    read(keep) { Case::Cancelled(_) => Outcome::Cancelled }
+}
+
 impl Outcome {
-    pub fn from_proto(result: Option<pb::outcome::Result>) -> Result<Self, String> {
-        use pb::outcome::Result as R;
-        Ok(match result.ok_or("outcome.result: missing, or of a later version")? {
-            R::Value(payload) => Outcome::Value(Payload::from_proto(payload)?),
-            R::Failure(failure) => Outcome::Failure(Box::new(Failure::from_proto(failure))),
-            R::Cancelled(_) => Outcome::Cancelled,
-            R::Lost(reason) => Outcome::Lost(reason),
-            R::TimedOutMs(ms) => Outcome::TimedOut(ms),
-            R::NeverStartedMs(ms) => Outcome::NeverStarted(ms),
-            R::PastDeadlineMs(ms) => Outcome::PastDeadline(ms),
-        })
-    }
-
-    pub fn to_proto(&self) -> pb::outcome::Result {
-        use pb::outcome::Result as R;
-        match self {
-            Outcome::Value(payload) => R::Value(payload.to_proto()),
-            Outcome::Failure(failure) => R::Failure(failure.to_proto()),
-            Outcome::Cancelled => R::Cancelled(true),
-            Outcome::Lost(text) => R::Lost(text.clone()),
-            Outcome::TimedOut(ms) => R::TimedOutMs(*ms),
-            Outcome::NeverStarted(ms) => R::NeverStartedMs(*ms),
-            Outcome::PastDeadline(ms) => R::PastDeadlineMs(*ms),
-        }
-    }
-
     /// True if this outcome also cancels the descendants of the task.
     pub fn is_cut_short(&self) -> bool {
         matches!(self, Outcome::Cancelled | Outcome::NeverStarted(_) | Outcome::PastDeadline(_))

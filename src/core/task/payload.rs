@@ -1,7 +1,7 @@
 //! An encoded value: arguments or a result.
 
+use crate::convert::Convert;
 use crate::ids::BlobRef;
-use crate::proto as pb;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -14,26 +14,16 @@ pub enum Codec {
     Safe,
 }
 
+choice! { Codec = pb::Codec { Json, Pickle, Safe } }
+
 impl Codec {
     pub fn from_proto(number: i32) -> Result<Self, String> {
-        match pb::Codec::try_from(number) {
-            Ok(pb::Codec::Json) => Ok(Codec::Json),
-            Ok(pb::Codec::Pickle) => Ok(Codec::Pickle),
-            Ok(pb::Codec::Safe) => Ok(Codec::Safe),
-            Ok(pb::Codec::Unspecified) | Err(_) => {
-                let choices = "use CODEC_JSON, CODEC_SAFE or CODEC_PICKLE";
-                Err(format!("codec: {number} is unknown; {choices}"))
-            }
-        }
+        let choices = "use CODEC_JSON, CODEC_SAFE or CODEC_PICKLE";
+        Codec::read(number, None).map_err(|_| format!("codec: {number} is unknown; {choices}"))
     }
 
     pub fn to_proto(self) -> i32 {
-        let codec = match self {
-            Codec::Json => pb::Codec::Json,
-            Codec::Pickle => pb::Codec::Pickle,
-            Codec::Safe => pb::Codec::Safe,
-        };
-        codec as i32
+        self.write()
     }
 }
 
@@ -67,6 +57,9 @@ impl Marks {
     }
 }
 
+record! { Payload = pb::Payload { codec, body, blob, marks } }
+convert!(Marks = u32, |it| it.0.into(), |it, _| Ok(Marks(it as u8)));
+
 impl Payload {
     pub fn inline(codec: Codec, body: Bytes) -> Self {
         Payload { codec, body, blob: None, marks: Marks::NONE }
@@ -74,22 +67,5 @@ impl Payload {
 
     pub fn large(codec: Codec, body: Bytes, blob: BlobRef) -> Self {
         Payload { codec, body, blob: Some(blob), marks: Marks::NONE }
-    }
-
-    pub fn from_proto(payload: pb::Payload) -> Result<Self, String> {
-        let blob = payload.blob.as_ref().map(BlobRef::from_proto).transpose()?;
-        let (codec, marks) = (Codec::from_proto(payload.codec)?, Marks(payload.marks as u8));
-        Ok(Payload { codec, body: payload.body, blob, marks })
-    }
-
-    /// The bytes are shared, not copied.
-    pub fn to_proto(&self) -> pb::Payload {
-        let (codec, body) = (self.codec.to_proto(), self.body.clone());
-        pb::Payload {
-            codec,
-            body,
-            blob: self.blob.map(BlobRef::to_proto),
-            marks: self.marks.0.into(),
-        }
     }
 }

@@ -20,10 +20,11 @@ pub mod table;
 mod tests;
 pub mod uploads;
 
+use crate::convert::Convert;
 use crate::ids::{BlobId, BlobRef, LogIndex, TaskId};
 use crate::proto as pb;
-use crate::state::messages::{ids_from_proto, ids_to_proto};
-use crate::task::{id_bytes, task_id};
+use crate::proto::value_command::Command as Case;
+use crate::task::task_id;
 use capacity::Room;
 
 /// Identifies one upload.
@@ -102,6 +103,39 @@ impl Stamp {
     }
 }
 
+oneof! {
+    ValueCommand = Case
+    values { Sweep as Sweep.floor, Delivered as Delivered.0, }
+    records { Abandon { task_id as task, reason }, }
+    write {
+        &ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms } } => {
+            let (blob, stamp) = (blob.write(), stamp.write());
+            Case::Store(pb::StoreValue { blob, stamp, claim_ms, cache_ms })
+        }
+        ValueCommand::Uncache(blobs) => {
+            Case::Uncache(pb::UncacheRequest { blobs: blobs.write(), ..Default::default() })
+        }
+        ValueCommand::Lose { blob, stamp } => {
+            Case::Lose(pb::LoseValue { blob: blob.write(), stamp: stamp.write() })
+        }
+    }
+    read(keep) {
+        Case::Store(pb::StoreValue { blob, stamp, claim_ms, cache_ms }) => {
+            let (blob, stamp) = (read!(blob, blob, keep), Stamp::from_proto(stamp));
+            ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms } }
+        }
+        Case::Uncache(it) => ValueCommand::Uncache(read!(blobs, it.blobs, keep)),
+        Case::Lose(pb::LoseValue { blob, stamp }) => {
+            ValueCommand::Lose { blob: read!(blob, blob, keep), stamp: Stamp::from_proto(stamp) }
+        }
+    }
+}
+convert! {
+    ValueCommand = pb::ValueCommand,
+    |it| pb::ValueCommand { command: it.write() }, |it, keep| Self::read(it.command, keep)
+}
+convert!(Stamp = Option<pb::Stamp>, |it| Some(it.to_proto()), |it, _| Ok(Stamp::from_proto(it)));
+
 impl ValueCommand {
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
@@ -114,74 +148,12 @@ impl ValueCommand {
             ValueCommand::Abandon { reason, .. } => reason.len() + 32,
         }
     }
-
-    pub fn to_proto(&self) -> pb::ValueCommand {
-        use pb::value_command::Command as C;
-        let command = match self {
-            ValueCommand::Store { blob, stamp, lease } => C::Store(pb::StoreValue {
-                blob: Some(blob.to_proto()),
-                stamp: Some(stamp.to_proto()),
-                claim_ms: lease.claim_ms,
-                cache_ms: lease.cache_ms,
-            }),
-            ValueCommand::Uncache(blobs) => {
-                let blobs = blobs.iter().map(|blob| blob.to_proto()).collect();
-                C::Uncache(pb::UncacheRequest { blobs, ..Default::default() })
-            }
-            ValueCommand::Lose { blob, stamp } => C::Lose(pb::LoseValue {
-                blob: Some(blob.to_proto()),
-                stamp: Some(stamp.to_proto()),
-            }),
-            ValueCommand::Sweep { floor } => C::Sweep(*floor),
-            ValueCommand::Delivered(tasks) => C::Delivered(ids_to_proto(tasks)),
-            ValueCommand::Abandon { task, reason } => C::Abandon(pb::Abandon {
-                task_id: id_bytes(task.to_bytes()),
-                reason: reason.clone(),
-            }),
-        };
-        pb::ValueCommand { command: Some(command) }
-    }
-
-    pub fn from_proto(command: pb::ValueCommand) -> Result<Self, String> {
-        use pb::value_command::Command as C;
-        let blob = |blob: Option<pb::Blob>| BlobRef::from_proto(&blob.ok_or("blob: missing")?);
-        Ok(match command.command.ok_or("value command: missing, or of a later version")? {
-            C::Store(store) => ValueCommand::Store {
-                blob: blob(store.blob)?,
-                stamp: Stamp::from_proto(store.stamp),
-                lease: Lease { claim_ms: store.claim_ms, cache_ms: store.cache_ms },
-            },
-            C::Uncache(uncache) => {
-                let blobs = uncache.blobs.iter().map(BlobRef::from_proto);
-                ValueCommand::Uncache(blobs.collect::<Result<_, _>>()?)
-            }
-            C::Lose(lose) => {
-                ValueCommand::Lose { blob: blob(lose.blob)?, stamp: Stamp::from_proto(lose.stamp) }
-            }
-            C::Sweep(floor) => ValueCommand::Sweep { floor },
-            C::Delivered(tasks) => ValueCommand::Delivered(ids_from_proto(&tasks)?),
-            C::Abandon(pb::Abandon { task_id: task, reason }) => {
-                ValueCommand::Abandon { task: task_id(&task)?, reason }
-            }
-        })
-    }
 }
 
-impl ValueStatus {
-    pub fn to_proto(&self) -> pb::ValueStatus {
-        let waiting = |(task, size): &(TaskId, u64)| pb::WaitingResult {
-            task_id: id_bytes(task.to_bytes()),
-            size: *size,
-        };
-        let waiting = self.waiting.iter().map(waiting).collect();
-        let room = self.room.map(|Room { storage, is_full }| pb::Room { storage, is_full });
-        pb::ValueStatus { missing: self.missing, needs_sweep: self.needs_sweep, waiting, room }
-    }
-
-    pub fn from_proto(status: pb::ValueStatus) -> Result<Self, String> {
-        let waiting = status.waiting.iter().map(|one| Ok((task_id(&one.task_id)?, one.size)));
-        let waiting = waiting.collect::<Result<_, String>>()?;
-        let room = status.room.map(|pb::Room { storage, is_full }| Room { storage, is_full });
-        Ok(ValueStatus { missing: status.missing, needs_sweep: status.needs_sweep, waiting, room })
-    }
+record! { ValueStatus = pb::ValueStatus { missing, needs_sweep, waiting, room } }
+record! { Room = pb::Room { storage, is_full } }
+convert! {
+    (TaskId, u64) = pb::WaitingResult,
+    |&(task, size)| pb::WaitingResult { task_id: task.write(), size },
+    |it, _| Ok((task_id(&it.task_id)?, it.size))
 }

@@ -1,6 +1,7 @@
 //! The replicated table of large values: what refers to each, and how many bytes each kind of use takes.
 
 use super::{Lease, Stamp, ValueChange};
+use crate::convert::Convert;
 use crate::ids::{BlobId, BlobRef, LogIndex};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
@@ -40,6 +41,14 @@ pub struct Value {
     cache_ms: u64,
     /// End of that time; 0 while the value is in use.
     idle_until_ms: u64,
+}
+
+record! {
+    Value = pb::HeldBlob {
+        since, stamp, is_lost, claims, claimed_until_ms, cache_ms, idle_until_ms
+    }
+    write(it) { blob: None, count: it.references.iter().copied().map(u64::from).sum() }
+    read(it, keep) { size: 0, references: [0; 4] }
 }
 
 impl Value {
@@ -275,17 +284,7 @@ impl ValueTable {
 
     /// The records for a snapshot.
     pub(crate) fn to_proto(&self) -> impl Iterator<Item = pb::HeldBlob> {
-        self.iter().map(|(blob, value)| pb::HeldBlob {
-            blob: Some(blob.to_proto()),
-            count: value.references.iter().copied().map(u64::from).sum(),
-            since: value.since,
-            stamp: Some(value.stamp.to_proto()),
-            is_lost: value.is_lost,
-            claims: value.claims,
-            claimed_until_ms: value.claimed_until_ms,
-            cache_ms: value.cache_ms,
-            idle_until_ms: value.idle_until_ms,
-        })
+        self.iter().map(|(blob, value)| pb::HeldBlob { blob: blob.write(), ..value.to_proto() })
     }
 
     /// Reads a record of a snapshot. The references are added afterwards, by those that hold them.
@@ -294,18 +293,7 @@ impl ValueTable {
         if self.needs(blob.id) {
             return Err(format!("blob {} is listed twice", blob.id));
         }
-        let value = Value {
-            size: blob.size,
-            since: held.since,
-            stamp: Stamp::from_proto(held.stamp),
-            is_lost: held.is_lost,
-            references: [0; 4],
-            claims: held.claims,
-            claimed_until_ms: held.claimed_until_ms,
-            cache_ms: held.cache_ms,
-            idle_until_ms: held.idle_until_ms,
-        };
-        self.insert(blob.id, value);
+        self.insert(blob.id, Value { size: blob.size, ..Value::from_proto(held.clone())? });
         Ok(())
     }
 }

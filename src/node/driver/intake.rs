@@ -83,7 +83,7 @@ pub(crate) fn spec_in(
     limits: &Limits,
     allow_pickle: bool,
 ) -> Result<TaskSpec, Invalid> {
-    let mut task = TaskSpec { session, lineage: None, ..TaskSpec::from_proto(spec)? };
+    let mut task = TaskSpec { session, lineage: None, ..TaskSpec::from_submission(spec)? };
     if let Some(given) = &mut task.given_id {
         given.renews = None;
     }

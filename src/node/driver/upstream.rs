@@ -148,7 +148,7 @@ impl Upstream {
                 let registry = Some(wire::registry_out(&registry));
                 self.write(pb::AssignTaskResponse { registry, ..Default::default() });
             }
-            ToLeader::Status(status) => self.pending.status = Some(wire::status_out(&status)),
+            ToLeader::Status(status) => self.pending.status = Some(status.to_proto()),
             ToLeader::Inventory { incarnation, held } => {
                 let inventory =
                     Some(pb::Inventory { held: wire::attempts_out(&held), incarnation });

@@ -4,7 +4,6 @@ use crate::proto as pb;
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use hustings_core::load::Load;
 use hustings_core::messages::{NodeStatus, Progress, Refusal};
 use hustings_core::registry::Registry;
 use hustings_core::state::command::Member;
@@ -14,10 +13,8 @@ use hustings_core::state::schedules::Schedule;
 use hustings_core::task;
 use hustings_core::task::Declaration;
 pub use hustings_core::task::id_bytes;
-use hustings_core::values::ValueStatus;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::Status;
 
 pub fn task_id(bytes: &[u8]) -> Result<TaskId, Status> {
@@ -201,7 +198,7 @@ pub(crate) fn member_for_clients(member: &Member) -> pb::Member {
 
 /// Reads a member from a message and checks it.
 pub(crate) fn member_in(member: pb::Member) -> Result<Member, Status> {
-    let member = Member::from_proto(member);
+    let member = Member::from_proto(member).map_err(Status::invalid_argument)?;
     let check = || {
         check_name("member.name", &member.name)?;
         check_name("member.address", &member.address)?;
@@ -220,72 +217,10 @@ pub(crate) fn member_in(member: pb::Member) -> Result<Member, Status> {
     Ok(member)
 }
 
-pub(crate) fn load_out(load: &Load) -> pb::Load {
-    pb::Load {
-        cpu_available: load.cpu_available,
-        memory_available: load.memory_available,
-        uptime_s: load.uptime_s,
-        synthetic: load.synthetic,
-    }
-}
-
-/// Reads a load; invalid ratios become 0.
-pub(crate) fn load_in(load: Option<pb::Load>) -> Load {
-    let load = load.unwrap_or_default();
-    let ratio = |x: f64| if x.is_finite() { x.clamp(0.0, 1.0) } else { 0.0 };
-    Load {
-        cpu_available: ratio(load.cpu_available),
-        memory_available: ratio(load.memory_available),
-        uptime_s: if load.uptime_s.is_finite() { load.uptime_s.max(0.0) } else { 0.0 },
-        synthetic: load.synthetic,
-        ..Load::default()
-    }
-}
-
-pub(crate) fn status_out(status: &NodeStatus) -> pb::NodeStatus {
-    pb::NodeStatus {
-        score: status.score,
-        load: Some(load_out(&status.load)),
-        queued: status.queued,
-        runners: status.runners,
-        running: task_ids_out(&status.running),
-        paused: task_ids_out(&status.paused),
-        starting: task_ids_out(&status.starting),
-        draining: status.draining,
-        certificate_expires_s: status.certificate_expires_s,
-        progress: status.progress.iter().map(progress_out).collect(),
-        values: (status.values != ValueStatus::default()).then(|| status.values.to_proto()),
-    }
-}
-
 pub(crate) fn status_in(status: pb::NodeStatus) -> Result<NodeStatus, Status> {
-    Ok(NodeStatus {
-        score: if status.score.is_finite() { status.score } else { 0.0 },
-        load: load_in(status.load),
-        queued: status.queued,
-        runners: status.runners,
-        running: task_ids(&status.running)?,
-        paused: task_ids(&status.paused)?,
-        starting: task_ids(&status.starting)?,
-        draining: status.draining,
-        certificate_expires_s: status.certificate_expires_s,
-        round_trip: Duration::ZERO,
-        values: ValueStatus::from_proto(status.values.unwrap_or_default())
-            .map_err(Status::invalid_argument)?,
-        progress: status.progress.into_iter().map(progress_in).collect::<Result<_, Status>>()?,
-    })
-}
-
-fn progress_out((task, token, progress): &(TaskId, FencingToken, Progress)) -> pb::Progress {
-    let Progress { done, total, note } = progress.clone();
-    pb::Progress { task_id: id_bytes(task.to_bytes()), token: token.0, done, total, note }
-}
-
-/// Reads the progress of an attempt. Invalid numbers become 0, and a long note is cut.
-pub(crate) fn progress_in(told: pb::Progress) -> Result<(TaskId, FencingToken, Progress), Status> {
-    Ok((task_id(&told.task_id)?, FencingToken(told.token), Progress::from_proto(told)))
+    NodeStatus::from_proto(status).map_err(Status::invalid_argument)
 }
 
 pub fn client_progress_out(task: TaskId, progress: Progress) -> pb::Progress {
-    progress_out(&(task, FencingToken(0), progress))
+    pb::Progress { task_id: id_bytes(task.to_bytes()), ..progress.into_proto() }
 }

@@ -120,30 +120,18 @@ pub fn heartbeat_response(reply: &HeartbeatReply) -> proto::HeartbeatResponse {
     proto::HeartbeatResponse {
         term: reply.term,
         score: reply.score,
-        load: Some(proto::Load {
-            cpu_available: reply.load.cpu_available,
-            memory_available: reply.load.memory_available,
-            uptime_s: reply.load.uptime_s,
-            synthetic: reply.load.synthetic,
-        }),
+        load: Some(reply.load.to_proto()),
         last_log_term: reply.last_log.0,
         last_log_index: reply.last_log.1,
     }
 }
 
 pub(crate) fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatReply {
-    let load = response.load.unwrap_or_default();
     HeartbeatReply {
         term: response.term,
         // The elector checks scores and counts invalid ones.
         score: response.score,
-        load: Load {
-            cpu_available: finite(load.cpu_available),
-            memory_available: finite(load.memory_available),
-            uptime_s: finite(load.uptime_s),
-            synthetic: load.synthetic,
-            ..Load::default()
-        },
+        load: Load::from_proto(response.load.unwrap_or_default()),
         last_log: (response.last_log_term, response.last_log_index),
     }
 }

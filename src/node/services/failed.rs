@@ -8,6 +8,7 @@ use crate::platform::random::random_u64;
 use crate::proto as pb;
 use crate::raft::Replica;
 use bytes::Bytes;
+use hustings_core::Convert;
 use hustings_core::config::Limits;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient};
@@ -140,7 +141,7 @@ fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTa
                 ..pb::Failure::default()
             })
         }
-        outcome => outcome.to_proto(),
+        outcome => outcome.write(),
     };
     pb::FailedTask {
         outcome: Some(pb::Outcome {

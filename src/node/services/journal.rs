@@ -9,6 +9,7 @@ use crate::net::wire;
 use crate::proto as pb;
 use crate::raft::Consensus;
 use bytes::Bytes;
+use hustings_core::Convert;
 use hustings_core::config::Limits;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};
@@ -49,7 +50,7 @@ impl AttemptRequest {
             (None, Some(entry), _) => entry_in(entry, state, log_ms)
                 .map(|entry| entry.map(|entry| JournalChange::Store(token, entry))),
             (None, None, Some(blame)) if state.has_journals() => {
-                Blame::from_proto(&blame).map(|blame| Some(JournalChange::Blame(token, blame)))
+                Blame::from_proto(blame).map(|blame| Some(JournalChange::Blame(token, blame)))
             }
             (None, None, _) => Ok(None),
         };
@@ -188,7 +189,7 @@ fn entry_in(
         }
         (entry.key, entry.position, entry.cancelled_ms) = (Bytes::new(), 0, 0);
     }
-    let entry = Entry::from_proto(entry, &Bytes::copy_from_slice)?;
+    let entry = Entry::read(entry, Some(&Bytes::copy_from_slice))?;
     match entry.state {
         EntryState::Elapsed | EntryState::Signalled(_) => Err("state: nodes set this one".into()),
         EntryState::Running | EntryState::Child => {
@@ -265,7 +266,7 @@ impl SignalRequest {
     ) -> Result<Self, Status> {
         let task = state.latest_run(state.joined_task(wire::task_id(&request.task_id)?));
         let signal = request.signal.ok_or_else(|| invalid("signal: missing".into()))?;
-        let signal = Signal::from_proto(signal, &Bytes::copy_from_slice).map_err(invalid)?;
+        let signal = Signal::read(signal, Some(&Bytes::copy_from_slice)).map_err(invalid)?;
         check_word("name", &signal.name).map_err(invalid)?;
         if signal.value.codec == Codec::Pickle && !allow_pickle {
             return Err(invalid(PICKLE_REMEDY.to_owned()));

@@ -10,6 +10,7 @@ use crate::loads::exponential;
 use crate::places::Place;
 use crate::work::{self, Work};
 use crate::world::World;
+use hustings_core::Convert;
 use hustings_core::MonotonicTime;
 use hustings_core::client::{Control, Effect, Event, Session, Submitted, TaskName};
 use hustings_core::ids::{SessionId, TaskId};
@@ -177,7 +178,7 @@ impl Client {
         let Event::Outcomes(message) = event else { return };
         for told in &message.outcomes {
             if let Some(task) = TaskId::from_bytes(&told.task_id)
-                && let Ok(outcome) = Outcome::from_proto(told.result.clone())
+                && let Ok(outcome) = Outcome::read(told.result.clone(), None)
             {
                 self.program.on_told(task, &outcome);
             }

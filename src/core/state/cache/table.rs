@@ -1,12 +1,12 @@
 //! The stored results of cached calls, and the tasks that compute further ones.
 
 use super::key_of;
+use crate::Keep;
 use crate::ids::{BlobRef, TaskId};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
 use crate::state::active::ActiveTask;
 use crate::state::command::Rules;
-use crate::state::messages::Keep;
 use crate::task::{Payload, digest, digest_bytes};
 use crate::values::table::{Use, ValueTable};
 use std::collections::BTreeSet;

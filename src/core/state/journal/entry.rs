@@ -1,10 +1,10 @@
 //! The parts of a journal that attempts and clients write: entries, signals and blame.
 
 use super::workflow_change::WorkflowChange;
+use crate::convert::Convert;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::proto as pb;
-use crate::state::messages::{Keep, ids_from_proto, ids_to_proto};
 use crate::task::{Payload, id_bytes};
 use bytes::Bytes;
 
@@ -98,6 +98,48 @@ impl EntryState {
     }
 }
 
+record! {
+    Entry = pb::StepResult { name, position, order, cancelled_ms }
+    write(it) {
+        number: if it.key.is_number() { it.key.0 as u32 } else { 0 },
+        key: if it.key.is_number() { Bytes::new() } else { it.key.write() },
+        value: it.state.value().map(Payload::to_proto),
+        raised: matches!(it.state, EntryState::Raised(_)),
+        state: match it.state {
+            EntryState::Returned(_) | EntryState::Raised(_) => pb::EntryState::Unspecified,
+            EntryState::Sleeping { .. } => pb::EntryState::Sleeping,
+            EntryState::Waiting { .. } => pb::EntryState::Waiting,
+            EntryState::Elapsed => pb::EntryState::Elapsed,
+            EntryState::Signalled(_) => pb::EntryState::Signalled,
+            EntryState::Cancelled => pb::EntryState::Cancelled,
+            EntryState::Running => pb::EntryState::Running,
+            EntryState::Child => pb::EntryState::Child,
+        } as i32,
+        call: it.call.clone(),
+        until_ms: it.state.until_ms().filter(|until_ms| *until_ms != NEVER_MS);
+        ..Default::default()
+    }
+    read(it, keep) {
+        key: if it.key.is_empty() { Key(it.number.into()) } else { Key::from_bytes(&it.key)? },
+        call: Bytes::copy_from_slice(&it.call),
+        state: {
+            let until_ms = it.until_ms.unwrap_or(NEVER_MS);
+            let value = || Ok(read!(value, it.value, keep));
+            match it.state.try_into().map_err(|_| "step.state: it is of a later version")? {
+                pb::EntryState::Unspecified if it.raised => EntryState::Raised(value()?),
+                pb::EntryState::Unspecified => EntryState::Returned(value()?),
+                pb::EntryState::Sleeping => EntryState::Sleeping { until_ms },
+                pb::EntryState::Waiting => EntryState::Waiting { until_ms },
+                pb::EntryState::Elapsed => EntryState::Elapsed,
+                pb::EntryState::Signalled => EntryState::Signalled(value()?),
+                pb::EntryState::Cancelled => EntryState::Cancelled,
+                pb::EntryState::Running => EntryState::Running,
+                pb::EntryState::Child => EntryState::Child,
+            }
+        }
+    }
+}
+
 impl Entry {
     /// An entry as its attempt proposes it.
     pub fn new(key: Key, name: &str, state: EntryState) -> Self {
@@ -123,75 +165,6 @@ impl Entry {
     pub fn blob(&self) -> Option<BlobRef> {
         self.state.value()?.blob
     }
-
-    pub fn from_proto(entry: pb::StepResult, keep: Keep<'_>) -> Result<Self, String> {
-        let state = pb::EntryState::try_from(entry.state);
-        let state = state.map_err(|_| "step.state: it is of a later version")?;
-        let value = || payload(entry.value, keep);
-        let until_ms = entry.until_ms.unwrap_or(NEVER_MS);
-        let state = match state {
-            pb::EntryState::Unspecified if entry.raised => EntryState::Raised(value()?),
-            pb::EntryState::Unspecified => EntryState::Returned(value()?),
-            pb::EntryState::Sleeping => EntryState::Sleeping { until_ms },
-            pb::EntryState::Waiting => EntryState::Waiting { until_ms },
-            pb::EntryState::Elapsed => EntryState::Elapsed,
-            pb::EntryState::Signalled => EntryState::Signalled(value()?),
-            pb::EntryState::Cancelled => EntryState::Cancelled,
-            pb::EntryState::Running => EntryState::Running,
-            pb::EntryState::Child => EntryState::Child,
-        };
-        let key = match entry.key.is_empty() {
-            true => Key(entry.number.into()),
-            false => Key::from_bytes(&entry.key)?,
-        };
-        let pb::StepResult { name, position, order, cancelled_ms, .. } = entry;
-        Ok(Entry {
-            key,
-            name,
-            position,
-            order,
-            cancelled_ms,
-            state,
-            call: Bytes::copy_from_slice(&entry.call),
-        })
-    }
-
-    pub fn to_proto(&self) -> pb::StepResult {
-        let state = match self.state {
-            EntryState::Returned(_) | EntryState::Raised(_) => pb::EntryState::Unspecified,
-            EntryState::Sleeping { .. } => pb::EntryState::Sleeping,
-            EntryState::Waiting { .. } => pb::EntryState::Waiting,
-            EntryState::Elapsed => pb::EntryState::Elapsed,
-            EntryState::Signalled(_) => pb::EntryState::Signalled,
-            EntryState::Cancelled => pb::EntryState::Cancelled,
-            EntryState::Running => pb::EntryState::Running,
-            EntryState::Child => pb::EntryState::Child,
-        };
-        let (number, key) = match self.key.is_number() {
-            true => (self.key.0 as u32, Bytes::new()),
-            false => (0, self.key.to_bytes()),
-        };
-        pb::StepResult {
-            number,
-            key,
-            name: self.name.clone(),
-            value: self.state.value().map(Payload::to_proto),
-            raised: matches!(self.state, EntryState::Raised(_)),
-            position: self.position,
-            order: self.order,
-            cancelled_ms: self.cancelled_ms,
-            state: state as i32,
-            call: self.call.clone(),
-            child: Bytes::new(),
-            is_cleaning_up: false,
-            until_ms: self.state.until_ms().filter(|until_ms| *until_ms != NEVER_MS),
-        }
-    }
-}
-
-fn payload(value: Option<pb::Payload>, keep: Keep<'_>) -> Result<Payload, String> {
-    let value = Payload::from_proto(value.ok_or("value: missing")?)?;
-    Ok(Payload { body: keep(&value.body), ..value })
 }
 
 /// A value for a task's `wait_for`.
@@ -205,6 +178,8 @@ pub struct Signal {
     pub at_ms: u64,
 }
 
+record! { Signal = pb::Signal { signal_id as id, name, value, at_ms } }
+
 impl Signal {
     pub fn new(id: Key, name: &str, value: Payload) -> Self {
         Signal { id, name: name.to_owned(), value, at_ms: 0 }
@@ -213,16 +188,6 @@ impl Signal {
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
         self.name.len() + self.value.body.len() + 128
-    }
-
-    pub fn from_proto(signal: pb::Signal, keep: Keep<'_>) -> Result<Self, String> {
-        let (id, value) = (Key::from_bytes(&signal.signal_id)?, payload(signal.value, keep)?);
-        Ok(Signal { id, name: signal.name, value, at_ms: signal.at_ms })
-    }
-
-    pub fn to_proto(&self) -> pb::Signal {
-        let (signal_id, value) = (self.id.to_bytes(), Some(self.value.to_proto()));
-        pb::Signal { signal_id, name: self.name.clone(), value, at_ms: self.at_ms }
     }
 }
 
@@ -236,29 +201,17 @@ pub struct Blame {
     pub blamed_children: Vec<TaskId>,
 }
 
+record! { Blame = pb::Blame { entries, caught_children, blamed_children } }
+convert!(Key = Bytes, |it| it.to_bytes(), |it, _| Key::from_bytes(&it));
+convert!(Vec<Key> = Bytes, |it| keys_to_proto(it), |it, _| keys_from_proto(&it));
+
 impl Blame {
     pub fn size(&self) -> usize {
         (self.entries.len() + self.caught_children.len() + self.blamed_children.len()) * 16
     }
-
-    pub fn from_proto(blame: &pb::Blame) -> Result<Self, String> {
-        Ok(Blame {
-            entries: keys_from_proto(&blame.entries)?,
-            caught_children: ids_from_proto(&blame.caught_children)?,
-            blamed_children: ids_from_proto(&blame.blamed_children)?,
-        })
-    }
-
-    pub fn to_proto(&self) -> pb::Blame {
-        pb::Blame {
-            entries: keys_to_proto(&self.entries),
-            caught_children: ids_to_proto(&self.caught_children),
-            blamed_children: ids_to_proto(&self.blamed_children),
-        }
-    }
 }
 
-pub(super) fn keys_from_proto(bytes: &[u8]) -> Result<Vec<Key>, String> {
+pub(super) fn keys_from_proto<C: FromIterator<Key>>(bytes: &[u8]) -> Result<C, String> {
     bytes.chunks(16).map(Key::from_bytes).collect()
 }
 

@@ -1,10 +1,10 @@
 //! The change that an attempt of a workflow writes to the log.
 
 use super::entry::{Entry, Key, keys_from_proto, keys_to_proto};
+use crate::convert::Convert;
 use crate::ids::TaskId;
 use crate::messages::Progress;
 use crate::proto as pb;
-use crate::state::messages::Keep;
 use crate::task::Declaration;
 use bytes::Bytes;
 
@@ -25,6 +25,23 @@ pub struct WorkflowChange {
     pub unread: Vec<Key>,
     pub joined: Option<(Key, TaskId)>,
 }
+
+record! {
+    WorkflowChange = pb::WorkflowChange {
+        seen, entries, awaited, is_busy, before_cancel, progress, difference, repeated,
+        has_compensated, unread
+    }
+    write(it) {
+        begin: it.begin.as_ref().map(|own| own.to_proto(String::new(), Bytes::new())),
+        joined: it.joined.map_or_else(Bytes::new, |(key, task)| keys_to_proto(&[key, Key(task.0)]))
+    }
+    read(it, keep) {
+        begin: it.begin.map(Declaration::from_proto).transpose()?,
+        joined: keys_from_proto::<Vec<_>>(&it.joined)?
+            .first_chunk().map(|[key, task]| (*key, TaskId(task.0)))
+    }
+}
+convert!(Progress = pb::Progress, |it| it.clone().into_proto(), |it, _| Ok(Self::from_proto(it)));
 
 impl WorkflowChange {
     /// Approximate bytes in memory and on the wire.
@@ -48,44 +65,5 @@ impl WorkflowChange {
             && !fails
             && self.unread.is_empty()
             && self.joined.is_none()
-    }
-
-    pub fn from_proto(change: pb::WorkflowChange, keep: Keep<'_>) -> Result<Self, String> {
-        let entries = change.entries.into_iter().map(|entry| Entry::from_proto(entry, keep));
-        Ok(WorkflowChange {
-            begin: change.begin.map(Declaration::from_proto).transpose()?,
-            seen: change.seen,
-            entries: entries.collect::<Result<_, _>>()?,
-            awaited: keys_from_proto(&change.awaited)?,
-            is_busy: change.is_busy,
-            before_cancel: change.before_cancel,
-            progress: change.progress.map(Progress::from_proto),
-            difference: change.difference,
-            repeated: keys_from_proto(&change.repeated)?,
-            has_compensated: change.has_compensated,
-            unread: keys_from_proto(&change.unread)?,
-            joined: keys_from_proto(&change.joined)?
-                .first_chunk()
-                .map(|[key, task]| (*key, TaskId(task.0))),
-        })
-    }
-
-    pub fn to_proto(&self) -> pb::WorkflowChange {
-        pb::WorkflowChange {
-            begin: self.begin.as_ref().map(|own| own.to_proto(String::new(), Bytes::new())),
-            seen: self.seen,
-            entries: self.entries.iter().map(Entry::to_proto).collect(),
-            awaited: keys_to_proto(&self.awaited),
-            is_busy: self.is_busy,
-            before_cancel: self.before_cancel,
-            progress: self.progress.clone().map(Progress::into_proto),
-            difference: self.difference.clone(),
-            repeated: keys_to_proto(&self.repeated),
-            has_compensated: self.has_compensated,
-            unread: keys_to_proto(&self.unread),
-            joined: self
-                .joined
-                .map_or_else(Bytes::new, |(key, task)| keys_to_proto(&[key, Key(task.0)])),
-        }
     }
 }

@@ -1,12 +1,12 @@
 //! The record of a finished task.
 
 use super::OWN_TIME;
+use crate::convert::Convert;
 use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::Finished;
-use crate::proto as pb;
 use crate::state::history::TaskHistory;
-use crate::state::messages::{Keep, ids_from_proto, ids_to_proto, session_id};
-use crate::task::{Outcome, id_bytes};
+use crate::state::messages::{ids_from_proto, ids_to_proto};
+use crate::task::Outcome;
 use crate::values::table::Use;
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ pub enum End {
     Cancelled,
 }
 
+choice! { End = pb::End { Succeeded, Failed, Cancelled } }
+
 impl End {
     pub fn of(outcome: &Outcome) -> Self {
         match outcome {
@@ -25,20 +27,6 @@ impl End {
             Outcome::Cancelled => End::Cancelled,
             _ => End::Failed,
         }
-    }
-
-    pub(in crate::state) fn to_proto(self) -> i32 {
-        let end = match self {
-            End::Succeeded => pb::End::Succeeded,
-            End::Failed => pb::End::Failed,
-            End::Cancelled => pb::End::Cancelled,
-        };
-        end as i32
-    }
-
-    pub(in crate::state) fn from_proto(number: i32) -> Option<Self> {
-        let all = [End::Succeeded, End::Failed, End::Cancelled];
-        all.into_iter().find(|end| end.to_proto() == number)
     }
 }
 
@@ -83,6 +71,15 @@ pub(super) enum Need {
     Unread,
 }
 
+record! {
+    Done = pb::FinishedTask {
+        outcome as finished, function_name as function, session_id as session, token, attempt,
+        reported, finished_ms, history as story, joined, fingerprint, acknowledged, undelivered,
+        keep_ms, is_reserved, is_extended, is_dropped, code_version
+    }
+}
+convert!(Box<[TaskId]> = bytes::Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));
+
 impl Done {
     /// Sort key for forgetting. Outcomes without `keep_ms` come first, by the time of the outcome. The others follow,
     /// by the end of their own time.
@@ -118,54 +115,5 @@ impl Done {
     /// Bytes besides the outcome.
     pub(in crate::state) fn story_bytes(&self) -> u64 {
         (self.story.steps.len() * 32 + self.joined.len() * 16 + 128) as u64
-    }
-
-    pub(in crate::state) fn to_proto(&self) -> pb::FinishedTask {
-        pb::FinishedTask {
-            outcome: Some(self.finished.to_proto()),
-            function_name: self.function.to_string(),
-            session_id: id_bytes(self.session.to_bytes()),
-            token: self.token.0,
-            attempt: self.attempt,
-            reported: self.reported.0,
-            finished_ms: self.finished_ms,
-            history: Some(self.story.to_proto()),
-            joined: ids_to_proto(&self.joined),
-            fingerprint: self.fingerprint,
-            acknowledged: self.acknowledged,
-            undelivered: self.undelivered,
-            keep_ms: self.keep_ms,
-            is_reserved: self.is_reserved,
-            is_extended: self.is_extended,
-            is_dropped: self.is_dropped,
-            code_version: self.code_version,
-        }
-    }
-
-    pub(in crate::state) fn from_proto(
-        task: pb::FinishedTask,
-        keep: Keep<'_>,
-    ) -> Result<Self, String> {
-        Ok(Done {
-            finished: Arc::new(
-                Finished::from_proto(task.outcome.ok_or("outcome: missing")?)?.kept(keep),
-            ),
-            function: task.function_name.into(),
-            session: session_id(&task.session_id)?,
-            token: FencingToken(task.token),
-            attempt: task.attempt,
-            reported: FencingToken(task.reported),
-            finished_ms: task.finished_ms,
-            story: TaskHistory::from_proto(task.history.unwrap_or_default())?,
-            joined: ids_from_proto(&task.joined)?.into(),
-            fingerprint: task.fingerprint,
-            acknowledged: task.acknowledged,
-            undelivered: task.undelivered,
-            keep_ms: task.keep_ms,
-            is_reserved: task.is_reserved,
-            is_extended: task.is_extended,
-            is_dropped: task.is_dropped,
-            code_version: task.code_version,
-        })
     }
 }

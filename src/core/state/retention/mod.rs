@@ -20,8 +20,10 @@ pub use done::{Done, End};
 
 use super::active::ActiveTask;
 use super::command::{Released, Rules};
-use super::messages::{Keep, ids_from_proto};
+use super::messages::ids_from_proto;
 use super::snapshot::{Records, lists, pairs};
+use crate::Keep;
+use crate::convert::Convert;
 use crate::ids::{SessionId, TaskId};
 use crate::messages::Finished;
 use crate::proto as pb;
@@ -93,7 +95,7 @@ impl Retention {
         put(Record::Undated, &mut self.undated.iter().map(numbered))?;
         put(Record::UndatedByAge, &mut self.undated_by_age.iter().map(aged))?;
         put(Record::Acknowledged, &mut self.acknowledged.iter().map(|task| (*task, 0)))?;
-        let ended = |(task, end): (&TaskId, &End)| (*task, end.to_proto() as u64);
+        let ended = |(task, end): (&TaskId, &End)| (*task, end.write() as u64);
         put(Record::Unsuccessful, &mut self.unsuccessful.iter().map(ended))?;
         for (task, Alias { of, fingerprint }) in self.aliases.iter() {
             let (task_id, existing) = (id_bytes(task.to_bytes()), id_bytes(of.to_bytes()));
@@ -107,7 +109,7 @@ impl Retention {
     pub(super) fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
         match record {
             Record::Finished(task) => {
-                let done = Done::from_proto(task, keep)?;
+                let done = Done::read(task, Some(keep))?;
                 self.insert(Done { function: self.shared_name(&done.function), ..done });
             }
             Record::OpenSessions(list) => {
@@ -128,7 +130,7 @@ impl Retention {
             }
             Record::Unsuccessful(list) => {
                 for (task, end) in pairs(&list)? {
-                    let end = End::from_proto(end as i32).ok_or("an end is of a later version")?;
+                    let end = read!(end, end as i32, None);
                     self.unsuccessful.insert(task, end);
                 }
             }

@@ -75,7 +75,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             score: worker.status.score,
             queued: worker.queued() as u32,
             running: worker.status.running.len() as u32,
-            load: Some(wire::load_out(&worker.status.load)),
+            load: Some(worker.status.load.to_proto()),
             draining: worker.status.draining,
             missing_copies: worker.status.values.missing,
             is_disk_full: worker.status.values.room.is_some_and(|room| room.is_full),
@@ -96,7 +96,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
     LoopStatus {
         response: pb::StatusResponse {
             score,
-            load: Some(wire::load_out(&load)),
+            load: Some(load.to_proto()),
             members: members.collect(),
             departed: state.departed().cloned().collect(),
             applied_index: state.applied(),
@@ -184,25 +184,12 @@ fn steals(steals: &PendingSteals) -> pb::Steals {
 }
 
 fn counters(state: &ClusterState, delayed: usize) -> pb::Counters {
-    let counts = state.counters();
     let assigned = state.assigned_ids().len() as u64;
     pb::Counters {
-        accepted: counts.accepted,
-        succeeded: counts.succeeded,
-        failed: counts.failed,
-        cancelled: counts.cancelled,
-        lost: counts.lost,
-        retries: counts.retries,
-        reassigned: counts.reassigned,
-        steals: counts.steals,
-        copies: counts.copies,
-        copies_first: counts.copies_first,
-        late_completions: counts.late_completions,
-        duplicates: counts.duplicates,
-        expired: counts.expired,
         pending: state.live().len() as u64 - assigned,
         assigned,
         delayed: delayed as u64,
         blocked: state.blocked() as u64,
+        ..state.counters().to_proto()
     }
 }

@@ -3,6 +3,7 @@
 use super::{AttemptRequest, check_room, count_from, invalid};
 use crate::proto as pb;
 use bytes::Bytes;
+use hustings_core::Convert;
 use hustings_core::config::Limits;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, TaskId};
@@ -27,7 +28,7 @@ pub(super) fn change_in(
         check_word("name", &entry.name)?;
         count_from(log_ms, entry)?;
     }
-    let change = WorkflowChange::from_proto(change, &Bytes::copy_from_slice)?;
+    let change = WorkflowChange::read(change, Some(&Bytes::copy_from_slice))?;
     let entries = || change.entries.iter();
     let problems = [
         (entries().any(|entry| entry.key.is_number()), "key: missing"),
