@@ -44,6 +44,20 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let messages = described.iter().fold(messages, |messages, name| {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
     });
+    let named = r#"#[derive(strum::IntoStaticStr, strum::EnumString, strum::VariantArray)]
+        #[strum(serialize_all = "snake_case", const_into_str)]"#;
+    let messages = [
+        ("Refusal", "REFUSAL"),
+        ("Role", "ROLE"),
+        ("TaskState", "TASK_STATE"),
+        ("EntryState", "ENTRY_STATE"),
+    ]
+    .iter()
+    .fold(messages, |messages, (name, prefix)| {
+        let messages = messages.type_attribute(format!(".hustings.v1.{name}"), named);
+        messages
+            .field_attribute(format!("{prefix}_UNSPECIFIED"), r#"#[strum(serialize = "unknown")]"#)
+    });
     // Few tasks have these, and each task is moved many times.
     let messages = ["blob", "bundle", "needs", "parent", "limit", "lineage", "cache"]
         .iter()

@@ -16,121 +16,122 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from . import _core
-from ._core import Future, __version__
+from ._core import Future as Future, __version__ as __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from . import certs, errors, loads, scenes, testing, viz
-    from ._base.random_failures import RandomFailures
-    from ._client.cache import CachedResult
-    from ._client.schedules import Schedule
-    from ._client.stream import Stream
-    from ._inspect.objects import mark_client
-    from ._local.scoring import NodeLoad
-    from ._runner.per_runner import per_runner
-    from .cluster import Cluster, current_cluster
-    from .config import Config, ElectionConfig, Limits, ScoreWeights, StealPolicy
-    from .context import Progress, TaskContext, get_context
-    from .errors import *  # noqa: F403
-    from .executor import Executor
-    from .future import as_completed, gather, wait
-    from .history.elections import Election, Failover, Handover, LeadershipPeriod, Reign
-    from .history.events import EventLog, ScoreHistory, Steal
-    from .history.faults import Fault
-    from .history.gaps import Gap
-    from .history.members import Leader, Member, Snapshot, StealCounts
-    from .history.summary import LeadershipStats, Steadiness, Summary
-    from .history.tasks import Explanation, FailedGroup, FailedTask, FailedTasks, TaskEvent
-    from .node import Node
-    from .node.group import NodeGroup
-    from .node.leadership import Leadership
-    from .options import Limit
-    from .simulation import (
-        WORKLOADS,
-        LeaderChange,
-        Outcome,
-        Run,
-        Simulation,
-        SimulationResult,
-        Sweep,
-        TaskRun,
-        TaskSimulation,
-        UnfinishedElection,
-        Violation,
-        Workload,
-        grid,
+    from . import (
+        certs as certs,
+        errors as errors,
+        loads as loads,
+        scenes as scenes,
+        testing as testing,
+        viz as viz,
     )
-    from .tasks import Task, task, workflow
+    from ._base.random_failures import RandomFailures as RandomFailures
+    from ._client.cache import CachedResult as CachedResult
+    from ._client.schedules import Schedule as Schedule
+    from ._client.stream import Stream as Stream
+    from ._inspect.objects import mark_client as mark_client
+    from ._local.scoring import NodeLoad as NodeLoad
+    from ._runner.per_runner import per_runner as per_runner
+    from .cluster import Cluster as Cluster, current_cluster as current_cluster
+    from .config import (
+        Config as Config,
+        ElectionConfig as ElectionConfig,
+        Limits as Limits,
+        ScoreWeights as ScoreWeights,
+        StealPolicy as StealPolicy,
+    )
+    from .context import (
+        Progress as Progress,
+        TaskContext as TaskContext,
+        get_context as get_context,
+    )
+    from .errors import *  # noqa: F403
+    from .executor import Executor as Executor
+    from .future import as_completed as as_completed, gather as gather, wait as wait
+    from .history.elections import (
+        Election as Election,
+        Failover as Failover,
+        Handover as Handover,
+        LeadershipPeriod as LeadershipPeriod,
+        Reign as Reign,
+    )
+    from .history.events import EventLog as EventLog, ScoreHistory as ScoreHistory, Steal as Steal
+    from .history.faults import Fault as Fault
+    from .history.gaps import Gap as Gap
+    from .history.members import (
+        Leader as Leader,
+        Member as Member,
+        Snapshot as Snapshot,
+        StealCounts as StealCounts,
+    )
+    from .history.summary import (
+        LeadershipStats as LeadershipStats,
+        Steadiness as Steadiness,
+        Summary as Summary,
+    )
+    from .history.tasks import (
+        Explanation as Explanation,
+        FailedGroup as FailedGroup,
+        FailedTask as FailedTask,
+        FailedTasks as FailedTasks,
+        TaskEvent as TaskEvent,
+    )
+    from .node import Node as Node
+    from .node.group import NodeGroup as NodeGroup
+    from .node.leadership import Leadership as Leadership
+    from .options import Limit as Limit
+    from .simulation import (
+        WORKLOADS as WORKLOADS,
+        LeaderChange as LeaderChange,
+        Outcome as Outcome,
+        Run as Run,
+        Simulation as Simulation,
+        SimulationResult as SimulationResult,
+        Sweep as Sweep,
+        TaskRun as TaskRun,
+        TaskSimulation as TaskSimulation,
+        UnfinishedElection as UnfinishedElection,
+        Violation as Violation,
+        Workload as Workload,
+        grid as grid,
+    )
+    from .tasks import Task as Task, task as task, workflow as workflow
 
 # A runner, a node's process and `hustings --help` need little of this: the rest is imported when it
 # is first named.
-_HOMES = {
-    "Cluster": "cluster",
-    "current_cluster": "cluster",
-    "Config": "config",
-    "ElectionConfig": "config",
-    "Limits": "config",
-    "ScoreWeights": "config",
-    "StealPolicy": "config",
-    "Progress": "context",
-    "TaskContext": "context",
-    "get_context": "context",
-    "Election": "history.elections",
-    "Failover": "history.elections",
-    "Handover": "history.elections",
-    "LeadershipPeriod": "history.elections",
-    "EventLog": "history.events",
-    "ScoreHistory": "history.events",
-    "Steal": "history.events",
-    "Executor": "executor",
-    "Explanation": "history.tasks",
-    "TaskEvent": "history.tasks",
-    "FailedGroup": "history.tasks",
-    "FailedTask": "history.tasks",
-    "FailedTasks": "history.tasks",
-    "RandomFailures": "_base.random_failures",
-    "LeaderChange": "simulation",
-    "SimulationResult": "simulation",
-    "Run": "simulation",
-    "Simulation": "simulation",
-    "Sweep": "simulation",
-    "UnfinishedElection": "simulation",
-    "Violation": "simulation",
-    "Fault": "history.faults",
-    "Gap": "history.gaps",
-    "as_completed": "future",
-    "gather": "future",
-    "wait": "future",
-    "Leader": "history.members",
-    "Member": "history.members",
-    "Snapshot": "history.members",
-    "StealCounts": "history.members",
-    "Leadership": "node",
-    "Node": "node",
-    "NodeGroup": "node",
-    "NodeLoad": "_local.scoring",
-    "Limit": "options",
-    "CachedResult": "_client.cache",
-    "Schedule": "_client.schedules",
-    "Stream": "_client.stream",
-    "LeadershipStats": "history.summary",
-    "Summary": "history.summary",
-    "TaskRun": "simulation",
-    "TaskSimulation": "simulation",
-    "grid": "simulation",
-    "per_runner": "_runner.per_runner",
-    "mark_client": "_inspect.objects",
-    "Task": "tasks",
-    "task": "tasks",
-    "workflow": "tasks",
-    "WORKLOADS": "simulation",
-    "Workload": "simulation",
-    # Aliases from earlier releases.
-    "Outcome": "simulation",
-    "Reign": "history.elections",
-    "Steadiness": "history.summary",
+_NAMES = {
+    "_base.random_failures": "RandomFailures",
+    "_client.cache": "CachedResult",
+    "_client.schedules": "Schedule",
+    "_client.stream": "Stream",
+    "_inspect.objects": "mark_client",
+    "_local.scoring": "NodeLoad",
+    "_runner.per_runner": "per_runner",
+    "cluster": "Cluster current_cluster",
+    "config": "Config ElectionConfig Limits ScoreWeights StealPolicy",
+    "context": "Progress TaskContext get_context",
+    "executor": "Executor",
+    "future": "as_completed gather wait",
+    "history.elections": "Election Failover Handover LeadershipPeriod",
+    "history.events": "EventLog ScoreHistory Steal",
+    "history.faults": "Fault",
+    "history.gaps": "Gap",
+    "history.members": "Leader Member Snapshot StealCounts",
+    "history.summary": "LeadershipStats Summary",
+    "history.tasks": "Explanation FailedGroup FailedTask FailedTasks TaskEvent",
+    "node": "Leadership Node NodeGroup",
+    "options": "Limit",
+    "simulation": "LeaderChange Run Simulation SimulationResult Sweep TaskRun TaskSimulation "
+    "UnfinishedElection Violation WORKLOADS Workload grid",
+    "tasks": "Task task workflow",
 }
+_HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}
+# Aliases from earlier releases.
+_HOMES |= {"Outcome": "simulation", "Reign": "history.elections", "Steadiness": "history.summary"}
 _MODULES = ("certs", "errors", "loads", "scenes", "testing", "viz")
 # Modules that were attributes of this package before they moved; see `_base.moved`.
 _MOVED_ATTRIBUTES = (
@@ -163,67 +164,6 @@ _MOVED_ATTRIBUTES = (
     "text_file",
     "tracing",
 )
-_ERRORS = (
-    "AuthError",
-    "BindError",
-    "CancelledError",
-    "CodecRefusedError",
-    "ConfigError",
-    "ConsensusError",
-    "CorruptLogError",
-    "DataDirLockedError",
-    "DivergedError",
-    "DuplicateTaskError",
-    "FaultInjectionDisabledError",
-    "ForkedProcessError",
-    "HustingsError",
-    "HustingsWarning",
-    "IncarnationMismatchError",
-    "InsecureBindError",
-    "InvalidAddressError",
-    "InvalidPeersError",
-    "InvalidTaskIdError",
-    "LaunchError",
-    "MembershipChangeInProgressError",
-    "NoClusterError",
-    "NoQuorumError",
-    "NoTaskError",
-    "NodeIdInUseError",
-    "NodeNameInUseError",
-    "NotSerializableError",
-    "PayloadTooLargeError",
-    "PlatformError",
-    "QueueFullError",
-    "RemoteTaskError",
-    "RemoteTraceback",
-    "RemovedError",
-    "Retry",
-    "RunnerError",
-    "StepError",
-    "StoppedError",
-    "StorageError",
-    "StreamDivergedError",
-    "StreamError",
-    "StreamUnreadError",
-    "TaskError",
-    "TaskForgottenError",
-    "TaskIdConflictError",
-    "TaskIdExpiredError",
-    "TaskLostError",
-    "TaskMemoryError",
-    "TaskNotFoundError",
-    "TaskNotRegisteredError",
-    "TaskTimeoutError",
-    "TlsConfigError",
-    "TooManyParentsError",
-    "DeadlockError",
-    "UnacceptedError",
-    "UnsafeMembershipChangeError",
-    "VersionMismatchError",
-    "WaitTimeoutError",
-    "WrongClusterError",
-    "WrongNodeError",
-)
 
 
 def __getattr__(name: str) -> Any:
@@ -231,7 +171,11 @@ def __getattr__(name: str) -> Any:
 
     if name in _MODULES or name in _MOVED_ATTRIBUTES:
         return import_module(f".{name}", __name__)
-    home = "errors" if name in _ERRORS else _HOMES.get(name)
+    if name == "__all__":
+        return ["Future", "__version__", *_HOMES, *_MODULES, *__getattr__("errors").__all__]
+    home = _HOMES.get(name)
+    if home is None and name[:1].isupper() and name in __getattr__("errors").__all__:
+        home = "errors"
     if home is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     value = getattr(import_module(f".{home}", __name__), name)
@@ -240,7 +184,7 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+    return sorted({*globals(), *__getattr__("__all__")})
 
 
 class _OldPaths:
@@ -279,78 +223,3 @@ _core.set_codec_hooks(_decode, _rebuild)
 # Registered before the clusters' own hook, so that it runs after it: first the clusters close,
 # then the runtime.
 atexit.register(_core.shutdown)
-
-__all__ = [
-    "WORKLOADS",
-    "CachedResult",
-    "Cluster",
-    "Config",
-    "Election",
-    "ElectionConfig",
-    "EventLog",
-    "Executor",
-    "Explanation",
-    "FailedGroup",
-    "FailedTask",
-    "FailedTasks",
-    "Failover",
-    "Fault",
-    "Future",
-    "Gap",
-    "Handover",
-    "Leader",
-    "LeaderChange",
-    "Leadership",
-    "LeadershipPeriod",
-    "LeadershipStats",
-    "Limit",
-    "Limits",
-    "Member",
-    "Node",
-    "NodeGroup",
-    "NodeLoad",
-    "Outcome",
-    "Progress",
-    "RandomFailures",
-    "Reign",
-    "Run",
-    "Schedule",
-    "ScoreHistory",
-    "ScoreWeights",
-    "Simulation",
-    "SimulationResult",
-    "Snapshot",
-    "Steadiness",
-    "Steal",
-    "StealCounts",
-    "StealPolicy",
-    "Stream",
-    "Summary",
-    "Sweep",
-    "Task",
-    "TaskContext",
-    "TaskEvent",
-    "TaskRun",
-    "TaskSimulation",
-    "UnfinishedElection",
-    "Violation",
-    "Workload",
-    "__version__",
-    "as_completed",
-    "certs",
-    "current_cluster",
-    "errors",
-    "gather",
-    "get_context",
-    "grid",
-    "loads",
-    "mark_client",
-    "per_runner",
-    "scenes",
-    "task",
-    "testing",
-    "viz",
-    "wait",
-    "workflow",
-]
-__all__ += _ERRORS

@@ -17,70 +17,6 @@ from .history.tasks import Explanation, TaskEvent
 _R = TypeVar("_R")
 _Answer = tuple[Any, ...]
 
-__all__ = [
-    "FEATURE_LEVELS",
-    "MAX_ACTION_BYTES",
-    "OPTIMISED",
-    "SYSTEM",
-    "VIEW_MODULE",
-    "VIEW_STYLE",
-    "Call",
-    "Client",
-    "CompletionQueue",
-    "FreedSlot",
-    "Future",
-    "InlineCluster",
-    "ItemReader",
-    "JournalEntry",
-    "Node",
-    "NodeLine",
-    "PageRequest",
-    "PageServer",
-    "SharedPart",
-    "SharedRun",
-    "TaskList",
-    "__version__",
-    "_drain",
-    "after_callbacks",
-    "awaited_futures",
-    "call_paused",
-    "certs_enrol",
-    "certs_init",
-    "certs_issue",
-    "certs_read",
-    "certs_revoke",
-    "certs_token",
-    "certs_tokens",
-    "certs_worker_token",
-    "check_history",
-    "end_descendants",
-    "end_programs",
-    "event_fields",
-    "find_programs",
-    "fingerprint",
-    "force_new_cluster",
-    "is_in_task",
-    "knobs",
-    "mentions",
-    "on_shared_wait",
-    "read_traceparent",
-    "resolve_config",
-    "restore",
-    "run_hours",
-    "run_runner",
-    "run_shop",
-    "run_simulation",
-    "run_sweep",
-    "safe_dumps",
-    "safe_dumps_call",
-    "safe_loads",
-    "set_codec_hooks",
-    "share_arenas",
-    "shared_folder",
-    "shutdown",
-    "usable_cores",
-]
-
 __version__: str
 VIEW_MODULE: str
 """The live page's ES module, which is the widget of notebooks too."""
@@ -105,6 +41,13 @@ class PageServer:
     def next_request(self, timeout: float) -> PageRequest | None:
         """Wait for a request that passed the guard; ``None`` after the timeout or ``close``."""
     def close(self) -> None: ...
+
+@final
+class KeptRows:
+    def add(self, rows: list[dict[str, Any]]) -> None:
+        """Append ``rows``."""
+    def after(self, position: int | None) -> tuple[int, list[dict[str, Any]]]:
+        """Return the next position and the rows since ``position``, or all rows for ``None``."""
 
 @final
 class PageRequest:

@@ -70,7 +70,8 @@ or submit the same ``task_id`` again, which never makes a second task.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from concurrent.futures import CancelledError
+from concurrent.futures import CancelledError as CancelledError
+from typing import TYPE_CHECKING
 
 from ._base.durations import MAX_S, Duration, as_seconds, show
 
@@ -415,64 +416,9 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     return f"; did you mean {close[0]!r}?" if close else ""
 
 
-__all__ = [
-    "AuthError",
-    "BindError",
-    "CancelledError",
-    "CodecRefusedError",
-    "ConfigError",
-    "ConsensusError",
-    "CorruptLogError",
-    "DataDirLockedError",
-    "DeadlockError",
-    "DivergedError",
-    "DuplicateTaskError",
-    "FaultInjectionDisabledError",
-    "ForkedProcessError",
-    "HustingsError",
-    "HustingsWarning",
-    "IncarnationMismatchError",
-    "InsecureBindError",
-    "InvalidAddressError",
-    "InvalidPeersError",
-    "InvalidTaskIdError",
-    "LaunchError",
-    "MembershipChangeInProgressError",
-    "NoClusterError",
-    "NoQuorumError",
-    "NoTaskError",
-    "NodeIdInUseError",
-    "NodeNameInUseError",
-    "NotSerializableError",
-    "PayloadTooLargeError",
-    "PlatformError",
-    "QueueFullError",
-    "RemoteTaskError",
-    "RemoteTraceback",
-    "RemovedError",
-    "Retry",
-    "RunnerError",
-    "StepError",
-    "StoppedError",
-    "StorageError",
-    "StreamDivergedError",
-    "StreamError",
-    "StreamUnreadError",
-    "TaskError",
-    "TaskForgottenError",
-    "TaskIdConflictError",
-    "TaskIdExpiredError",
-    "TaskLostError",
-    "TaskMemoryError",
-    "TaskNotFoundError",
-    "TaskNotRegisteredError",
-    "TaskTimeoutError",
-    "TlsConfigError",
-    "TooManyParentsError",
-    "UnacceptedError",
-    "UnsafeMembershipChangeError",
-    "VersionMismatchError",
-    "WaitTimeoutError",
-    "WrongClusterError",
-    "WrongNodeError",
-]
+if not TYPE_CHECKING:  # type checkers take all public names
+    __all__ = sorted(
+        name
+        for name, x in globals().items()
+        if isinstance(x, type) and issubclass(x, BaseException) and name[0] != "_"
+    )

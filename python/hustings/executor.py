@@ -14,7 +14,6 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
-from types import TracebackType
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 
 from . import _core
@@ -431,12 +430,7 @@ class Executor(concurrent.futures.Executor):
     async def __aenter__(self) -> Executor:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await asyncio.to_thread(self.shutdown)
 
     def _count_unsent(self) -> int:

@@ -11,18 +11,21 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from ._base.durations import Duration
 from ._client import std_waiting
-from ._client.bars import Bar as Bar
-from ._client.bars import CallsBar
-from ._client.bars import start_bar as start_bar
-from ._client.map_results import MAX_CHUNK as MAX_CHUNK
-from ._client.map_results import Results as Results
-from ._client.map_results import check_map as check_map
-from ._client.map_results import chunks as chunks
-from ._client.waiting import Arrivals as Arrivals
-from ._client.waiting import Deadline as Deadline
-from ._client.waiting import arrivals_of, completions_of
-from ._client.waiting import await_until as await_until
-from ._client.waiting import mark_refusals_seen as mark_refusals_seen
+from ._client.bars import Bar as Bar, CallsBar, start_bar as start_bar
+from ._client.map_results import (
+    MAX_CHUNK as MAX_CHUNK,
+    Results as Results,
+    check_map as check_map,
+    chunks as chunks,
+)
+from ._client.waiting import (
+    Arrivals as Arrivals,
+    Deadline as Deadline,
+    arrivals_of,
+    await_until as await_until,
+    completions_of,
+    mark_refusals_seen as mark_refusals_seen,
+)
 from ._core import CompletionQueue, Future
 from .errors import ConfigError, WaitTimeoutError
 

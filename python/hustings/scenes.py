@@ -13,8 +13,7 @@ from typing import Any
 
 from .config import Config
 from .errors import HustingsError
-from .replay import Replay
-from .replay import steal as steals
+from .replay import Replay, steal as steals
 from .replay.logs import find_overwritten
 from .replay.messages import EARLIER_US, Recording
 from .replay.scenes import Scene, Span, film

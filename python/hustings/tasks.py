@@ -27,9 +27,10 @@ from typing import (
     overload,
 )
 
+from ._base.durations import Duration
 from ._base.imports import asyncio
 from ._client.current import current_cluster, has_local_cluster
-from ._client.option_types import CallOptions, DecoratorOptions, Unpack
+from ._client.option_types import CallOptions, DecoratorOptions, MapOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
 from ._serialization import typed
 from ._serialization.names import WORKFLOW_MARK, find, is_one_line, named, reference_of, unwrap
@@ -225,26 +226,14 @@ class Task(Generic[P, R]):
     def map(
         self: Task[..., Coroutine[Any, Any, T]],
         *iterables: Iterable[Any],
-        timeout: float | None = None,
-        chunksize: int = 1,
-        buffersize: int | None = None,
-        ordered: bool = True,
-        progress: bool = False,
+        **options: Unpack[MapOptions],
     ) -> Results[T]: ...
     @overload
+    def map(self, *iterables: Iterable[Any], **options: Unpack[MapOptions]) -> Results[R]: ...
     def map(
         self,
         *iterables: Iterable[Any],
-        timeout: float | None = None,
-        chunksize: int = 1,
-        buffersize: int | None = None,
-        ordered: bool = True,
-        progress: bool = False,
-    ) -> Results[R]: ...
-    def map(
-        self,
-        *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         chunksize: int = 1,
         buffersize: int | None = None,
         ordered: bool = True,

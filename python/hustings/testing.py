@@ -20,7 +20,6 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Sequence
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from . import _core, cluster
@@ -162,12 +161,7 @@ class InlineCluster(BaseCluster):
             self._entries += 1
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         current.entered.set(tuple(c for c in current.entered.get() if c.name != self.name))
         try:
             if self._open and error is None:

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// An error that the caller can act on. Its text names the field, the value, the limit and the remedy.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error, strum::IntoStaticStr)]
 pub enum Error {
     /// A setting or argument is unknown or out of bounds.
     #[error("{field}: {problem}")]

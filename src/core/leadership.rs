@@ -101,7 +101,7 @@ struct Tenure {
 }
 
 /// One voter's part in leaderships.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Leadership {
     me: NodeId,
     highest_term: Term,
@@ -116,15 +116,7 @@ pub struct Leadership {
 
 impl Leadership {
     pub fn new(me: NodeId) -> Self {
-        Leadership {
-            me,
-            highest_term: 0,
-            last_token: 0,
-            is_stopped: false,
-            pauses: 0,
-            is_busy: false,
-            tenure: None,
-        }
+        Leadership { me, ..Leadership::default() }
     }
 
     /// The term with which this voter must answer a leader.

@@ -15,6 +15,7 @@ pub mod ids;
 pub mod leadership;
 pub mod load;
 pub mod messages;
+pub mod names;
 mod outbox;
 pub mod proto;
 pub mod record;

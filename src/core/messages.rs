@@ -563,9 +563,7 @@ impl Progress {
     pub fn from_proto(progress: pb::Progress) -> Self {
         let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
         let mut note = progress.note;
-        note.truncate(
-            (0..=Self::MAX_NOTE).rev().find(|at| note.is_char_boundary(*at)).unwrap_or(0),
-        );
+        note.truncate(note.floor_char_boundary(Self::MAX_NOTE));
         Progress { done: number(progress.done), total: number(progress.total), note }
     }
 

@@ -1,6 +1,6 @@
 //! A small seeded random generator, so that random decisions can be repeated (SplitMix64, Steele et al., OOPSLA 2014).
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SeededRng(u64);
 
 impl SeededRng {

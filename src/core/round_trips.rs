@@ -15,7 +15,7 @@ const STRANGER: Duration = Duration::from_millis(200);
 const LONGEST_SAMPLE: Duration = Duration::from_secs(1);
 
 /// A time limit: a number of round trips, with a lower and an upper bound. The lower bound wins if it is greater.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Limit {
     trips: f64,
     floor: Duration,

@@ -1,8 +1,9 @@
 //! The only source of time: a monotonic clock for decisions, the wall clock for timestamps.
 
 use crate::platform::boot_time;
+use crate::platform::lock;
 use hustings_core::MonotonicTime;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -21,6 +22,7 @@ pub(crate) const RATES: (f64, f64) = (0.01, 100.0);
 /// fast, too slow, or stop it.
 #[derive(Clone, Debug)]
 pub struct Clock {
+    /// Changes are plain assignments, so the value is valid even after a panic.
     pace: Arc<Mutex<Pace>>,
     stretch: u32,
     /// Start of the simulation; `None`: the wall clock is the machine's.
@@ -69,7 +71,7 @@ impl Clock {
     }
 
     pub fn now(&self) -> MonotonicTime {
-        let pace = self.pace();
+        let pace = lock(&self.pace);
         if pace.frozen { pace.moment } else { self.moment_of(&pace) }
     }
 
@@ -77,14 +79,14 @@ impl Clock {
     /// compared with [`Clock::now`]. Only in a simulation does it follow [`Clock::set_rate`].
     pub fn lease_time(&self) -> MonotonicTime {
         match self.epoch {
-            Some(_) => self.moment_of(&self.pace()),
+            Some(_) => self.moment_of(&lock(&self.pace)),
             None => START.after(boot_time::now()),
         }
     }
 
     /// The tokio instant at which this clock reaches `moment`, for sleeping.
     pub(crate) fn instant(&self, moment: MonotonicTime) -> Instant {
-        let pace = self.pace();
+        let pace = lock(&self.pace);
         if pace.frozen {
             return pace.at + NEVER;
         }
@@ -104,24 +106,24 @@ impl Clock {
     /// Makes this clock run `rate` times as fast as the others, as a fault for tests. Rates outside [`RATES`] are
     /// clamped. Timers inside tokio and openraft, such as openraft's heartbeats, are not affected.
     pub fn set_rate(&self, rate: f64) {
-        let mut pace = self.pace();
+        let mut pace = lock(&self.pace);
         (pace.moment, pace.at) = (self.moment_of(&pace), self.read());
         pace.rate = if rate.is_nan() { 1.0 } else { rate.clamp(RATES.0, RATES.1) };
     }
 
     /// The rate that tests set; 1 by default.
     pub fn rate(&self) -> f64 {
-        self.pace().rate
+        lock(&self.pace).rate
     }
 
     /// True if the rate is not 1.
     pub fn is_wrong(&self) -> bool {
-        self.pace().rate != 1.0
+        lock(&self.pace).rate != 1.0
     }
 
     /// Stops the clock. After [`Clock::resume`], it shows the time as if it had never stopped.
     pub fn freeze(&self) {
-        let mut pace = self.pace();
+        let mut pace = lock(&self.pace);
         if !pace.frozen {
             (pace.moment, pace.at) = (self.moment_of(&pace), self.read());
             pace.frozen = true;
@@ -130,12 +132,12 @@ impl Clock {
 
     /// Continues after [`Clock::freeze`] and includes the time in between.
     pub fn resume(&self) {
-        self.pace().frozen = false;
+        lock(&self.pace).frozen = false;
     }
 
     /// Continues after [`Clock::freeze`] without the time in between. Only for simulations that test for this bug.
     pub fn resume_unaware(&self) {
-        let mut pace = self.pace();
+        let mut pace = lock(&self.pace);
         (pace.frozen, pace.at) = (false, self.read());
     }
 
@@ -144,7 +146,7 @@ impl Clock {
         if self.epoch.is_some() {
             return;
         }
-        let (suspended, mut pace) = (boot_time::suspended(), self.pace());
+        let (suspended, mut pace) = (boot_time::suspended(), lock(&self.pace));
         let more = suspended.saturating_sub(pace.counted);
         if more > SHORTEST_SUSPEND {
             (pace.moment, pace.counted) = (pace.moment.after(more), suspended);
@@ -173,11 +175,6 @@ impl Clock {
         let passed = self.read().saturating_duration_since(pace.at);
         let passed = if self.stretch == 1 { passed } else { passed / self.stretch };
         pace.moment.after(if pace.rate == 1.0 { passed } else { passed.mul_f64(pace.rate) })
-    }
-
-    // Changes are plain assignments, so the value is valid even after a panic.
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

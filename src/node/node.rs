@@ -29,7 +29,7 @@ use hustings_core::state::schedules::Schedule;
 use hustings_core::task::Declaration;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::oneshot;
@@ -342,7 +342,7 @@ impl Node {
 
     /// Calls `told` when the node stops because of an error; at once if it has already.
     pub fn on_failure(&self, told: impl FnOnce() + Send + 'static) {
-        let mut waiting = self.on_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.on_failure);
         if self.failure.get().is_none() {
             *waiting = Some(Box::new(told));
             return;
@@ -353,7 +353,7 @@ impl Node {
 
     fn fail(&self, error: Error) {
         let told = {
-            let mut waiting = self.on_failure.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = lock(&self.on_failure);
             let _ = self.failure.set(error);
             waiting.take()
         };
@@ -368,7 +368,7 @@ impl Node {
     pub fn freeze(&self) -> Result<()> {
         let _transition = lock(&self.transition);
         let handle = self.handle().ok_or_else(|| self.stopped())?;
-        let mut still = self.still.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut still = lock(&self.still);
         if still.is_none() {
             let begun = Freeze::begin(&handle, handle.metrics().num_workers());
             let problem = format!("node {} did not come to a halt; freeze it again", self.name());
@@ -378,7 +378,7 @@ impl Node {
     }
 
     pub fn resume(&self) {
-        self.still.lock().unwrap_or_else(PoisonError::into_inner).take();
+        lock(&self.still).take();
     }
 
     /// Cuts this node's links to `others` in both directions, and repairs all other links.

@@ -1,5 +1,6 @@
 //! The functions and schedules that this node's own code registered. Clients cannot change them.
 
+use crate::platform::lock;
 use crate::platform::time_zones::TIME_ZONES;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
@@ -10,7 +11,7 @@ use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
 use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
 use hustings_core::task::Declaration;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Registered functions by name, and schedules.
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ impl OwnFunctions {
                 setting: "limits.function_bytes",
             });
         }
-        let mut by_name = self.lock();
+        let mut by_name = lock(&self.by_name);
         let most = limits.functions as usize;
         if by_name.len() >= most && !by_name.contains_key(&name) {
             let problem = format!("{most} functions are registered here (limits.functions)");
@@ -59,7 +60,7 @@ impl OwnFunctions {
         let invalid = |problem| Error::config("schedule", problem);
         schedule.check().map_err(invalid)?;
         Plan::new(&schedule.pace, TIME_ZONES).map_err(invalid)?;
-        let mut schedules = self.schedules.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut schedules = lock(&self.schedules);
         if schedules.len() >= MAX_SCHEDULES {
             return Err(invalid(format!("this node declares {MAX_SCHEDULES} already")));
         }
@@ -70,7 +71,7 @@ impl OwnFunctions {
 
     /// Sets the task options that a function declares for itself.
     pub(crate) fn set_options(&self, name: String, own: Declaration) {
-        let mut options = self.options.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut options = lock(&self.options);
         match own == Declaration::default() {
             true => drop(options.remove(&name)),
             false => drop(options.insert(name, own)),
@@ -79,16 +80,16 @@ impl OwnFunctions {
 
     /// The registered function, if its name matches and the task asks for this version or for any.
     pub fn find(&self, function: &FunctionRef) -> Option<Arc<Function>> {
-        let own = self.lock().get(&function.name)?.clone();
+        let own = lock(&self.by_name).get(&function.name)?.clone();
         (function.hash == FunctionHash(0) || function.hash == own.hash).then_some(own)
     }
 
     /// The registry as the leader receives it.
     pub fn registry(&self) -> Registry {
-        let own = self.lock();
+        let own = lock(&self.by_name);
         let functions = own.iter().map(|(name, function)| (name.clone(), function.hash));
-        let schedules = self.schedules.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let options = self.options.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let schedules = lock(&self.schedules).clone();
+        let options = lock(&self.options).clone();
         let module = |function: &Arc<Function>| match &function.source {
             FunctionSource::Reference(text) => Some(text.split_once(':')?.0.to_owned()),
             FunctionSource::Pickled(_) | FunctionSource::Stored(_) => None,
@@ -97,9 +98,5 @@ impl OwnFunctions {
             .with_modules(own.values().filter_map(module).collect())
             .declaring(schedules, self.since_ms)
             .with_options(options)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Function>>> {
-        self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

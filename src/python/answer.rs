@@ -153,9 +153,5 @@ pub(super) fn failure<'a>(
 
 /// At most `limit` bytes of `text`, in whole characters.
 fn cut(text: &str, limit: usize) -> &str {
-    let mut end = limit.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(limit)]
 }

@@ -1,6 +1,7 @@
 //! Converts Python arguments to core types. Errors name the invalid argument.
 
-use super::errors;
+use super::errors::{self, raise};
+use super::runtime::parse_seconds;
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{FunctionHash, NodeId, TaskId};
@@ -11,25 +12,19 @@ use hustings_core::task::Codec;
 use hustings_core::trace::TraceContext;
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Builds a schedule from its task, the encoded arguments and `pace`: the other fields of `Schedule` in `proto/`, as
 /// JSON.
-pub(super) fn parse_schedule(
-    py: Python<'_>,
-    task: TaskSpec,
-    payload: &[u8],
-    pace: &str,
-) -> PyResult<Schedule> {
-    let schedule: Schedule = serde_json::from_str(pace).map_err(|error| {
-        errors::raise(py, Error::config("schedule", format!("{pace}: {error}")))
-    })?;
+pub(super) fn parse_schedule(task: TaskSpec, payload: &[u8], pace: &str) -> PyResult<Schedule> {
+    let schedule: Schedule = serde_json::from_str(pace)
+        .map_err(|error| errors::config("schedule", format!("{pace}: {error}")))?;
     let payload = Bytes::copy_from_slice(payload);
     Ok(Schedule { task: Some(TaskSpec { payload, ..task }), ..schedule })
 }
 
 /// Builds a function's source from two keyword arguments, of which exactly one must be given.
 pub(super) fn function_source(
-    py: Python<'_>,
     reference: Option<String>,
     pickled: Option<&[u8]>,
 ) -> PyResult<FunctionSource> {
@@ -38,50 +33,47 @@ pub(super) fn function_source(
         (None, Some(body)) => Ok(FunctionSource::Pickled(Bytes::copy_from_slice(body))),
         _ => {
             let problem = "give either `reference` (module:qualname) or `pickled`";
-            Err(errors::raise(py, Error::config("function", problem)))
+            Err(errors::config("function", problem))
         }
     }
 }
 
-pub(super) fn parse_codec(py: Python<'_>, name: &str) -> PyResult<Codec> {
+pub(super) fn parse_codec(name: &str) -> PyResult<Codec> {
     match name {
         "json" => Ok(Codec::Json),
         "pickle" => Ok(Codec::Pickle),
         "safe" => Ok(Codec::Safe),
         other => {
             let problem = format!("{other:?} is not a codec; choose safe, json or pickle");
-            Err(errors::raise(py, Error::config("codec", problem)))
+            Err(errors::config("codec", problem))
         }
     }
 }
 
 /// Converts amounts to thousandths, so that they add up exactly. The core checks their limits.
-pub(super) fn parse_resources(
-    py: Python<'_>,
-    resources: BTreeMap<String, f64>,
-) -> PyResult<BTreeMap<String, u64>> {
+pub(super) fn parse_resources(resources: BTreeMap<String, f64>) -> PyResult<BTreeMap<String, u64>> {
     let amount = |(name, amount): (String, f64)| {
         if !amount.is_finite() || amount < 0.0 {
             let problem = format!("{name}={amount} is not an amount; give a number above 0");
-            return Err(errors::raise(py, Error::config("resources", problem)));
+            return Err(errors::config("resources", problem));
         }
         Ok((name, (amount * THOUSANDTHS as f64).round() as u64))
     };
     resources.into_iter().map(amount).collect()
 }
 
-pub(super) fn parse_hash(py: Python<'_>, bytes: &[u8]) -> PyResult<FunctionHash> {
+pub(super) fn parse_hash(bytes: &[u8]) -> PyResult<FunctionHash> {
     FunctionHash::from_bytes(bytes).ok_or_else(|| {
         let problem = format!("{} bytes; use what `function` returned, 16 bytes", bytes.len());
-        errors::raise(py, Error::config("hash", problem))
+        errors::config("hash", problem)
     })
 }
 
-pub(super) fn parse_id(py: Python<'_>, bytes: &[u8]) -> PyResult<TaskId> {
+pub(super) fn parse_id(bytes: &[u8]) -> PyResult<TaskId> {
     let id = TaskId::from_bytes(bytes).filter(|id| id.0 != 0);
     id.ok_or_else(|| {
         let problem = format!("{} bytes given; an id is a UUID's 16 bytes, not all 0", bytes.len());
-        errors::raise(py, Error::InvalidTaskId { problem })
+        raise(Error::InvalidTaskId { problem })
     })
 }
 
@@ -91,11 +83,11 @@ pub(super) fn read_traceparent(text: &str) -> Option<String> {
     TraceContext::parse(text).map(|trace| trace.to_string())
 }
 
-pub(super) fn parse_node(py: Python<'_>, field: &str, text: &str) -> PyResult<NodeId> {
+pub(super) fn parse_node(field: &str, text: &str) -> PyResult<NodeId> {
     let id = (text.len() == 16).then(|| u64::from_str_radix(text, 16).ok()).flatten();
     id.filter(|id| *id != 0).map(NodeId).ok_or_else(|| {
         let problem = format!("{text:?} is not a node's id; ids have 16 hexadecimal digits");
-        errors::raise(py, Error::config(field, problem))
+        errors::config(field, problem)
     })
 }
 
@@ -107,6 +99,29 @@ pub(super) fn seconds(value: &Bound<'_, PyAny>) -> PyResult<f64> {
     })
 }
 
-pub(super) fn optional_seconds(value: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
-    (!value.is_none()).then(|| seconds(value)).transpose()
+pub(super) struct Seconds(pub f64);
+
+impl FromPyObject<'_, '_> for Seconds {
+    type Error = PyErr;
+
+    fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        seconds(&value).map(Seconds)
+    }
+}
+
+/// A timeout that must have an end.
+pub(super) struct Timeout(pub Duration);
+
+impl Timeout {
+    pub(super) fn s(seconds: u64) -> Self {
+        Timeout(Duration::from_secs(seconds))
+    }
+}
+
+impl FromPyObject<'_, '_> for Timeout {
+    type Error = PyErr;
+
+    fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        parse_seconds("timeout", value.extract()?).map(Timeout)
+    }
 }

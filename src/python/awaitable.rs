@@ -1,7 +1,7 @@
 //! Makes calls to the cluster awaitable in `asyncio`, with pyo3-async-runtimes on this process's own runtime, which
 //! stops before the interpreter exits. Outcomes of tasks use the resolver instead, which is a hundred times faster.
 
-use super::errors;
+use super::errors::raise;
 use super::runtime::Process;
 use hustings_core::error::Error;
 use pyo3::prelude::*;
@@ -57,7 +57,7 @@ impl<'py, T> IntoPyObject<'py> for Answer<T> {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let value = self.result.map_err(|error| errors::raise(py, error))?;
+        let value = self.result.map_err(raise)?;
         (self.convert)(py, value).map(|object| object.into_bound(py))
     }
 }

@@ -1,6 +1,6 @@
 //! The certificate authority for the command line.
 
-use super::errors;
+use super::errors::raise;
 use super::runtime::process;
 use hustings_core::error::{Error, Result};
 use hustings_node::net::enrolling;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 fn told<T: Send>(py: Python<'_>, work: impl FnOnce() -> Result<T> + Send) -> PyResult<T> {
-    py.detach(work).map_err(|error| errors::raise(py, error))
+    py.detach(work).map_err(raise)
 }
 
 /// Creates an authority. Returns the id of its cluster and its fingerprint.
@@ -94,7 +94,7 @@ pub(super) fn certs_read(
 ) -> PyResult<(String, String, String, u64)> {
     let material = told(py, || Ok(Tls::open(&folder)?.current()))?;
     let Identity { cluster, role, name, .. } = material.me.clone();
-    Ok((cluster, role.as_str().to_owned(), name, material.expires_s))
+    Ok((cluster, role.into_str().to_owned(), name, material.expires_s))
 }
 
 /// Gets a certificate for a token from the node at `address`. Blocks for at most a minute.

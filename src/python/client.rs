@@ -1,56 +1,59 @@
 //! The client for Python: converts arguments, dicts and futures.
 
+use super::arguments::Timeout;
 use super::arguments::{
     function_source, parse_codec, parse_hash, parse_id, parse_node, parse_schedule,
 };
+use super::backend::{Backend, Connected, Native};
 use super::buffers::Buffer;
-use super::errors;
+use super::errors::{self, raise};
 use super::faults::{self, Link};
 use super::future::Future;
-use super::inline::Inline;
 use super::journal;
 use super::parts::{self, Part};
-use super::records::{
-    explanation_dict, failed_dict, record_dicts, schedule_dict, status_dict, task_dict,
-};
+use super::records::{Dict, Json, explanation_dict, failed_dict, record_dicts, schedule_dict};
 use super::resolver::Job;
 use super::runtime::{self, Live, Resident, parse_seconds, process};
 use super::task_list::TaskList;
 use super::workflow;
 use bytes::Bytes;
+use hustings_core::Convert;
 use hustings_core::error::Error;
-use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
+use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::load::Position;
 use hustings_core::proto::{Blob, Input, RunSchedule};
 use hustings_core::proto::{CachedCall, ListCacheRequest};
 use hustings_core::state::command::Function;
 use hustings_core::task::{Codec, id_bytes};
-use hustings_core::values::Lease;
-use hustings_core::values::uploads::Purpose;
+use hustings_node::client::json;
 use hustings_node::client::messages::{FailedFilter, FailedTask, Retried};
 use hustings_node::client::{
     self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
     words,
 };
 use hustings_node::dashboard::{Texts, answer_page};
+use pyo3::IntoPyObjectExt;
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PySet};
+use pyo3::types::{PyBytes, PySet};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
-use std::time::Duration;
 
-/// How long `Future.cancel` tries to reach a leader.
-pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Calls an async method of the native client, and waits.
+macro_rules! ask {
+    ($this:ident.$method:ident$arguments:tt) => {
+        $this.home.client.ask(|client| async move { client.$method$arguments.await })
+    };
+}
 
 /// The native client, and data that its futures need.
 pub(super) struct Home {
-    pub client: Resident<client::Client>,
+    pub client: Native,
     pub allow_pickle: bool,
-    /// The cluster, if it belongs to `hustings.testing`.
-    pub inline: Option<Arc<Inline>>,
+    /// The cluster, which may belong to `hustings.testing`.
+    pub backend: Arc<dyn Backend>,
     /// The number of tasks that are being suspended. Their `finally` blocks must not cancel their children.
     ignores_cancels: AtomicIsize,
 }
@@ -59,12 +62,8 @@ pub(super) struct Home {
 type CacheRow = (Bytes, String, u64, u64, u64);
 
 impl Home {
-    pub(super) fn new(
-        client: Resident<client::Client>,
-        allow_pickle: bool,
-        inline: Option<Arc<Inline>>,
-    ) -> Arc<Self> {
-        Arc::new(Home { client, allow_pickle, inline, ignores_cancels: AtomicIsize::new(0) })
+    pub(super) fn new(client: Native, allow_pickle: bool, backend: Arc<dyn Backend>) -> Arc<Self> {
+        Arc::new(Home { client, allow_pickle, backend, ignores_cancels: AtomicIsize::new(0) })
     }
 
     pub(super) fn may_cancel(&self, py: Python<'_>) -> bool {
@@ -81,29 +80,21 @@ impl Live for Home {
     }
 }
 
+fn field<'py, T: FromPyObjectOwned<'py> + Default>(given: &Dict<'py>, name: &str) -> PyResult<T> {
+    given.get_item(name)?.map_or(Ok(T::default()), |value| value.extract().map_err(Into::into))
+}
+
 /// Builds a filter for failed tasks from a dict with the fields of `FailedFilter`.
-fn failed_filter(given: &Bound<'_, PyDict>) -> PyResult<FailedFilter> {
-    let py = given.py();
-    let text = |name: &str| match given.get_item(name)? {
-        Some(value) => value.extract::<String>(),
-        None => Ok(String::new()),
-    };
-    let ms = |name: &str| match given.get_item(name)? {
-        Some(value) => value.extract::<u64>(),
-        None => Ok(0),
-    };
-    let ids: Vec<Vec<u8>> = match given.get_item("task_ids")? {
-        Some(ids) => ids.extract()?,
-        None => Vec::new(),
-    };
-    let ids = ids.iter().map(|id| Ok(id_bytes(parse_id(py, id)?.to_bytes())));
+fn failed_filter(given: &Dict<'_>) -> PyResult<FailedFilter> {
+    let ids: Vec<Vec<u8>> = field(given, "task_ids")?;
+    let ids = ids.iter().map(|id| Ok(id_bytes(parse_id(id)?.to_bytes())));
     Ok(FailedFilter {
         task_ids: ids.collect::<PyResult<_>>()?,
-        function_name: text("name")?,
-        key: text("key")?,
-        node: text("node")?,
-        since_ms: ms("since_ms")?,
-        until_ms: ms("until_ms")?,
+        function_name: field(given, "name")?,
+        key: field(given, "key")?,
+        node: field(given, "node")?,
+        since_ms: field(given, "since_ms")?,
+        until_ms: field(given, "until_ms")?,
     })
 }
 
@@ -130,75 +121,46 @@ impl Client {
             // Without a thread, the warning waits for the next callback's attempt to start one.
             drop(resolver.start());
         });
-        let client = Resident::new(client);
-        let home = Home::new(client, allow_pickle, None);
+        let client = Arc::new(Resident::new(client));
+        let home = Home::new(client.clone(), allow_pickle, Arc::new(Connected(client)));
         let live: Arc<dyn Live> = home.clone();
         process.register(Arc::downgrade(&live));
         Ok(Client { home })
     }
 
-    fn check(&self, py: Python<'_>) -> PyResult<()> {
-        self.home.client.check(py, "client")
+    /// An error in a forked child.
+    fn own(&self) -> PyResult<&Arc<Home>> {
+        self.home.client.check("client").map(|()| &self.home)
     }
 
-    /// Sends a request to the cluster and waits; Ctrl-C works.
-    fn ask<T: Send + 'static, A>(
-        &self,
-        py: Python<'_>,
-        question: impl FnOnce(Arc<Home>) -> A,
-    ) -> PyResult<T>
-    where
-        A: std::future::Future<Output = Result<T, Error>> + Send + 'static,
-    {
-        self.check(py)?;
-        process(py)?.block_on(py, question(self.home.clone()))
-    }
-
-    fn write_schedule(&self, py: Python<'_>, change: ScheduleChange, timeout: f64) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        match &self.home.inline {
-            Some(inline) => {
-                let changed = inline.change_schedule(&self.home.client, change);
-                changed.map_err(|error| errors::raise(py, error))?;
-                inline.run(py)
-            }
-            None => self
-                .ask(py, |home| async move { home.client.change_schedule(change, timeout).await }),
-        }
-    }
-
-    fn refuse_pickle(&self, py: Python<'_>) -> PyResult<()> {
+    fn refuse_pickle(&self) -> PyResult<()> {
         if self.home.allow_pickle {
             return Ok(());
         }
         let remedy = "this client does not allow it; connect with allow_pickle=True, or use importable functions and \
                       JSON arguments";
-        Err(errors::raise(
-            py,
-            Error::CodecRefused { codec: "pickle".into(), remedy: remedy.into() },
-        ))
+        Err(raise(Error::CodecRefused { codec: "pickle".into(), remedy: remedy.into() }))
     }
 }
 
 #[pymethods]
 impl Client {
     #[new]
-    #[pyo3(signature = (addresses, *, allow_pickle=false, timeout=10.0, pinned=false, watch=true,
+    #[pyo3(signature = (addresses, *, allow_pickle=false, timeout=Timeout::s(10), pinned=false, watch=true,
                         tls=None, door=None))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn new(
         py: Python<'_>,
         addresses: Vec<String>,
         allow_pickle: bool,
-        timeout: f64,
+        timeout: Timeout,
         pinned: bool,
         watch: bool,
         tls: Option<std::path::PathBuf>,
         door: Option<String>,
     ) -> PyResult<Self> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
         let process = process(py)?;
-        let options = ClientOptions { pinned, timeout, watch, tls, door };
+        let options = ClientOptions { pinned, timeout: timeout.0, watch, tls, door };
         let client = process
             .block_on(py, async move { client::Client::connect(&addresses, options).await })?;
         Client::with_home(py, client, allow_pickle)
@@ -207,8 +169,7 @@ impl Client {
     /// A new client with the same options, which connects in the background. Works in a forked child too.
     fn reopen(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<Self> {
         let _inside = process(py)?.handle().enter();
-        let client =
-            self.home.client.reopen(&addresses).map_err(|error| errors::raise(py, error))?;
+        let client = self.home.client.reopen(&addresses).map_err(raise)?;
         Client::with_home(py, client, self.home.allow_pickle)
     }
 
@@ -221,21 +182,23 @@ impl Client {
         reference: Option<String>,
         pickled: Option<Bound<'py, PyBytes>>,
     ) -> PyResult<Bound<'py, PyBytes>> {
-        self.check(py)?;
+        self.own()?;
         if pickled.is_some() {
-            self.refuse_pickle(py)?;
+            self.refuse_pickle()?;
         }
-        let is_large = |body: &Bound<'_, PyBytes>| body.as_bytes().len() > INLINE_FUNCTION;
+        let is_large = |body: &Bound<'_, PyBytes>| {
+            body.as_bytes().len() > INLINE_FUNCTION && !self.home.backend.is_inline()
+        };
         let hash = match pickled {
-            Some(body) if reference.is_none() && is_large(&body) && self.home.inline.is_none() => {
+            Some(body) if reference.is_none() && is_large(&body) => {
                 let (name, body) =
                     (name.to_owned(), prepare_blob(py, &self.home, body.extract()?, false));
-                self.ask(py, |home| async move { home.client.store_function(&name, body).await })?
+                ask!(self.store_function(&name, body))?
             }
             pickled => {
                 let body = pickled.as_ref().map(|body| body.as_bytes());
-                let hash = self.home.client.function(name, function_source(py, reference, body)?);
-                hash.map_err(|error| errors::raise(py, error))?
+                let hash = self.home.client.function(name, function_source(reference, body)?);
+                hash.map_err(raise)?
             }
         };
         Ok(PyBytes::new(py, &hash.to_bytes()))
@@ -245,12 +208,11 @@ impl Client {
     #[staticmethod]
     #[pyo3(signature = (name, reference=None, pickled=None))]
     fn hash_of(
-        py: Python<'_>,
         name: String,
         reference: Option<String>,
         pickled: Option<&[u8]>,
     ) -> PyResult<[u8; 16]> {
-        Ok(Function::new(name, function_source(py, reference, pickled)?).hash.to_bytes())
+        Ok(Function::new(name, function_source(reference, pickled)?).hash.to_bytes())
     }
 
     /// A function with its options, which can be submitted many times with different arguments. `options` are fields of
@@ -258,27 +220,26 @@ impl Client {
     #[pyo3(signature = (name, hash, codec, options="{}", shipped=(None, None)))]
     fn call(
         &self,
-        py: Python<'_>,
+
         name: &str,
         hash: Option<&[u8]>,
         codec: &str,
         options: &str,
         shipped: (Option<Py<Part>>, Option<Bytes>),
     ) -> PyResult<Call> {
-        self.check(py)?;
-        let codec = parse_codec(py, codec)?;
+        self.own()?;
+        let codec = parse_codec(codec)?;
         if codec == Codec::Pickle {
-            self.refuse_pickle(py)?;
+            self.refuse_pickle()?;
         }
-        let mut task: TaskSpec = serde_json::from_str(options).map_err(|error| {
-            errors::raise(py, Error::config("options", format!("{options}: {error}")))
-        })?;
-        let hash = hash.map(|bytes| parse_hash(py, bytes)).transpose()?;
+        let mut task: TaskSpec = serde_json::from_str(options)
+            .map_err(|error| errors::config("options", format!("{options}: {error}")))?;
+        let hash = hash.map(parse_hash).transpose()?;
         task.function_hash = hash.map(|hash| id_bytes(hash.to_bytes())).unwrap_or_default();
         (task.function_name, task.codec) = (name.to_owned(), codec.to_proto());
         task.checksummed_result = true;
         let id = std::mem::take(&mut task.task_id);
-        let id = (!id.is_empty()).then(|| parse_id(py, &id)).transpose()?;
+        let id = (!id.is_empty()).then(|| parse_id(&id)).transpose()?;
         let bundle = shipped.0.map(|part| part.get().part.clone());
         task.plain_function_hash = shipped.1.unwrap_or_default();
         task.bundle = bundle.as_ref().map(|part| part.upload.blob.to_proto().into());
@@ -292,70 +253,43 @@ impl Client {
         &self,
         py: Python<'_>,
         buffer: &Bound<'_, PyAny>,
-        known: &Bound<'_, PyDict>,
+        known: &Dict<'_>,
         seen: Option<&Bound<'_, PySet>>,
     ) -> PyResult<Option<Py<Part>>> {
-        self.check(py)?;
-        parts::share(py, &self.home, buffer, known, seen)
+        parts::share(py, self.own()?, buffer, known, seen)
     }
 
     /// Like `share`, but the buffer is uploaded only when the cluster refuses a task for lack of it.
-    fn share_later(&self, py: Python<'_>, buffer: &Bound<'_, PyAny>) -> PyResult<Part> {
-        self.check(py)?;
-        parts::defer(&self.home, buffer)
+    fn share_later(&self, buffer: &Bound<'_, PyAny>) -> PyResult<Part> {
+        parts::defer(self.own()?, buffer)
     }
 
     /// A future for a task that any client submitted earlier.
-    fn future(&self, py: Python<'_>, task_id: &[u8]) -> PyResult<Future> {
-        self.check(py)?;
-        let handle = self.home.client.future(parse_id(py, task_id)?);
-        let handle = handle.map_err(|error| errors::raise(py, error))?;
-        if let Some(inline) = &self.home.inline {
-            inline.run(py)?;
-        }
+    fn future(&self, task_id: &[u8]) -> PyResult<Future> {
+        let handle = self.own()?.client.future(parse_id(task_id)?);
+        let handle = handle.map_err(raise)?;
+        self.home.backend.run()?;
         Ok(Future::by_id(handle, self.home.clone()))
     }
 
     /// Explains the present state of a task and its history.
-    #[pyo3(signature = (task_id, timeout=5.0))]
+    #[pyo3(signature = (task_id, timeout=Timeout::s(5)))]
     fn explain<'py>(
         &self,
         py: Python<'py>,
         task_id: &[u8],
-        timeout: f64,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        let (id, timeout) = (parse_id(py, task_id)?, parse_seconds(py, "timeout", timeout)?);
-        if let Some(inline) = &self.home.inline {
-            return explanation_dict(py, &inline.explain(id));
-        }
-        let told = self.ask(py, |home| async move { home.client.explain(id, timeout).await })?;
-        explanation_dict(py, &told)
+        timeout: Timeout,
+    ) -> PyResult<Dict<'py>> {
+        explanation_dict(py, &self.home.backend.explain(parse_id(task_id)?, timeout.0)?)
     }
 
-    #[pyo3(signature = (task_ids, kill=false, timeout=10.0))]
-    fn cancel<'py>(
-        &self,
-        py: Python<'py>,
-        task_ids: Vec<Vec<u8>>,
-        kill: bool,
-        timeout: f64,
-    ) -> PyResult<Vec<Bound<'py, PyBytes>>> {
-        let ids: Vec<TaskId> =
-            task_ids.iter().map(|bytes| parse_id(py, bytes)).collect::<PyResult<_>>()?;
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let cancelled = match &self.home.inline {
-            _ if !self.home.may_cancel(py) => Vec::new(),
-            Some(inline) => {
-                let cancelled = inline.cancel(&self.home.client, &ids, kill);
-                // The tasks may have cleanups.
-                inline.run(py)?;
-                cancelled.map_err(|error| errors::raise(py, error))?
-            }
-            None => {
-                self.ask(py, |home| async move { home.client.cancel(&ids, kill, timeout).await })?
-            }
-        };
-        Ok(cancelled.iter().map(|id| PyBytes::new(py, &id.to_bytes())).collect())
+    #[pyo3(signature = (task_ids, kill=false, timeout=Timeout::s(10)))]
+    fn cancel(&self, task_ids: Vec<Bytes>, kill: bool, timeout: Timeout) -> PyResult<Vec<Bytes>> {
+        let ids = task_ids.iter().map(|bytes| parse_id(bytes)).collect::<PyResult<_>>()?;
+        if !Python::attach(|py| self.home.may_cancel(py)) {
+            return Ok(Vec::new());
+        }
+        Ok(self.home.backend.cancel(ids, kill, timeout.0)?.write())
     }
 
     /// Counts a task that is being suspended, or has been. It cancels nothing through this client or its futures.
@@ -364,42 +298,36 @@ impl Client {
     }
 
     /// `what` is `"remove"`, `"pause"` or `"resume"`. With a `task_id`, the schedule runs now, under that id.
-    #[pyo3(signature = (what, name, task_id=None, timeout=10.0))]
+    #[pyo3(signature = (what, name, task_id=None, timeout=Timeout::s(10)))]
     fn change_schedule(
         &self,
-        py: Python<'_>,
+
         what: &str,
         name: String,
         task_id: Option<&[u8]>,
-        timeout: f64,
+        timeout: Timeout,
     ) -> PyResult<()> {
         let change = match (what, task_id) {
             (_, Some(id)) => {
-                let task_id = id_bytes(parse_id(py, id)?.to_bytes());
+                let task_id = id_bytes(parse_id(id)?.to_bytes());
                 ScheduleChange::Run(RunSchedule { name, task_id })
             }
             ("remove", None) => ScheduleChange::Remove(name),
             ("pause", None) => ScheduleChange::Pause(name),
             _ => ScheduleChange::Resume(name),
         };
-        self.write_schedule(py, change, timeout)
+        self.home.backend.change_schedule(change, timeout.0)
     }
 
     /// All schedules, sorted by name.
-    #[pyo3(signature = (timeout=5.0, name=None))]
+    #[pyo3(signature = (timeout=Timeout::s(5), name=None))]
     fn schedules<'py>(
         &self,
         py: Python<'py>,
-        timeout: f64,
+        timeout: Timeout,
         name: Option<String>,
-    ) -> PyResult<Vec<Bound<'py, PyDict>>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let listed = match &self.home.inline {
-            Some(inline) => inline.schedules(),
-            None => self.ask(py, |home| async move {
-                home.client.schedules(&name.unwrap_or_default(), timeout).await
-            })?,
-        };
+    ) -> PyResult<Vec<Dict<'py>>> {
+        let listed = self.home.backend.schedules(name.unwrap_or_default(), timeout.0)?;
         listed.iter().map(|schedule| schedule_dict(py, schedule)).collect()
     }
 
@@ -414,8 +342,7 @@ impl Client {
         entry: Option<journal::Written<'_>>,
         blame: Option<journal::Blamed>,
     ) -> PyResult<journal::Answer> {
-        self.check(py)?;
-        journal::ask(py, &self.home, (parse_id(py, task_id)?, token), (entry, blame))
+        journal::ask(py, self.own()?, (parse_id(task_id)?, token), (entry, blame))
     }
 
     /// Changes the journal of a workflow, and returns the entries that are new to its attempt.
@@ -426,8 +353,7 @@ impl Client {
         token: u64,
         change: workflow::Change<'_>,
     ) -> PyResult<workflow::Answer> {
-        self.check(py)?;
-        workflow::ask(py, &self.home, (parse_id(py, task_id)?, token), change)
+        workflow::ask(py, self.own()?, (parse_id(task_id)?, token), change)
     }
 
     /// Sends a signal: its id, its name and its value. Returns False if the task has ended.
@@ -436,71 +362,53 @@ impl Client {
         py: Python<'_>,
         task_id: &[u8],
         signal: (Bytes, String, journal::Encoded<'_>),
-        timeout: f64,
+        timeout: Timeout,
     ) -> PyResult<bool> {
-        self.check(py)?;
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        journal::signal(py, &self.home, parse_id(py, task_id)?, signal, timeout)
+        journal::signal(py, self.own()?, parse_id(task_id)?, signal, timeout.0)
     }
 
     /// The status of the node at `address`. Without an address, that of the leader, or of any node if there is no
     /// leader.
-    #[pyo3(signature = (address=None, timeout=5.0))]
-    fn status<'py>(
-        &self,
-        py: Python<'py>,
-        address: Option<String>,
-        timeout: f64,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let status = self
-            .ask(py, |home| async move { home.client.status(address.as_deref(), timeout).await })?;
-        status_dict(py, &status)
+    #[pyo3(signature = (address=None, timeout=Timeout::s(5)))]
+    fn status(&self, address: Option<String>, timeout: Timeout) -> PyResult<Json> {
+        Ok(Json(json::status(&ask!(self.status(address.as_deref(), timeout.0))?)))
     }
 
     /// `only` is a function, a key and the end of an id; each may be empty.
-    #[pyo3(signature = (state=None, limit=1000, timeout=5.0, only=None, newest_first=false))]
-    fn tasks<'py>(
+    #[pyo3(signature = (state=None, limit=1000, timeout=Timeout::s(5), only=None, newest_first=false))]
+    fn tasks(
         &self,
-        py: Python<'py>,
+
         state: Option<&str>,
         limit: u32,
-        timeout: f64,
+        timeout: Timeout,
         only: Option<(String, String, String)>,
         newest_first: bool,
-    ) -> PyResult<Vec<Bound<'py, PyDict>>> {
+    ) -> PyResult<Vec<Json>> {
         let (function, key, id_suffix) = only.unwrap_or_default();
         let only = hustings_node::net::task_filter::TaskFilter { function, key, id_suffix };
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let wanted = state.map(words::state).transpose().map_err(|e| errors::raise(py, e))?;
-        let listed = self.ask(py, |home| async move {
-            home.client.find_tasks(wanted, &only, (limit, newest_first), timeout).await
-        })?;
-        listed.tasks.iter().map(|task| task_dict(py, task)).collect()
+        let wanted = state.map(words::state).transpose().map_err(raise)?;
+        let listed = ask!(self.find_tasks(wanted, &only, (limit, newest_first), timeout.0))?;
+        Ok(listed.tasks.iter().map(json::task).map(Json).collect())
     }
 
     /// The `limit` tasks that were accepted last, with their histories.
-    fn latest_tasks(&self, py: Python<'_>, limit: u32, timeout: f64) -> PyResult<TaskList> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.ask(py, |home| async move { home.client.latest_tasks(limit, timeout).await })
-            .map(TaskList)
+    fn latest_tasks(&self, limit: u32, timeout: Timeout) -> PyResult<TaskList> {
+        ask!(self.latest_tasks(limit, timeout.0)).map(TaskList)
     }
 
     /// Failed tasks, the latest first, and the number of all that match the filter.
-    #[pyo3(signature = (filter, limit=1000, whole=false, timeout=10.0))]
+    #[pyo3(signature = (filter, limit=1000, whole=false, timeout=Timeout::s(10)))]
     fn failed<'py>(
         &self,
         py: Python<'py>,
-        filter: &Bound<'_, PyDict>,
+        filter: &Dict<'_>,
         limit: u32,
         whole: bool,
-        timeout: f64,
-    ) -> PyResult<(Vec<Bound<'py, PyDict>>, u64, u64)> {
-        let (filter, timeout) = (failed_filter(filter)?, parse_seconds(py, "timeout", timeout)?);
-        let ask = |home: Arc<Home>| async move {
-            home.client.failed(filter, (limit, whole), timeout).await
-        };
-        let listed = self.ask(py, ask)?;
+        timeout: Timeout,
+    ) -> PyResult<(Vec<Dict<'py>>, u64, u64)> {
+        let filter = failed_filter(filter)?;
+        let listed = ask!(self.failed(filter, (limit, whole), timeout.0))?;
         let row = |failed: &FailedTask| {
             let row = failed_dict(py, failed)?;
             let task = failed.task.clone().unwrap_or_default();
@@ -521,40 +429,38 @@ impl Client {
         id: Bytes,
         size: u64,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let (task, blob) = (parse_id(py, task_id)?, BlobRef::from_proto(&Blob { id, size }));
-        let blob = blob.map_err(|text| errors::raise(py, Error::config("id", text)))?;
-        let content = self.ask(py, |home| async move { home.client.get_blob(blob, task).await })?;
+        let (task, blob) = (parse_id(task_id)?, BlobRef::from_proto(&Blob { id, size }));
+        let blob = blob.map_err(|text| errors::config("id", text))?;
+        let content = self.home.backend.get_blob(blob, task)?;
         Buffer::writable(py, Some(blob), &content)
     }
 
     /// Answers a question of the live view as its page does: `what` is `trouble` or `task`. Returns JSON.
-    #[pyo3(signature = (what, parameters, timeout=5.0))]
+    #[pyo3(signature = (what, parameters, timeout=Timeout::s(5)))]
     fn answer_view(
         &self,
-        py: Python<'_>,
+
         what: String,
         parameters: BTreeMap<String, String>,
-        timeout: f64,
+        timeout: Timeout,
     ) -> PyResult<String> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let ask = |home: Arc<Home>| async move {
-            answer_page(&home.client, &what, &parameters, (Texts::All, timeout)).await
+        let ask = |client: Native| async move {
+            answer_page(&client, &what, &parameters, (Texts::All, timeout.0)).await
         };
-        Ok(self.ask(py, ask)?.to_string())
+        Ok(self.home.client.ask(ask)?.to_string())
     }
 
     /// Runs failed tasks again. Returns for each its id and that of the new task, or the reason why there is none.
-    #[pyo3(signature = (filter, timeout=30.0, resume=false))]
+    #[pyo3(signature = (filter, timeout=Timeout::s(30), resume=false))]
     fn retry(
         &self,
-        py: Python<'_>,
-        filter: &Bound<'_, PyDict>,
-        timeout: f64,
+
+        filter: &Dict<'_>,
+        timeout: Timeout,
         resume: bool,
     ) -> PyResult<Vec<RetriedTask>> {
-        let (filter, timeout) = (failed_filter(filter)?, parse_seconds(py, "timeout", timeout)?);
-        let retried =
-            self.ask(py, |home| async move { home.client.retry(filter, resume, timeout).await })?;
+        let filter = failed_filter(filter)?;
+        let retried = ask!(self.retry(filter, resume, timeout.0))?;
         let told = |one: Retried| {
             (words::task_text(&one.task_id), words::task_text(&one.new_id), one.refused)
         };
@@ -562,28 +468,25 @@ impl Client {
     }
 
     #[pyo3(signature = (address, grace=30.0))]
-    fn drain_node(&self, py: Python<'_>, address: String, grace: f64) -> PyResult<u32> {
-        let grace = parse_seconds(py, "grace", grace)?;
-        self.ask(py, |home| async move { home.client.drain(&address, grace).await })
+    fn drain_node(&self, address: String, grace: f64) -> PyResult<u32> {
+        let grace = parse_seconds("grace", grace)?;
+        ask!(self.drain(&address, grace))
     }
 
     /// Asks all voters why there is no leader. With `force`, continues the cluster from its latest log if the answers
     /// allow that. `lost` are names of voters that will not return.
-    #[pyo3(signature = (lost=vec![], *, force=false, timeout=10.0))]
+    #[pyo3(signature = (lost=vec![], *, force=false, timeout=Timeout::s(10)))]
     fn survey<'py>(
         &self,
         py: Python<'py>,
         lost: Vec<String>,
         force: bool,
-        timeout: f64,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let survey = self.ask(py, |home| async move {
-            match force {
-                true => home.client.force_new_cluster(&lost, timeout).await,
-                false => home.client.survey(&lost).await,
-            }
-        });
+        timeout: Timeout,
+    ) -> PyResult<Dict<'py>> {
+        let survey = match force {
+            true => ask!(self.force_new_cluster(&lost, timeout.0)),
+            false => ask!(self.survey(&lost)),
+        };
         super::recovery::survey_dict(py, survey?)
     }
 
@@ -592,140 +495,94 @@ impl Client {
         &self,
         py: Python<'py>,
         file: std::path::PathBuf,
-        timeout: f64,
-    ) -> PyResult<Bound<'py, PyDict>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let summary = self.ask(py, |home| async move { home.client.backup(&file, timeout).await });
+        timeout: Timeout,
+    ) -> PyResult<Dict<'py>> {
+        let summary = ask!(self.backup(&file, timeout.0));
         super::recovery::summary_dict(py, summary?)
     }
 
-    fn undrain(&self, py: Python<'_>, address: String, timeout: f64) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.ask(py, |home| async move { home.client.undrain(&address, timeout).await })
+    fn undrain(&self, address: String, timeout: Timeout) -> PyResult<()> {
+        ask!(self.undrain(&address, timeout.0))
     }
 
     /// The entries of the cache that follow the key `after`; none after the last one.
     fn list_cache(
         &self,
-        py: Python<'_>,
+
         function: String,
         after: Bytes,
-        timeout: f64,
+        timeout: Timeout,
     ) -> PyResult<Vec<CacheRow>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
         let request = ListCacheRequest { function_name: function, after };
-        let entries = match &self.home.inline {
-            Some(inline) => inline.list_cache(&request),
-            None => {
-                self.ask(py, |home| async move { home.client.list_cache(&request, timeout).await })?
-            }
-        };
-        Ok(entries
-            .into_iter()
-            .map(|x| (x.key, x.function_name, x.size, x.stored_ms, x.used_ms))
-            .collect())
+        let entries = self.home.backend.list_cache(request, timeout.0)?.into_iter();
+        Ok(entries.map(|x| (x.key, x.function_name, x.size, x.stored_ms, x.used_ms)).collect())
     }
 
-    fn clear_cache(&self, py: Python<'_>, function: String, timeout: f64) -> PyResult<u64> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        match &self.home.inline {
-            Some(inline) => Ok(inline.clear_cache(function)),
-            None => self
-                .ask(py, |home| async move { home.client.clear_cache(&function, timeout).await }),
-        }
+    fn clear_cache(&self, function: String, timeout: Timeout) -> PyResult<u64> {
+        self.home.backend.clear_cache(function, timeout.0)
     }
 
-    fn pause(&self, py: Python<'_>, function: String, paused: bool, timeout: f64) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.ask(py, |home| async move { home.client.pause(&function, paused, timeout).await })
+    fn pause(&self, function: String, paused: bool, timeout: Timeout) -> PyResult<()> {
+        ask!(self.pause(&function, paused, timeout.0))
     }
 
-    fn requeue(&self, py: Python<'_>, task_id: [u8; 16], timeout: f64) -> PyResult<bool> {
-        let (task, timeout) =
-            (TaskId(u128::from_be_bytes(task_id)), parse_seconds(py, "timeout", timeout)?);
-        self.ask(py, |home| async move { home.client.requeue(task, timeout).await })
+    fn requeue(&self, task_id: [u8; 16], timeout: Timeout) -> PyResult<bool> {
+        let task = TaskId(u128::from_be_bytes(task_id));
+        ask!(self.requeue(task, timeout.0))
     }
 
-    #[pyo3(signature = (address, timeout=5.0))]
-    fn restart_runners(&self, py: Python<'_>, address: String, timeout: f64) -> PyResult<u32> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.ask(py, |home| async move { home.client.restart_runners(&address, timeout).await })
+    #[pyo3(signature = (address, timeout=Timeout::s(5)))]
+    fn restart_runners(&self, address: String, timeout: Timeout) -> PyResult<u32> {
+        ask!(self.restart_runners(&address, timeout.0))
     }
 
-    #[pyo3(signature = (to=None, timeout=5.0))]
-    fn handover(&self, py: Python<'_>, to: Option<&str>, timeout: f64) -> PyResult<String> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let to = to.map(|text| parse_node(py, "to", text)).transpose()?;
-        let node = self.ask(py, |home| async move { home.client.handover(to, timeout).await })?;
+    #[pyo3(signature = (to=None, timeout=Timeout::s(5)))]
+    fn handover(&self, to: Option<&str>, timeout: Timeout) -> PyResult<String> {
+        let to = to.map(|text| parse_node("to", text)).transpose()?;
+        let node = ask!(self.handover(to, timeout.0))?;
         Ok(node.to_string())
     }
 
     /// Removes a member by its id. Returns a warning about the remaining group, or an empty text.
-    #[pyo3(signature = (node, *, check_only=false, timeout=10.0))]
-    fn remove_member(
-        &self,
-        py: Python<'_>,
-        node: &str,
-        check_only: bool,
-        timeout: f64,
-    ) -> PyResult<String> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let node = parse_node(py, "node", node)?;
-        self.ask(
-            py,
-            |home| async move { home.client.remove_member(node, check_only, timeout).await },
-        )
+    #[pyo3(signature = (node, *, check_only=false, timeout=Timeout::s(10)))]
+    fn remove_member(&self, node: &str, check_only: bool, timeout: Timeout) -> PyResult<String> {
+        let node = parse_node("node", node)?;
+        ask!(self.remove_member(node, check_only, timeout.0))
     }
 
     /// Sets the position of a member. Returns once that is committed.
-    #[pyo3(signature = (node, position, timeout=10.0))]
-    fn move_member(
-        &self,
-        py: Python<'_>,
-        node: &str,
-        position: (f64, f64),
-        timeout: f64,
-    ) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let node = parse_node(py, "node", node)?;
+    #[pyo3(signature = (node, position, timeout=Timeout::s(10)))]
+    fn move_member(&self, node: &str, position: (f64, f64), timeout: Timeout) -> PyResult<()> {
+        let node = parse_node("node", node)?;
         let position = Position { x: position.0, y: position.1 };
-        self.ask(py, |home| async move { home.client.move_member(node, position, timeout).await })
+        ask!(self.move_member(node, position, timeout.0))
     }
 
     /// Sets or removes faults on the node at `address`, which must be one end of each link.
-    #[pyo3(signature = (address, links=vec![], *, heal=false, clock_rate=None, quiet=false, note="", timeout=2.0))]
+    #[pyo3(signature = (address, links=vec![], *, heal=false, clock_rate=None, quiet=false, note="", timeout=Timeout::s(2)))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn inject_faults(
         &self,
-        py: Python<'_>,
+
         address: String,
         links: Vec<Link>,
         heal: bool,
         clock_rate: Option<f64>,
         quiet: bool,
         note: &str,
-        timeout: f64,
+        timeout: Timeout,
     ) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let mut request = faults::request(py, links)?;
+        let mut request = faults::request(links)?;
         (request.heal, request.clock_rate) = (heal, clock_rate);
         (request.quiet, request.note) = (quiet, note.to_owned());
-        self.ask(
-            py,
-            |home| async move { home.client.inject_faults(&address, request, timeout).await },
-        )
+        ask!(self.inject_faults(&address, request, timeout.0))
     }
 
     /// Adds the row of a fault that this script has injected to its records, and to the histories of `witnesses`.
-    fn note_fault(
-        &self,
-        py: Python<'_>,
-        row: faults::FaultRow,
-        witnesses: Vec<String>,
-    ) -> PyResult<()> {
+    fn note_fault(&self, row: faults::FaultRow, witnesses: Vec<String>) -> PyResult<()> {
         let row = row.into_record()?;
-        self.ask(py, |home| async move {
-            home.client.note_fault(row, &witnesses);
+        self.home.client.ask(|client| async move {
+            client.note_fault(row, &witnesses);
             Ok(())
         })
     }
@@ -740,11 +597,11 @@ impl Client {
         limit: usize,
         condensed: bool,
         wait: bool,
-    ) -> PyResult<(u64, Vec<Bound<'py, PyDict>>)> {
-        self.check(py)?;
+    ) -> PyResult<(u64, Vec<Dict<'py>>)> {
+        self.own()?;
         if after == 0 && wait {
-            self.ask(py, |home| async move {
-                home.client.await_records().await;
+            self.home.client.ask(|client| async move {
+                client.await_records().await;
                 Ok(())
             })?;
         }
@@ -753,57 +610,47 @@ impl Client {
     }
 
     /// Blocks until a node leads and has its quorum's lease. Returns its status.
-    fn wait_leader<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyDict>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let status = self.ask(py, |home| async move { home.client.wait_leader(timeout).await })?;
-        status_dict(py, &status)
+    fn wait_leader(&self, timeout: Timeout) -> PyResult<Json> {
+        Ok(Json(json::status(&ask!(self.wait_leader(timeout.0))?)))
     }
 
     /// Like `wait_leader`, for coroutines.
-    fn wait_leader_async<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyAny>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.check(py)?;
-        let home = self.home.clone();
-        let wait = async move { home.client.wait_leader(timeout).await };
-        process(py)?.awaitable(py, wait, |py, status| Ok(status_dict(py, &status)?.unbind().into()))
+    fn wait_leader_async<'py>(
+        &self,
+        py: Python<'py>,
+        timeout: Timeout,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let home = self.own()?.clone();
+        let wait = async move { home.client.wait_leader(timeout.0).await };
+        process(py)?.awaitable(py, wait, |py, status| Json(json::status(&status)).into_py_any(py))
     }
 
     /// Number of tasks that the cluster has neither accepted nor refused yet.
-    fn unanswered(&self, py: Python<'_>) -> PyResult<usize> {
-        self.check(py)?;
-        Ok(self.home.client.unanswered())
+    fn unanswered(&self) -> PyResult<usize> {
+        Ok(self.own()?.client.unanswered())
     }
 
     /// Number of futures without an outcome.
-    fn pending(&self, py: Python<'_>) -> PyResult<usize> {
-        self.check(py)?;
-        Ok(self.home.client.pending())
+    fn pending(&self) -> PyResult<usize> {
+        Ok(self.own()?.client.pending())
     }
 
     /// Blocks until the cluster has answered for everything submitted before. Raises `UnacceptedError` for tasks that
     /// it has not accepted. With `last`, no more tasks can be submitted.
     #[pyo3(signature = (timeout, last=false))]
-    fn flush(&self, py: Python<'_>, timeout: f64, last: bool) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.check(py)?;
-        let home = self.home.clone();
-        process(py)?.block_on(py, async move { home.client.flush(timeout, last).await })
+    fn flush(&self, timeout: Timeout, last: bool) -> PyResult<()> {
+        ask!(self.flush(timeout.0, last))
     }
 
     /// Waits like `flush`, but reports no task that was not accepted.
-    fn await_answers(&self, py: Python<'_>, timeout: f64) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.check(py)?;
-        let home = self.home.clone();
-        process(py)?.block_on(py, async move { home.client.await_answers(timeout).await.map(drop) })
+    fn await_answers(&self, timeout: Timeout) -> PyResult<()> {
+        ask!(self.await_answers(timeout.0)).map(drop)
     }
 
     /// Like `flush`, for coroutines.
-    fn flush_async<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyAny>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        self.check(py)?;
-        let home = self.home.clone();
-        let flush = async move { home.client.flush(timeout, false).await };
+    fn flush_async<'py>(&self, py: Python<'py>, timeout: Timeout) -> PyResult<Bound<'py, PyAny>> {
+        let home = self.own()?.clone();
+        let flush = async move { home.client.flush(timeout.0, false).await };
         process(py)?.awaitable(py, flush, |py, ()| Ok(py.None()))
     }
 
@@ -811,7 +658,7 @@ impl Client {
     /// ends too.
     #[pyo3(signature = (cancel=false))]
     fn close(&self, py: Python<'_>, cancel: bool) -> PyResult<()> {
-        self.check(py)?;
+        self.own()?;
         // After `shutdown`, the client is closed already.
         let Ok(process) = process(py) else { return Ok(()) };
         let home = self.home.clone();
@@ -824,15 +671,13 @@ impl Client {
     }
 
     #[getter]
-    fn connected_to(&self, py: Python<'_>) -> PyResult<Option<String>> {
-        self.check(py)?;
-        Ok(self.home.client.connected_to())
+    fn connected_to(&self) -> PyResult<Option<String>> {
+        Ok(self.own()?.client.connected_to())
     }
 
     /// Replaces the addresses that were given at the start.
-    fn set_addresses(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<()> {
-        self.check(py)?;
-        self.home.client.set_addresses(&addresses).map_err(|error| errors::raise(py, error))
+    fn set_addresses(&self, addresses: Vec<String>) -> PyResult<()> {
+        self.own()?.client.set_addresses(&addresses).map_err(raise)
     }
 
     /// Lets the cluster keep unread outcomes after this client has closed.
@@ -841,14 +686,12 @@ impl Client {
     }
 
     #[getter]
-    fn addresses(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        self.check(py)?;
-        Ok(self.home.client.addresses())
+    fn addresses(&self) -> PyResult<Vec<String>> {
+        Ok(self.own()?.client.addresses())
     }
 
-    fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
-        self.check(py)?;
-        let where_to = self.home.client.connected_to();
+    fn __repr__(&self) -> PyResult<String> {
+        let where_to = self.own()?.client.connected_to();
         let where_to = where_to.map_or_else(|| "not connected".into(), |a| format!("at {a}"));
         Ok(format!("<Client {where_to}, {} pending>", self.home.client.pending()))
     }
@@ -893,55 +736,20 @@ impl Call {
         attachments.values.push(upload);
         Ok(())
     }
-
-    /// Uploads the arguments. Parts and the function were uploaded before, but are uploaded again if the request
-    /// `is_final` or the cluster would not say that it has dropped them.
-    fn upload(
-        &self,
-        py: Python<'_>,
-        task: &TaskSpec,
-        attachments: &Attachments,
-        is_final: bool,
-    ) -> PyResult<()> {
-        let (home, Attachments { values, parts, .. }) = (&self.home, attachments);
-        if let Some(inline) = &home.inline {
-            values
-                .iter()
-                .chain(parts.iter().map(|part| &part.upload))
-                .for_each(|one| inline.keep(one));
-            return Ok(());
-        }
-        let hash = FunctionHash::from_bytes(&task.function_hash);
-        let has_earlier =
-            hash.is_some_and(|hash| home.client.is_large_function(hash)) || !parts.is_empty();
-        if is_final || (has_earlier && !home.client.lists_uploads()) {
-            let (home, task, all) = (home.clone(), task.clone(), attachments.clone());
-            return process(py)?
-                .block_on(py, async move { home.client.upload_all(&task, &all).await });
-        }
-        values.iter().try_for_each(|upload| put_blob(py, home, upload.clone(), Purpose::Argument))
-    }
 }
 
 #[pymethods]
 impl Call {
     /// Makes the cluster run the task repeatedly. `pace` contains fields of `Schedule` in `proto/`, as JSON.
-    #[pyo3(signature = (payload, pace, timeout=10.0))]
-    fn schedule(
-        &self,
-        py: Python<'_>,
-        payload: Bound<'_, PyBytes>,
-        pace: &str,
-        timeout: f64,
-    ) -> PyResult<()> {
+    #[pyo3(signature = (payload, pace, timeout=Timeout::s(10)))]
+    fn schedule(&self, payload: Bound<'_, PyBytes>, pace: &str, timeout: Timeout) -> PyResult<()> {
         let (mut task, mut attachments) =
             (TaskSpec { checksummed_result: false, ..self.task.clone() }, Attachments::default());
         self.attach(&payload, &mut task, &mut attachments, true)?;
-        self.upload(py, &task, &attachments, true)?;
+        self.home.backend.upload(&task, &attachments, true)?;
         let payload = task.payload.clone();
-        let schedule = parse_schedule(py, task, &payload, pace)?;
-        let client = Client::of(self.home.clone());
-        client.write_schedule(py, ScheduleChange::Put(schedule), timeout)
+        let schedule = parse_schedule(task, &payload, pace)?;
+        self.home.backend.change_schedule(ScheduleChange::Put(schedule), timeout.0)
     }
 
     /// Queues a task and returns at once. A refusal arrives as the future's exception.
@@ -958,7 +766,7 @@ impl Call {
         key: Option<String>,
         cache: Option<([Bound<'_, PyBytes>; 3], u64)>,
     ) -> PyResult<Future> {
-        self.home.client.check(py, "client")?;
+        self.home.client.check("client")?;
         let (mut task, mut attachments) = (self.task.clone(), Attachments::default());
         if let Some(key) = &key {
             task.key.clone_from(key);
@@ -980,7 +788,7 @@ impl Call {
             attachments.inputs.push(future.get().shared_handle());
         }
         self.attach(&payload, &mut task, &mut attachments, false)?;
-        self.upload(py, &task, &attachments, false)?;
+        self.home.backend.upload(&task, &attachments, false)?;
         let is_plain =
             task.blob.is_none() && attachments.parts.is_empty() && task.inputs.is_empty();
         let mut attachments = (!is_plain).then(|| Box::new(attachments));
@@ -989,14 +797,12 @@ impl Call {
         }
         loop {
             let submitted = self.home.client.try_submit_with(task, self.id, &mut attachments);
-            match submitted.map_err(|error| errors::raise(py, error))? {
+            match submitted.map_err(raise)? {
                 Submitted::Queued(handle) => {
                     if is_reachable {
                         handle.mark_reachable();
                     }
-                    if let Some(inline) = &self.home.inline {
-                        inline.run(py)?;
-                    }
+                    self.home.backend.run()?;
                     return Ok(Future::new(
                         handle,
                         self.home.clone(),
@@ -1013,20 +819,4 @@ impl Call {
 
 pub(super) fn prepare_blob(py: Python<'_>, home: &Home, content: Bytes, is_single: bool) -> Upload {
     py.detach(|| home.client.prepare_blob(content, is_single))
-}
-
-/// Uploads a value for the next request; see [`client::Client::put_blob`].
-pub(super) fn put_blob(
-    py: Python<'_>,
-    home: &Arc<Home>,
-    upload: Upload,
-    purpose: Purpose,
-) -> PyResult<()> {
-    if let Some(inline) = &home.inline {
-        inline.keep(&upload);
-        return Ok(());
-    }
-    let home = home.clone();
-    process(py)?
-        .block_on(py, async move { home.client.put_blob(&upload, purpose, Lease::ONCE).await })
 }

@@ -1,8 +1,8 @@
 //! The native part of `as_completed`: returns futures in the order in which they finish.
 
-use super::errors;
+use super::backend::Backend;
+use super::errors::raise;
 use super::future::Future;
-use super::inline::Inline;
 use super::pauses::is_in_task;
 use super::runtime::{check_fork, generation, parse_timeout, wait_sliced};
 use hustings_core::error::Error;
@@ -12,7 +12,6 @@ use pyo3::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 
 /// Returns futures as they finish.
 #[pyclass(frozen, module = "hustings._core")]
@@ -22,35 +21,35 @@ pub(super) struct CompletionQueue {
     added: AtomicUsize,
     remaining: AtomicUsize,
     generation: u32,
-    /// Set if the futures belong to a cluster of `hustings.testing`. Its clock advances only while a caller waits.
-    inline: OnceLock<Option<Arc<Inline>>>,
+    /// The clock of a cluster of `hustings.testing` advances only while a caller waits.
+    backend: OnceLock<Arc<dyn Backend>>,
 }
 
 #[pymethods]
 impl CompletionQueue {
     #[new]
-    fn new(py: Python<'_>, futures: &Bound<'_, PyAny>) -> PyResult<Self> {
+    fn new(futures: &Bound<'_, PyAny>) -> PyResult<Self> {
         let queue = client::CompletionQueue::new(std::iter::empty());
         let made = CompletionQueue {
-            queue: queue.map_err(|error| errors::raise(py, error))?,
+            queue: queue.map_err(raise)?,
             futures: Mutex::default(),
             added: AtomicUsize::new(0),
             remaining: AtomicUsize::new(0),
             generation: generation(),
-            inline: OnceLock::new(),
+            backend: OnceLock::new(),
         };
-        futures.try_iter()?.try_for_each(|future| made.add(py, future?.extract()?))?;
+        futures.try_iter()?.try_for_each(|future| made.add(future?.extract()?))?;
         Ok(made)
     }
 
     /// Adds a future, also while another thread waits.
-    fn add(&self, py: Python<'_>, future: Py<Future>) -> PyResult<()> {
+    fn add(&self, future: Py<Future>) -> PyResult<()> {
         let added = future.get();
-        added.check(py)?;
-        self.inline.get_or_init(|| added.home().inline.clone());
+        added.check()?;
+        self.backend.get_or_init(|| added.home().backend.clone());
         let index = self.added.fetch_add(1, Ordering::AcqRel);
         let mut futures = lock(&self.futures);
-        self.queue.add(added.handle(), index).map_err(|error| errors::raise(py, error))?;
+        self.queue.add(added.handle(), index).map_err(raise)?;
         futures.insert(index, future);
         self.remaining.fetch_add(1, Ordering::AcqRel);
         Ok(())
@@ -59,11 +58,14 @@ impl CompletionQueue {
     /// The next finished future; `None` after the last one.
     #[pyo3(signature = (timeout=None))]
     fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<Py<Future>>> {
-        check_fork(py, self.generation, "client and its futures")?;
-        let timeout = parse_timeout(py, "timeout", timeout)?;
-        if let Some(Some(inline)) = self.inline.get() {
-            self.move_clock(py, inline, timeout)?;
-        }
+        check_fork(self.generation, "client and its futures")?;
+        let timeout = parse_timeout("timeout", timeout)?;
+        // Advances the clock until one of the futures is done.
+        let is_over = || {
+            let futures = lock(&self.futures);
+            futures.is_empty() || futures.values().any(|it| it.get().handle().settled().is_some())
+        };
+        self.backend.get().map(|backend| backend.advance(timeout, &is_over)).transpose()?;
         let next = wait_sliced(py, timeout, |at_most| {
             if self.remaining.load(Ordering::Acquire) == 0 {
                 return Some(None);
@@ -86,28 +88,12 @@ impl CompletionQueue {
                 }
                 let what = format!("the next of {} unfinished futures", self.remaining());
                 let waited = timeout.unwrap_or_default();
-                Err(errors::raise(py, Error::WaitTimeout { what, waited }))
+                Err(raise(Error::WaitTimeout { what, waited }))
             }
         }
     }
 
     fn remaining(&self) -> usize {
         self.remaining.load(Ordering::Acquire)
-    }
-}
-
-impl CompletionQueue {
-    /// Advances the clock until one of the futures is done.
-    fn move_clock(
-        &self,
-        py: Python<'_>,
-        inline: &Inline,
-        timeout: Option<Duration>,
-    ) -> PyResult<()> {
-        let futures: Vec<Py<Future>> =
-            lock(&self.futures).values().map(|future| future.clone_ref(py)).collect();
-        let is_done = |future: &Py<Future>| future.get().handle().settled().is_some();
-        let is_over = || futures.is_empty() || futures.iter().any(is_done);
-        inline.wait(py, timeout, is_over).map(drop)
     }
 }

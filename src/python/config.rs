@@ -1,6 +1,7 @@
 //! Configuration options for Python: lists them, and checks a profile with changes.
 
-use super::errors;
+use super::errors::raise;
+use super::records::{Dict, dict};
 use hustings_core::config::{CHOICES, Config, Kind, SETTINGS};
 use hustings_core::error::Error;
 use pyo3::prelude::*;
@@ -8,18 +9,15 @@ use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
 /// All numeric settings. Does not block.
 #[pyfunction]
-pub(super) fn knobs(py: Python<'_>) -> PyResult<Vec<Bound<'_, PyDict>>> {
+pub(super) fn knobs(py: Python<'_>) -> PyResult<Vec<Dict<'_>>> {
     let defaults = Config::default();
     let row = |setting: &hustings_core::config::Setting| {
-        let dict = PyDict::new(py);
-        dict.set_item("name", setting.name)?;
-        dict.set_item("doc", setting.doc)?;
-        dict.set_item("type", format!("{:?}", setting.kind).to_lowercase())?;
-        dict.set_item("is_simulated", setting.is_simulated)?;
-        dict.set_item("min", setting.min)?;
-        dict.set_item("max", setting.max)?;
-        dict.set_item("default", (setting.get)(&defaults))?;
-        Ok(dict)
+        Ok(dict!(py, setting => {
+            name, doc,
+            type: format!("{:?}", setting.kind).to_lowercase(),
+            is_simulated, min, max,
+            default: (setting.get)(&defaults),
+        }))
     };
     SETTINGS.iter().map(row).collect()
 }
@@ -30,8 +28,8 @@ pub(super) fn resolve_config<'py>(
     py: Python<'py>,
     profile: &str,
     overrides: &Bound<'py, PyAny>,
-) -> PyResult<Bound<'py, PyDict>> {
-    let mut config = Config::profile(profile).map_err(|e| errors::raise(py, e))?;
+) -> PyResult<Dict<'py>> {
+    let mut config = Config::profile(profile).map_err(raise)?;
     apply(&mut config, overrides)?;
     let dict = PyDict::new(py);
     for setting in SETTINGS {
@@ -53,11 +51,10 @@ pub(super) fn config_from(overrides: Option<&Bound<'_, PyAny>>) -> PyResult<Conf
 }
 
 fn apply(config: &mut Config, overrides: &Bound<'_, PyAny>) -> PyResult<()> {
-    let py = overrides.py();
     let mut names = Vec::new();
     for pair in overrides.call_method0("items")?.try_iter()? {
         let (name, value): (String, Bound<'_, PyAny>) = pair?.extract()?;
-        set(config, &name, &value)?.map_err(|error| errors::raise(py, error))?;
+        set(config, &name, &value)?.map_err(raise)?;
         names.push(name);
     }
     let is_given = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -68,7 +65,7 @@ fn apply(config: &mut Config, overrides: &Bound<'_, PyAny>) -> PyResult<()> {
     if is_given("limits.outcome_ttl_s") && !is_given("limits.fixed_ttl") {
         config.limits.fixed_ttl = true;
     }
-    config.validate().map_err(|error| errors::raise(py, error))
+    config.validate().map_err(raise)
 }
 
 fn set(config: &mut Config, name: &str, value: &Bound<'_, PyAny>) -> PyResult<Result<(), Error>> {

@@ -7,8 +7,8 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 /// The Python exception for `error`.
-pub(super) fn raise(py: Python<'_>, error: Error) -> PyErr {
-    match build(py, &error) {
+pub(super) fn raise(error: Error) -> PyErr {
+    Python::attach(|py| match build(py, &error) {
         Ok(exception) => PyErr::from_value(exception),
         // Only if `hustings.errors` itself cannot be imported.
         Err(cause) => {
@@ -16,7 +16,12 @@ pub(super) fn raise(py: Python<'_>, error: Error) -> PyErr {
             plain.set_cause(py, Some(cause));
             plain
         }
-    }
+    })
+}
+
+/// The `ConfigError` for an invalid argument.
+pub(super) fn config(field: impl Into<String>, problem: impl Into<String>) -> PyErr {
+    raise(Error::config(field, problem))
 }
 
 fn build<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
@@ -28,50 +33,13 @@ fn build<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
     Ok(exception)
 }
 
-fn class_name(error: &Error) -> &'static str {
+fn class_name(error: &Error) -> String {
     match error {
-        Error::Config { .. } => "ConfigError",
-        Error::InvalidAddress { .. } => "InvalidAddressError",
-        Error::InsecureBind { .. } => "InsecureBindError",
-        Error::TlsConfig { .. } => "TlsConfigError",
-        Error::Auth { .. } => "AuthError",
-        Error::Bind { .. } => "BindError",
-        Error::NoQuorum { .. } => "NoQuorumError",
-        Error::QueueFull { .. } => "QueueFullError",
-        Error::Deadlock { .. } => "DeadlockError",
-        Error::TooManyParents { .. } => "TooManyParentsError",
-        Error::WaitTimeout { .. } => "WaitTimeoutError",
-        Error::Unaccepted { .. } => "UnacceptedError",
-        Error::TaskIdConflict { .. } => "TaskIdConflictError",
-        Error::InvalidTaskId { .. } => "InvalidTaskIdError",
-        Error::TaskIdExpired { .. } => "TaskIdExpiredError",
-        Error::DuplicateTask { .. } => "DuplicateTaskError",
-        Error::TaskNotRegistered { .. } => "TaskNotRegisteredError",
-        Error::TaskNotFound { .. } => "TaskNotFoundError",
-        Error::ValueLost { .. } => "TaskLostError",
-        Error::TaskForgotten { .. } => "TaskForgottenError",
-        Error::Diverged { .. } => "DivergedError",
-        Error::PayloadTooLarge { .. } => "PayloadTooLargeError",
-        Error::Stream { .. } => "StreamError",
-        Error::CodecRefused { .. } => "CodecRefusedError",
-        Error::VersionMismatch { .. } | Error::BelowLevel { .. } => "VersionMismatchError",
-        Error::WrongCluster { .. } => "WrongClusterError",
-        Error::WrongNode { .. } => "WrongNodeError",
-        Error::NodeNameInUse { .. } => "NodeNameInUseError",
-        Error::InvalidPeers { .. } => "InvalidPeersError",
-        Error::UnsafeMembershipChange { .. } => "UnsafeMembershipChangeError",
-        Error::MembershipChangeInProgress { .. } => "MembershipChangeInProgressError",
-        Error::Removed { .. } => "RemovedError",
-        Error::FaultInjectionDisabled { .. } => "FaultInjectionDisabledError",
-        Error::Stopped { .. } | Error::NotStarted { .. } => "StoppedError",
-        Error::Forked { .. } => "ForkedProcessError",
-        Error::Runner { .. } => "RunnerError",
-        Error::Storage { .. } => "StorageError",
-        Error::CorruptLog { .. } => "CorruptLogError",
-        Error::DataDirLocked { .. } => "DataDirLockedError",
-        Error::NodeIdInUse { .. } => "NodeIdInUseError",
-        Error::IncarnationMismatch { .. } => "IncarnationMismatchError",
-        Error::Consensus { .. } => "ConsensusError",
+        Error::ValueLost { .. } => "TaskLostError".into(),
+        Error::BelowLevel { .. } => "VersionMismatchError".into(),
+        Error::NotStarted { .. } => "StoppedError".into(),
+        Error::Forked { .. } => "ForkedProcessError".into(),
+        same => format!("{}Error", <&str>::from(same)),
     }
 }
 

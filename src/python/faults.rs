@@ -9,11 +9,11 @@ use pyo3::prelude::*;
 pub(super) type Link = (String, String, bool, f64, f64, f64);
 
 /// Converts the links of a request. The node checks the limits.
-pub(super) fn request(py: Python<'_>, links: Vec<Link>) -> PyResult<InjectFaultsRequest> {
+pub(super) fn request(links: Vec<Link>) -> PyResult<InjectFaultsRequest> {
     let link = |(source, target, cut, drop_ratio, delay_s, jitter_s): Link| {
         Ok(LinkFault {
-            from_node: parse_node(py, "source", &source)?.0,
-            to_node: parse_node(py, "target", &target)?.0,
+            from_node: parse_node("source", &source)?.0,
+            to_node: parse_node("target", &target)?.0,
             cut,
             drop_ratio,
             delay_s,

@@ -1,11 +1,11 @@
 //! The future of a task for Python: awaitable, with the methods of `concurrent.futures.Future`.
 
-use super::arguments::{optional_seconds, seconds};
-use super::client::{CANCEL_TIMEOUT, Home};
-use super::errors;
+use super::arguments::{Seconds, seconds};
+use super::client::Home;
+use super::errors::{self, raise};
 use super::outcome::{self, Decoded};
 use super::pauses::{Awaited, begin_shared_wait, is_in_task};
-use super::records::explanation_dict;
+use super::records::{Dict, explanation_dict};
 use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
 use hustings_core::error::Error;
@@ -15,7 +15,6 @@ use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::node_text;
 use hustings_node::client::{Handle, Phase, Settled};
 use hustings_node::log::names::name_of;
-use hustings_node::platform::spawn_on;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -48,14 +47,8 @@ pub(super) struct Future {
 impl Future {
     pub(crate) fn new(handle: Arc<Handle>, home: Arc<Home>, key: Option<&str>) -> Self {
         let key = key.filter(|key| !key.is_empty()).map(Box::from);
-        Future {
-            handle,
-            home,
-            key,
-            by_id: false,
-            decoded: PyOnceLock::new(),
-            has_asked_progress: false.into(),
-        }
+        let (decoded, has_asked_progress) = (PyOnceLock::new(), false.into());
+        Future { handle, home, key, by_id: false, decoded, has_asked_progress }
     }
 
     pub(crate) fn by_id(handle: Arc<Handle>, home: Arc<Home>) -> Self {
@@ -74,41 +67,37 @@ impl Future {
         self.home.clone()
     }
 
-    pub(crate) fn check(&self, py: Python<'_>) -> PyResult<()> {
-        self.home.client.check(py, "client and its futures")
+    pub(crate) fn check(&self) -> PyResult<()> {
+        self.home.client.check("client and its futures")
     }
 
-    fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<&Settled> {
-        self.check(py)?;
-        let timeout = parse_timeout(py, "timeout", timeout)?;
-        match &self.home.inline {
-            Some(inline) => drop(inline.wait(py, timeout, || self.handle.settled().is_some())?),
-            None => {
-                wait_sliced(py, timeout, |at_most| self.handle.wait(at_most).then_some(()))?;
-            }
+    fn wait(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<&Settled> {
+        self.check()?;
+        let timeout = parse_timeout("timeout", timeout.map(|it| it.0))?;
+        if !self.home.backend.advance(timeout, &|| self._is_settled())? {
+            wait_sliced(py, timeout, |at_most| self.handle.wait(at_most).then_some(()))?;
         }
         let waited = timeout.unwrap_or_default();
         let settled = self.handle.settled();
-        settled.ok_or_else(|| errors::raise(py, unsettled(&self.home, &self.handle, waited)))
+        settled.ok_or_else(|| raise(unsettled(&self.home, &self.handle, waited)))
     }
 
     /// The state of the task. If the future was created from an id, asks the cluster.
-    fn ask(&self, py: Python<'_>) -> PyResult<Result<Phase, Error>> {
-        self.check(py)?;
+    fn ask(&self) -> PyResult<Result<Phase, Error>> {
+        self.check()?;
         let phase = self.handle.phase();
-        if !self.by_id || phase != Phase::Accepted || self.home.inline.is_some() {
+        if !self.by_id || phase != Phase::Accepted || self.home.backend.is_inline() {
             return Ok(Ok(phase));
         }
-        let (home, handle) = (self.home.clone(), self.handle.clone());
-        let looking = async move { Ok(home.client.look(&handle, LOOK_TIMEOUT).await) };
-        process(py)?.block_on(py, looking)
+        let handle = self.handle.clone();
+        self.home.client.ask(|client| async move { Ok(client.look(&handle, LOOK_TIMEOUT).await) })
     }
 
     /// Like `ask`, for callers that only need to know whether there is an outcome. Without a quorum, there is none.
-    fn look(&self, py: Python<'_>) -> PyResult<Phase> {
-        match self.ask(py)? {
+    fn look(&self) -> PyResult<Phase> {
+        match self.ask()? {
             Err(Error::NoQuorum { .. }) => Ok(Phase::Accepted),
-            told => told.map_err(|error| errors::raise(py, error)),
+            told => told.map_err(raise),
         }
     }
 
@@ -167,20 +156,15 @@ impl Future {
         }
     }
 
-    fn explain<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyDict>> {
-        self.check(py)?;
+    fn explain<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Dict<'py>> {
+        self.check()?;
         if let Some(Settled::Refused { message, .. }) = self.handle.settled() {
             let (kind, sentence) = ("rejected".to_owned(), format!("it was refused: {message}"));
             let told = ExplainResponse { kind, sentence, ..Default::default() };
             return explanation_dict(py, &told);
         }
-        let timeout = parse_timeout(py, "timeout", Some(timeout))?.unwrap_or_default();
-        let (home, id) = (self.home.clone(), self.handle.task());
-        if let Some(inline) = &home.inline {
-            return explanation_dict(py, &inline.explain(id));
-        }
-        let asked = async move { home.client.explain(id, timeout).await };
-        explanation_dict(py, &process(py)?.block_on(py, asked)?)
+        let timeout = parse_timeout("timeout", Some(timeout))?.unwrap_or_default();
+        explanation_dict(py, &self.home.backend.explain(self.handle.task(), timeout)?)
     }
 
     /// A future that was just created from an id has not heard the progress yet.
@@ -188,12 +172,12 @@ impl Future {
         let is_unknown =
             self.by_id && self.handle.progress().is_none() && self.handle.settled().is_none();
         if !is_unknown
-            || self.home.inline.is_some()
+            || self.home.backend.is_inline()
             || self.has_asked_progress.swap(true, Ordering::Relaxed)
         {
             return Ok(());
         }
-        self.check(py)?;
+        self.check()?;
         let (home, id) = (self.home.clone(), self.handle.task());
         let told = process(py)?
             .block_on(py, async move { Ok(home.client.explain(id, LOOK_TIMEOUT).await) })?;
@@ -269,22 +253,14 @@ impl Future {
     /// unless this future was created from an id. It does not wait for the answer.
     fn cancelling(
         &self,
-    ) -> impl Fn(&Bound<'_, PyTuple>, Option<&Bound<'_, PyDict>>) -> PyResult<()> + Send + use<>
-    {
+    ) -> impl Fn(&Bound<'_, PyTuple>, Option<&Dict<'_>>) -> PyResult<()> + Send + use<> {
         let (home, handle, by_id) = (self.home.clone(), self.handle.clone(), self.by_id);
         move |args, _| {
             let py = args.py();
             let copy = args.get_item(0)?;
             let cancelled = copy.call_method0(intern!(py, "cancelled"))?.is_truthy()?;
             if cancelled && !by_id && handle.settled().is_none() && home.may_cancel(py) {
-                let (home, id) = (home.clone(), handle.id());
-                if let Some(inline) = &home.inline {
-                    drop(inline.cancel(&home.client, &[handle.task()], false));
-                    return Ok(());
-                }
-                let cancel =
-                    async move { home.client.cancel(&[id], false, CANCEL_TIMEOUT).await.map(drop) };
-                drop(spawn_on(process(py)?.handle(), cancel));
+                home.backend.cancel_future(&handle, false, false)?;
             }
             Ok(())
         }
@@ -293,11 +269,11 @@ impl Future {
     /// Passes `job` to the resolver when this future settles.
     fn on_settled(&self, py: Python<'_>, job: Job) -> PyResult<()> {
         let resolver = process(py)?.resolver.clone();
-        resolver.start().map_err(|error| {
-            errors::raise(py, Error::Runner { problem: format!("no thread: {error}") })
-        })?;
+        resolver
+            .start()
+            .map_err(|error| raise(Error::Runner { problem: format!("no thread: {error}") }))?;
         let registered = self.handle.on_settled(move || resolver.push(job));
-        registered.map_err(|error| errors::raise(py, error))
+        registered.map_err(raise)
     }
 }
 
@@ -357,22 +333,18 @@ impl Future {
     }
 
     #[getter]
-    fn state(&self, py: Python<'_>) -> PyResult<&'static str> {
-        let phase = self.ask(py)?.map_err(|error| errors::raise(py, error))?;
-        Ok(phase.as_str())
+    fn state(&self) -> PyResult<&'static str> {
+        let phase = self.ask()?.map_err(raise)?;
+        Ok(phase.into_str())
     }
 
     /// Blocks until a majority has stored the task and returns `True`. Raises an exception if the task was refused.
     #[pyo3(signature = (timeout=None))]
-    fn accepted(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
-    ) -> PyResult<bool> {
-        self.check(py)?;
-        let most = parse_timeout(py, "timeout", timeout)?.unwrap_or(FOR_EVER);
+    fn accepted(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<bool> {
+        self.check()?;
+        let most = parse_timeout("timeout", timeout.map(|it| it.0))?.unwrap_or(FOR_EVER);
         let (home, handle) = (self.home.clone(), self.handle.clone());
-        if home.inline.is_none() && (self.by_id || !handle.is_answered()) {
+        if !home.backend.is_inline() && (self.by_id || !handle.is_answered()) {
             process(py)?.block_on(py, Self::answer(home, handle, self.by_id, most))?;
         }
         self.admit(py)
@@ -382,11 +354,11 @@ impl Future {
     #[pyo3(signature = (timeout=None))]
     fn accepted_async<'py>(
         slf: Bound<'py, Self>,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        timeout: Option<Seconds>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
-        this.check(py)?;
-        let most = parse_timeout(py, "timeout", timeout)?.unwrap_or(FOR_EVER);
+        this.check()?;
+        let most = parse_timeout("timeout", timeout.map(|it| it.0))?.unwrap_or(FOR_EVER);
         let (home, handle, by_id) = (this.home.clone(), this.handle.clone(), this.by_id);
         let future = slf.clone().unbind();
         let answer = async move { Self::answer(home, handle, by_id, most).await.map(|()| future) };
@@ -436,8 +408,8 @@ impl Future {
     }
 
     /// The end of the last attempt's output and log. Empty until the task has an outcome.
-    fn output(&self, py: Python<'_>) -> PyResult<String> {
-        self.check(py)?;
+    fn output(&self) -> PyResult<String> {
+        self.check()?;
         Ok(match self.handle.settled() {
             Some(Settled::Outcome { output, .. }) => {
                 String::from_utf8_lossy(output::last(output)).into_owned()
@@ -447,8 +419,8 @@ impl Future {
     }
 
     /// The stored output of each attempt, by its number. Empty until the task has an outcome.
-    fn outputs<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        self.check(py)?;
+    fn outputs<'py>(&self, py: Python<'py>) -> PyResult<Dict<'py>> {
+        self.check()?;
         let outputs = PyDict::new(py);
         if let Some(Settled::Outcome { output, .. }) = self.handle.settled() {
             for (attempt, said) in output::split(output) {
@@ -463,7 +435,7 @@ impl Future {
     fn result<'py>(
         &self,
         py: Python<'py>,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        timeout: Option<Seconds>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let settled = self.wait(py, timeout)?;
         self.home.client.note_read(&self.handle);
@@ -478,7 +450,7 @@ impl Future {
     fn exception<'py>(
         &self,
         py: Python<'py>,
-        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        timeout: Option<Seconds>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
         let settled = self.wait(py, timeout)?;
         self.home.client.note_read(&self.handle);
@@ -494,53 +466,37 @@ impl Future {
 
     fn done(slf: Bound<'_, Self>) -> PyResult<bool> {
         Self::note_unseen_wait(&slf, true)?;
-        slf.get()._is_done(slf.py())
+        slf.get()._is_done()
     }
 
     /// `done` for hustings itself, which does not count as waiting.
-    fn _is_done(&self, py: Python<'_>) -> PyResult<bool> {
-        self.look(py)?;
+    fn _is_done(&self) -> PyResult<bool> {
+        self.look()?;
         Ok(self.handle.settled().is_some())
     }
 
     /// True if the task is accepted and has no outcome. For a future created from an id: true if a node runs the task.
-    fn running(&self, py: Python<'_>) -> PyResult<bool> {
+    fn running(&self) -> PyResult<bool> {
         let runs = if self.by_id { Phase::Running } else { Phase::Accepted };
-        Ok(self.look(py)? == runs)
+        Ok(self.look()? == runs)
     }
 
     /// In `hustings.testing`, advances the clock until the task is done. Otherwise does nothing.
-    fn _finish(&self, py: Python<'_>) -> PyResult<()> {
-        match &self.home.inline {
-            Some(inline) => inline.wait(py, None, || self.handle.settled().is_some()).map(drop),
-            None => Ok(()),
-        }
+    fn _finish(&self) -> PyResult<()> {
+        self.home.backend.advance(None, &|| self._is_settled()).map(drop)
     }
 
-    fn cancelled(&self, py: Python<'_>) -> PyResult<bool> {
-        self.check(py)?;
+    fn cancelled(&self) -> PyResult<bool> {
+        self.check()?;
         Ok(self.is_cancelled())
     }
 
     /// Asks the cluster to cancel the task, with `kill` even if it runs. Returns True if it is cancelled now.
     #[pyo3(signature = (kill=false))]
     fn cancel(&self, py: Python<'_>, kill: bool) -> PyResult<bool> {
-        self.check(py)?;
+        self.check()?;
         if self.handle.settled().is_none() && self.home.may_cancel(py) {
-            let (home, id) = (self.home.clone(), self.handle.id());
-            if let Some(inline) = &home.inline {
-                drop(inline.cancel(&home.client, &[self.handle.task()], kill));
-                // The task may have a cleanup.
-                inline.run(py)?;
-                return Ok(self.is_cancelled());
-            }
-            process(py)?.block_on(py, async move {
-                match home.client.cancel(&[id], kill, CANCEL_TIMEOUT).await {
-                    // This future receives the outcome too.
-                    Ok(_) | Err(Error::TaskNotFound { .. }) => Ok(()),
-                    Err(error) => Err(error),
-                }
-            })?;
+            self.home.backend.cancel_future(&self.handle, kill, true)?;
         }
         Ok(self.is_cancelled())
     }
@@ -556,11 +512,11 @@ impl Future {
     #[pyo3(signature = (r#fn, /))]
     fn _on_done(slf: Bound<'_, Self>, r#fn: Bound<'_, PyAny>) -> PyResult<()> {
         let (py, this) = (slf.py(), slf.get());
-        this.check(py)?;
+        this.check()?;
         let (callback, future) = (r#fn.unbind(), slf.clone().unbind());
         if this.handle.settled().is_some() {
             // Notes that the script was told, so that a flush does not report a refusal again.
-            this.handle.on_settled(|| {}).map_err(|error| errors::raise(py, error))?;
+            this.handle.on_settled(|| {}).map_err(raise)?;
             resolver::call(py, &callback, future);
             return Ok(());
         }
@@ -572,7 +528,7 @@ impl Future {
     /// A real `concurrent.futures.Future` with the same outcome. Cancelling it cancels the task.
     fn as_future<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
-        this.check(py)?;
+        this.check()?;
         let class = py
             .import(intern!(py, "hustings._client.std_future"))?
             .getattr(intern!(py, "StdFuture"))?;
@@ -591,13 +547,11 @@ impl Future {
 
     fn __await__<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
-        this.check(py)?;
+        this.check()?;
         let asyncio = py.import(intern!(py, "asyncio"))?;
         let event_loop = asyncio.call_method0(intern!(py, "get_running_loop"))?;
         let waiter = event_loop.call_method0(intern!(py, "create_future"))?;
-        if let Some(inline) = &this.home.inline {
-            inline.wait(py, None, || this.handle.settled().is_some())?;
-        }
+        this._finish()?;
         if this.handle.settled().is_some() {
             this.fill_asyncio(py, &waiter)?;
         } else {
@@ -628,7 +582,7 @@ impl Future {
     fn result_async<'py>(
         slf: &Bound<'py, Self>,
         args: &Bound<'py, PyTuple>,
-        kwargs: Option<&Bound<'py, PyDict>>,
+        kwargs: Option<&Dict<'py>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         Self::in_python(slf, "result")?.call(args, kwargs)
     }
@@ -645,7 +599,7 @@ impl Future {
     fn cancel_async<'py>(
         slf: &Bound<'py, Self>,
         args: &Bound<'py, PyTuple>,
-        kwargs: Option<&Bound<'py, PyDict>>,
+        kwargs: Option<&Dict<'py>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         Self::in_python(slf, "cancel")?.call(args, kwargs)
     }
@@ -654,7 +608,7 @@ impl Future {
     fn why_async<'py>(
         slf: &Bound<'py, Self>,
         args: &Bound<'py, PyTuple>,
-        kwargs: Option<&Bound<'py, PyDict>>,
+        kwargs: Option<&Dict<'py>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         Self::in_python(slf, "why")?.call(args, kwargs)
     }
@@ -663,7 +617,7 @@ impl Future {
     fn history_async<'py>(
         slf: &Bound<'py, Self>,
         args: &Bound<'py, PyTuple>,
-        kwargs: Option<&Bound<'py, PyDict>>,
+        kwargs: Option<&Dict<'py>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         Self::in_python(slf, "history")?.call(args, kwargs)
     }
@@ -671,18 +625,18 @@ impl Future {
     /// True if its cluster runs in the calling thread.
     #[getter]
     fn _is_inline(&self) -> bool {
-        self.home.inline.is_some()
+        self.home.backend.is_inline()
     }
 
     /// The display in notebooks.
     fn _repr_html_<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let state = self.handle.phase().as_str();
+        let state = self.handle.phase().into_str();
         let row = (self.known_id(), state, self.node_name(), self.attempt());
         py.import("hustings.history.members")?.getattr("future_card")?.call1(row)
     }
 
     fn __repr__(&self) -> String {
-        let state = self.handle.phase().as_str();
+        let state = self.handle.phase().into_str();
         match self.handle.settled() {
             Some(Settled::Outcome { attempts, node, .. }) if node.0 != 0 => {
                 let node = name_of(*node);

@@ -2,8 +2,9 @@
 
 use super::answer::Answer;
 use super::attempt::Attempt;
+use super::backend::{Backend, Native};
 use super::client::{Client, Home};
-use super::errors;
+use super::errors::raise;
 use super::runtime::Resident;
 use bytes::Bytes;
 use hustings_core::config::Config;
@@ -11,9 +12,10 @@ use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::messages::{Assignment, Ended, Progress};
 use hustings_core::proto::{self as pb, StepsRequest, StepsResponse};
-use hustings_core::proto::{CacheEntry, ListCacheRequest};
+use hustings_core::proto::{CacheEntry, ListCacheRequest, Signal};
 use hustings_core::state::command::{FunctionSource, Report};
 use hustings_core::task::id_bytes;
+use hustings_core::values::uploads::Purpose;
 use hustings_node::clock::Clock;
 use hustings_node::driver::explanation_out;
 use hustings_node::platform::lock;
@@ -29,7 +31,8 @@ use std::time::Duration;
 const FOR_EVER_S: f64 = 400.0 * 86_400.0;
 
 /// A cluster inside this process, and the Python object that runs its tasks.
-pub(super) struct Inline {
+struct Inline {
+    client: Native,
     /// Never locked while Python code runs.
     cluster: Mutex<inline::InlineCluster>,
     /// An `InlineCluster` of `hustings.testing`.
@@ -39,8 +42,8 @@ pub(super) struct Inline {
 
 impl Inline {
     /// Passes messages between client and cluster until there are no more.
-    fn exchange(&self, client: &client::Client) {
-        let session = client.session();
+    fn exchange(&self) {
+        let (client, session) = (&self.client, self.client.session());
         loop {
             let mut said = false;
             let (answer, outcomes) = {
@@ -50,7 +53,7 @@ impl Inline {
                     said = true;
                 }
                 if let Some(wishes) = client.take_wishes() {
-                    cluster.subscribe(session, wishes);
+                    cluster.subscribe(wishes);
                     said = true;
                 }
                 cluster.take_answers()
@@ -64,108 +67,109 @@ impl Inline {
 
     fn driver(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let driver = lock(&self.driver).as_ref().map(|driver| driver.clone_ref(py));
-        driver.ok_or_else(|| errors::raise(py, Error::Stopped { what: "inline cluster".into() }))
+        driver.ok_or_else(|| raise(Error::Stopped { what: "inline cluster".into() }))
     }
 
-    /// Runs all tasks that can begin.
-    pub(crate) fn run(&self, py: Python<'_>) -> PyResult<()> {
-        self.driver(py)?.call_method0(py, "_run").map(drop)
+    fn cancel_now(&self, tasks: &[TaskId], kill: bool) -> Result<Vec<TaskId>, Error> {
+        self.exchange();
+        let cancelled = lock(&self.cluster).cancel(tasks, kill);
+        self.exchange();
+        cancelled
+    }
+}
+
+impl Backend for Inline {
+    fn run(&self) -> PyResult<()> {
+        Python::attach(|py| self.driver(py)?.call_method0(py, "_run").map(drop))
     }
 
-    /// Advances the clock until `is_over` returns true or the timeout has passed.
-    pub(crate) fn wait(
-        &self,
-        py: Python<'_>,
-        timeout: Option<Duration>,
-        is_over: impl Fn() -> bool,
-    ) -> PyResult<bool> {
+    fn advance(&self, timeout: Option<Duration>, is_over: &dyn Fn() -> bool) -> PyResult<bool> {
         let mut left = timeout.map(|timeout| timeout.as_secs_f64());
         let mut waited = 0.0;
-        while !is_over() {
-            if left.is_some_and(|left| left <= 0.0) {
-                return Ok(false);
-            }
-            let passed = self.driver(py)?.call_method1(py, "_pass", (left,))?.extract::<f64>(py)?;
+        while !is_over() && left.is_none_or(|left| left > 0.0) {
+            let passed: f64 = Python::attach(|py| {
+                self.driver(py)?.call_method1(py, "_pass", (left,))?.extract(py)
+            })?;
             left = left.map(|left| left - passed);
             waited += passed;
             if left.is_none() && waited > FOR_EVER_S {
                 let what = "a task that does not end while schedules go on".to_owned();
                 let waited = Duration::from_secs_f64(waited);
-                return Err(errors::raise(py, Error::WaitTimeout { what, waited }));
+                return Err(raise(Error::WaitTimeout { what, waited }));
             }
         }
         Ok(true)
     }
 
-    /// Stores a large value for the next request.
-    pub(crate) fn keep(&self, upload: &client::Upload) {
-        lock(&self.cluster).keep_blob(upload.blob, upload.content.clone());
+    fn is_inline(&self) -> bool {
+        true
     }
 
-    pub(crate) fn blob(&self, blob: BlobRef) -> Bytes {
-        lock(&self.cluster).blob(blob)
+    fn explain(&self, task: TaskId, _: Duration) -> PyResult<pb::ExplainResponse> {
+        Ok(explanation_out(lock(&self.cluster).explain(task)))
     }
 
-    /// Cancels tasks and returns the cancelled ones.
-    pub(crate) fn cancel(
-        &self,
-        client: &client::Client,
-        tasks: &[TaskId],
-        kill: bool,
-    ) -> Result<Vec<TaskId>, Error> {
-        self.exchange(client);
-        let cancelled = lock(&self.cluster).cancel(tasks, kill);
-        self.exchange(client);
-        cancelled
+    fn cancel(&self, tasks: Vec<TaskId>, kill: bool, _: Duration) -> PyResult<Vec<TaskId>> {
+        let cancelled = self.cancel_now(&tasks, kill);
+        // The tasks may have cleanups.
+        self.run().and(cancelled.map_err(raise))
     }
 
-    /// Applies a change to a schedule.
-    pub(crate) fn change_schedule(
-        &self,
-        client: &client::Client,
-        change: client::ScheduleChange,
-    ) -> Result<(), Error> {
-        lock(&self.cluster).change_schedule(client.schedule_request(change))?;
-        self.exchange(client);
-        Ok(())
+    fn cancel_future(&self, handle: &client::Handle, kill: bool, waits: bool) -> PyResult<()> {
+        drop(self.cancel_now(&[handle.task()], kill));
+        // The task may have a cleanup.
+        if waits { self.run() } else { Ok(()) }
     }
 
-    /// Writes to the journal of an attempt, or reads it.
-    pub(crate) fn journal(&self, request: StepsRequest) -> Result<StepsResponse, Error> {
-        lock(&self.cluster).journal(request)
+    fn change_schedule(&self, change: client::ScheduleChange, _: Duration) -> PyResult<()> {
+        let changed = lock(&self.cluster).change_schedule(self.client.schedule_request(change));
+        changed.map_err(raise)?;
+        self.exchange();
+        self.run()
+    }
+
+    fn schedules(&self, _: String, _: Duration) -> PyResult<Vec<pb::ScheduleInfo>> {
+        Ok(lock(&self.cluster).schedules())
+    }
+
+    fn list_cache(&self, page: ListCacheRequest, _: Duration) -> PyResult<Vec<CacheEntry>> {
+        Ok(lock(&self.cluster).list_cache(&page))
+    }
+
+    fn clear_cache(&self, name: String, _: Duration) -> PyResult<u64> {
+        Ok(lock(&self.cluster).clear_cache(name))
+    }
+
+    fn journal(&self, _: Python<'_>, request: &StepsRequest) -> PyResult<StepsResponse> {
+        let answer = lock(&self.cluster).journal(request.clone());
+        answer.map_err(raise)
     }
 
     /// Sends a signal, and runs the task if it waited for that.
-    pub(crate) fn signal(
-        &self,
-        py: Python<'_>,
-        client: &client::Client,
-        task: TaskId,
-        signal: pb::Signal,
-    ) -> PyResult<pb::SendSignalResponse> {
-        self.exchange(client);
-        let (task_id, signal) = (id_bytes(task.to_bytes()), Some(signal));
+    fn signal(&self, to: TaskId, sent: Signal, _: Duration) -> PyResult<pb::SendSignalResponse> {
+        self.exchange();
+        let (task_id, signal) = (id_bytes(to.to_bytes()), Some(sent));
         let answer = lock(&self.cluster).signal(pb::SendSignalRequest { task_id, signal });
-        let answer = answer.map_err(|error| errors::raise(py, error))?;
-        self.run(py).map(|()| answer)
+        answer.map_err(raise).and_then(|answer| self.run().map(|()| answer))
     }
 
-    /// All schedules, sorted by name.
-    pub(crate) fn schedules(&self) -> Vec<client::messages::ScheduleInfo> {
-        lock(&self.cluster).schedules()
+    /// Stores a large value for the next request.
+    fn put_blob(&self, upload: client::Upload, _: Purpose) -> PyResult<()> {
+        lock(&self.cluster).keep_blob(upload.blob, upload.content);
+        Ok(())
     }
 
-    pub(crate) fn list_cache(&self, request: &ListCacheRequest) -> Vec<CacheEntry> {
-        lock(&self.cluster).list_cache(request)
+    fn get_blob(&self, blob: BlobRef, _: TaskId) -> PyResult<Bytes> {
+        Ok(lock(&self.cluster).blob(blob))
     }
 
-    pub(crate) fn clear_cache(&self, name: String) -> u64 {
-        lock(&self.cluster).clear_cache(name)
+    fn share(&self, upload: client::Upload) -> PyResult<Option<Arc<client::SharedPart>>> {
+        Ok(Some(client::SharedPart::local(upload)))
     }
 
-    /// Explains the present state of a task.
-    pub(crate) fn explain(&self, task: TaskId) -> client::messages::ExplainResponse {
-        explanation_out(lock(&self.cluster).explain(task))
+    fn upload(&self, _: &pb::TaskSpec, all: &client::Attachments, _: bool) -> PyResult<()> {
+        let mut uploads = all.values.iter().chain(all.parts.iter().map(|part| &part.upload));
+        uploads.try_for_each(|one| self.put_blob(one.clone(), Purpose::Argument))
     }
 }
 
@@ -193,25 +197,23 @@ impl InlineCluster {
     #[new]
     #[pyo3(signature = (functions, allow_pickle, settings=BTreeMap::new()))]
     fn new(
-        py: Python<'_>,
         functions: BTreeMap<String, String>,
         allow_pickle: bool,
         settings: BTreeMap<String, f64>,
     ) -> PyResult<Self> {
         let mut config = Config::default();
         let set = settings.iter().try_for_each(|(name, value)| config.set(name, *value));
-        set.map_err(|error| errors::raise(py, error))?;
-        let client = client::Client::unconnected(&config.limits)
-            .map_err(|error| errors::raise(py, error))?;
+        set.map_err(raise)?;
+        let client = client::Client::unconnected(&config.limits).map_err(raise)?;
         let wall_ms = Clock::wall_us() / 1_000;
         let cluster = inline::InlineCluster::new(functions, (config, allow_pickle), wall_ms);
         let inline = Arc::new(Inline {
+            client: Arc::new(Resident::new(client)),
             cluster: Mutex::new(cluster),
             driver: Mutex::default(),
             running: Mutex::default(),
         });
-        let client = Resident::new(client);
-        let home = Home::new(client, allow_pickle, Some(inline.clone()));
+        let home = Home::new(inline.client.clone(), allow_pickle, inline.clone());
         Ok(InlineCluster { home, inline })
     }
 
@@ -229,7 +231,7 @@ impl InlineCluster {
     /// Starts the next attempt that can begin now. The caller must call `end` for it. `is_nested`: it runs inside of
     /// those that have begun.
     fn begin<'py>(&self, py: Python<'py>, is_nested: bool) -> PyResult<Option<Begun<'py>>> {
-        self.inline.exchange(&self.home.client);
+        self.inline.exchange();
         let Some(begun) = lock(&self.inline.cluster).begin(is_nested) else { return Ok(None) };
         let inline::Attempt { assignment, function } = begun;
         let Attempt { payload, info, .. } = Attempt::new(py, &assignment, "")?;
@@ -253,7 +255,7 @@ impl InlineCluster {
         let report = report.marked(answer.marks());
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
-        self.inline.exchange(&self.home.client);
+        self.inline.exchange();
         Ok(())
     }
 
@@ -262,15 +264,15 @@ impl InlineCluster {
         if let Some(Assignment { spec, token, .. }) = lock(&self.inline.running).remove(&token) {
             let report = Report::Crashed("simulated".into());
             lock(&self.inline.cluster).end(Ended::without_start(spec.id, token, report));
-            self.inline.exchange(&self.home.client);
+            self.inline.exchange();
         }
     }
 
     /// Begins a new term, with the state restored from a snapshot.
-    fn replace_leader(&self, py: Python<'_>) -> PyResult<()> {
+    fn replace_leader(&self) -> PyResult<()> {
         let replaced = lock(&self.inline.cluster).replace_leader(self.home.client.session());
-        self.inline.exchange(&self.home.client);
-        replaced.map_err(|error| errors::raise(py, error))
+        self.inline.exchange();
+        replaced.map_err(raise)
     }
 
     /// True if no task is unfinished.
@@ -295,7 +297,7 @@ impl InlineCluster {
         let task = lock(&self.inline.running).get(&token).map(|a| (a.spec.id, a.token));
         if let Some((task, token)) = task {
             lock(&self.inline.cluster).note_progress(task, token, Progress { done, total, note });
-            self.inline.exchange(&self.home.client);
+            self.inline.exchange();
         }
     }
 
@@ -307,6 +309,6 @@ impl InlineCluster {
     /// Advances the clock. Afterwards `begin` returns the attempts that can start.
     fn pass_time(&self, seconds: f64) {
         lock(&self.inline.cluster).pass(Duration::from_secs_f64(seconds.max(0.0)));
-        self.inline.exchange(&self.home.client);
+        self.inline.exchange();
     }
 }

@@ -1,6 +1,6 @@
 //! Runs simulations on other threads, so that Ctrl-C ends them.
 
-use super::errors;
+use super::errors::raise;
 use super::runtime::SLICE;
 use hustings_core::error::Error;
 use hustings_sim::interrupt::Interrupt;
@@ -44,14 +44,7 @@ pub(super) fn run_one<T: Send>(
     run: impl Fn(&Interrupt) -> PyResult<T> + Sync,
 ) -> PyResult<T> {
     let done = run_all(py, (1, 1), |_, interrupt| run(interrupt))?.pop();
-    done.ok_or_else(|| {
-        errors::raise(py, Error::Consensus { problem: "the simulation died".into() })
-    })
-}
-
-/// Converts an error on a thread that does not hold the GIL.
-pub(super) fn raise(error: Error) -> PyErr {
-    Python::attach(|py| errors::raise(py, error))
+    done.ok_or_else(|| raise(Error::Consensus { problem: "the simulation died".into() }))
 }
 
 fn collect<T>(receiver: &Receiver<(usize, PyResult<T>)>) -> PyResult<Vec<T>> {

@@ -2,9 +2,8 @@
 
 use super::arguments::parse_codec;
 use super::attempt::codec_name;
-use super::client::{Home, prepare_blob, put_blob};
-use super::errors;
-use super::runtime::{SLICE, process};
+use super::client::{Home, prepare_blob};
+use super::errors::{self, raise};
 use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, TaskId};
@@ -16,17 +15,6 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The states of an entry by their names in Python. Steps that have ended are `returned` or `raised`.
-const STATES: [(&str, EntryState); 7] = [
-    ("sleeping", EntryState::Sleeping),
-    ("waiting", EntryState::Waiting),
-    ("elapsed", EntryState::Elapsed),
-    ("signalled", EntryState::Signalled),
-    ("cancelled", EntryState::Cancelled),
-    ("running", EntryState::Running),
-    ("child", EntryState::Child),
-];
 
 /// A codec and a value in it.
 pub(super) type Encoded<'py> = (String, Bound<'py, PyBytes>);
@@ -48,8 +36,8 @@ pub(super) struct JournalEntry {
 }
 
 impl JournalEntry {
-    fn value(&self, py: Python<'_>) -> PyResult<&pb::Payload> {
-        let missing = || errors::raise(py, Error::config("step", "the answer has no value"));
+    fn value(&self) -> PyResult<&pb::Payload> {
+        let missing = || errors::config("step", "the answer has no value");
         self.entry.value.as_ref().ok_or_else(missing)
     }
 }
@@ -108,32 +96,27 @@ impl JournalEntry {
         self.entry.until_ms
     }
 
+    /// Steps that have ended are `returned` or `raised`.
     #[getter]
     fn state(&self) -> &'static str {
         let step = if self.entry.raised { "raised" } else { "returned" };
-        STATES.iter().find(|(_, state)| *state == self.entry.state()).map_or(step, |(name, _)| name)
+        if self.entry.state() == EntryState::Unspecified { step } else { self.entry.state().into() }
     }
 
     #[getter]
     fn codec<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
-        let codec = Codec::from_proto(self.value(py)?.codec);
-        let codec = codec.map_err(|text| errors::raise(py, Error::config("step", text)))?;
+        let codec = Codec::from_proto(self.value()?.codec);
+        let codec = codec.map_err(|text| errors::config("step", text))?;
         Ok(codec_name(py, codec).clone())
     }
 
     /// The encoded value; downloaded if it is large.
     fn body<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        let value = self.value(py)?;
+        let value = self.value()?;
         let Some(blob) = &value.blob else { return Ok(PyBytes::new(py, &value.body)) };
         let blob = BlobRef::from_proto(blob);
-        let blob = blob.map_err(|text| errors::raise(py, Error::config("step", text)))?;
-        if let Some(inline) = &self.home.inline {
-            return Ok(PyBytes::new(py, &inline.blob(blob)));
-        }
-        let (home, task) = (self.home.clone(), self.task);
-        let body =
-            process(py)?.block_on(py, async move { home.client.get_blob(blob, task).await })?;
-        Ok(PyBytes::new(py, &body))
+        let blob = blob.map_err(|text| errors::config("step", text))?;
+        Ok(PyBytes::new(py, &self.home.backend.get_blob(blob, self.task)?))
     }
 }
 
@@ -169,14 +152,9 @@ pub(super) fn send(
     let mut entries = Vec::new();
     loop {
         if let Some(upload) = upload {
-            put_blob(py, home, upload.clone(), Purpose::Result(None))?;
+            home.backend.put_blob(upload.clone(), Purpose::Result(None))?;
         }
-        let mut answer = match &home.inline {
-            Some(inline) => {
-                inline.journal(request.clone()).map_err(|error| errors::raise(py, error))?
-            }
-            None => ask_node(py, home, &request)?,
-        };
+        let mut answer = home.backend.journal(py, &request)?;
         if answer.missing_blob {
             continue;
         }
@@ -196,26 +174,6 @@ pub(super) fn send(
     }
 }
 
-fn ask_node(
-    py: Python<'_>,
-    home: &Arc<Home>,
-    request: &StepsRequest,
-) -> PyResult<pb::StepsResponse> {
-    home.client.check(py, "client")?;
-    let first = || home.client.call_journal(request, SLICE).map(|mut call| (call.wait(), call));
-    if let Ok((mut waited, mut call)) = py.detach(first) {
-        while let Ok(answer) = waited {
-            if let Some(answer) = answer {
-                return Ok(answer);
-            }
-            py.check_signals()?;
-            waited = py.detach(|| call.wait());
-        }
-    }
-    let (home, request) = (home.clone(), request.clone());
-    process(py)?.block_on(py, async move { home.client.journal(request).await })
-}
-
 /// Sends a signal. Returns false if its task has ended.
 pub(super) fn signal(
     py: Python<'_>,
@@ -228,16 +186,11 @@ pub(super) fn signal(
     let signal = pb::Signal { signal_id, name, value: Some(value), at_ms: 0 };
     loop {
         if let Some(upload) = &upload {
-            put_blob(py, home, upload.clone(), Purpose::Argument)?;
+            home.backend.put_blob(upload.clone(), Purpose::Argument)?;
         }
-        let (own, signal) = (home.clone(), signal.clone());
-        let answer = match &home.inline {
-            Some(inline) => inline.signal(py, &home.client, task, signal)?,
-            None => process(py)?
-                .block_on(py, async move { own.client.signal(task, signal, timeout).await })?,
-        };
+        let answer = home.backend.signal(task, signal.clone(), timeout)?;
         if answer.unknown {
-            return Err(errors::raise(py, Error::TaskNotFound { task: task.to_string() }));
+            return Err(raise(Error::TaskNotFound { task: task.to_string() }));
         }
         if !answer.missing_blob {
             return Ok(!answer.finished);
@@ -252,7 +205,7 @@ pub(super) fn to_proto(
 ) -> PyResult<(pb::StepResult, Option<Upload>)> {
     let (value, upload) = value.map(|value| payload(py, home, value)).transpose()?.unzip();
     let mut entry = pb::StepResult { key, number, name, position, value, ..Default::default() };
-    match STATES.iter().find(|(name, _)| *name == state).map(|(_, state)| *state) {
+    match state.parse().ok() {
         None => entry.raised = state == "raised",
         Some(state @ EntryState::Cancelled) => {
             (entry.state, entry.cancelled_ms) = (state.into(), ms.unwrap_or_default());
@@ -267,7 +220,7 @@ fn payload(
     home: &Arc<Home>,
     (codec, body): Encoded<'_>,
 ) -> PyResult<(pb::Payload, Option<Upload>)> {
-    let codec = parse_codec(py, &codec)?.to_proto();
+    let codec = parse_codec(&codec)?.to_proto();
     let mut value = pb::Payload { codec, ..Default::default() };
     let is_large = body.as_bytes().len() > home.client.payload_limit();
     let upload = if is_large { Some(prepare_blob(py, home, body.extract()?, false)) } else { None };

@@ -1,11 +1,12 @@
 //! The thread that passes lines of the logbook to Python's `logging`. Writers of log lines never wait for it or for the
 //! GIL.
 
+use super::records::dict;
 use hustings_node::log::lines::{LOGBOOK, Line, Page};
 use hustings_node::platform::lock;
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyList};
+use pyo3::types::PyList;
 use std::sync::Mutex;
 use std::thread::JoinHandle;
 
@@ -63,14 +64,11 @@ fn hand_over(py: Python<'_>, page: Page) -> PyResult<()> {
 fn row<'py>(py: Python<'py>, line: Line) -> PyResult<Bound<'py, PyAny>> {
     let said_by = match line.said_by {
         None => None,
-        Some(speaker) => {
-            let dict = PyDict::new(py);
-            dict.set_item(intern!(py, "node"), &*speaker.node)?;
-            dict.set_item(intern!(py, "task_id"), speaker.task.to_string())?;
-            dict.set_item(intern!(py, "attempt"), speaker.attempt)?;
-            dict.set_item(intern!(py, "stream"), speaker.stream)?;
-            Some(dict)
-        }
+        Some(speaker) => Some(dict!(py, speaker => {
+            node: &*speaker.node,
+            task_id: speaker.task.to_string(),
+            attempt, stream,
+        })),
     };
     let at_s = line.at_us as f64 / 1e6;
     Ok((line.level, line.logger, line.text, at_s, said_by).into_pyobject(py)?.into_any())

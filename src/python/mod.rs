@@ -4,6 +4,7 @@ mod answer;
 mod arguments;
 mod attempt;
 mod awaitable;
+mod backend;
 mod buffers;
 mod certs;
 mod client;
@@ -47,60 +48,40 @@ use pyo3::prelude::*;
 #[pymodule(gil_used = true)]
 mod _core {
     #[pymodule_export]
-    use super::arguments::read_traceparent;
-    #[pymodule_export]
-    use super::certs::{
-        certs_enrol, certs_init, certs_issue, certs_read, certs_revoke, certs_token, certs_tokens,
-        certs_worker_token,
+    use super::{
+        arguments::read_traceparent,
+        certs::{
+            certs_enrol, certs_init, certs_issue, certs_read, certs_revoke, certs_token,
+            certs_tokens, certs_worker_token,
+        },
+        client::{Call, Client},
+        completion::CompletionQueue,
+        config::{knobs, resolve_config},
+        fingerprint,
+        future::Future,
+        inline::InlineCluster,
+        journal::JournalEntry,
+        mentions,
+        node::Node,
+        outcome::set_codec_hooks,
+        page::{KeptRows, PageRequest, PageServer},
+        parts::Part,
+        pauses::{FreedSlot, awaited_futures, call_paused, is_in_task, on_shared_wait},
+        records::event_fields,
+        recovery::{force_new_cluster, restore},
+        resolver::{_drain, after_callbacks},
+        runner::{end_programs, find_programs, run_runner},
+        safe::{safe_dumps, safe_dumps_call, safe_loads},
+        scheduler_simulation::run_shop,
+        share_arenas, shared_folder,
+        shared_runner::{NodeLine, SharedRun, end_descendants},
+        shutdown,
+        simulation::{run_hours, run_simulation, run_sweep},
+        stream::ItemReader,
+        task_history::check_history,
+        task_list::TaskList,
+        usable_cores,
     };
-    #[pymodule_export]
-    use super::client::{Call, Client};
-    #[pymodule_export]
-    use super::completion::CompletionQueue;
-    #[pymodule_export]
-    use super::config::{knobs, resolve_config};
-    #[pymodule_export]
-    use super::future::Future;
-    #[pymodule_export]
-    use super::inline::InlineCluster;
-    #[pymodule_export]
-    use super::journal::JournalEntry;
-    #[pymodule_export]
-    use super::node::Node;
-    #[pymodule_export]
-    use super::outcome::set_codec_hooks;
-    #[pymodule_export]
-    use super::page::{PageRequest, PageServer};
-    #[pymodule_export]
-    use super::parts::Part;
-    #[pymodule_export]
-    use super::pauses::{FreedSlot, awaited_futures, call_paused, is_in_task, on_shared_wait};
-    #[pymodule_export]
-    use super::records::event_fields;
-    #[pymodule_export]
-    use super::recovery::{force_new_cluster, restore};
-    #[pymodule_export]
-    use super::resolver::_drain;
-    #[pymodule_export]
-    use super::resolver::after_callbacks;
-    #[pymodule_export]
-    use super::runner::{end_programs, find_programs, run_runner};
-    #[pymodule_export]
-    use super::safe::{safe_dumps, safe_dumps_call, safe_loads};
-    #[pymodule_export]
-    use super::shared_runner::{NodeLine, SharedRun, end_descendants};
-    #[pymodule_export]
-    use super::simulation::{run_hours, run_simulation, run_sweep};
-    #[pymodule_export]
-    use super::stream::ItemReader;
-    #[pymodule_export]
-    use super::task_history::check_history;
-    #[pymodule_export]
-    use super::task_list::TaskList;
-    #[pymodule_export]
-    use super::{fingerprint, mentions, share_arenas, shared_folder, shutdown, usable_cores};
-    #[pymodule_export]
-    use crate::python::scheduler_simulation::run_shop;
     use hustings_core::feature::Feature;
     use hustings_node::platform::System;
     use pyo3::exceptions::PyImportError;
@@ -125,7 +106,9 @@ mod _core {
         ];
         let levels = features.map(|feature| (format!("{feature:?}"), feature.level()));
         module.add("FEATURE_LEVELS", std::collections::BTreeMap::from(levels))?;
-        module.add("__version__", env!("CARGO_PKG_VERSION"))
+        module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+        // Otherwise `_core.pyi` would have to repeat every name.
+        module.delattr("__all__")
     }
 }
 

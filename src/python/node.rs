@@ -1,10 +1,11 @@
 //! The node for Python: converts arguments and dicts.
 
+use super::arguments::Timeout;
 use super::arguments::{function_source, parse_codec, parse_schedule};
-use super::errors;
+use super::errors::{self, raise};
 use super::faults::{self, Link};
 use super::node_spec::NodeSpec;
-use super::records::{load_dict, record_dicts, status_dict, task_dict};
+use super::records::{Dict, Json, load_dict, record_dicts};
 use super::runtime::{Live, Resident, check_fork, generation, parse_seconds, process};
 use super::task_list::TaskList;
 use hustings_core::error::Error;
@@ -14,6 +15,7 @@ use hustings_core::state::command::FunctionSource;
 use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
 use hustings_core::task::Declaration;
+use hustings_node::client::json;
 use hustings_node::client::messages::InjectFaultsRequest;
 use hustings_node::client::words;
 use hustings_node::load::OwnScore;
@@ -22,7 +24,6 @@ use hustings_node::{Entry, NodeOptions};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 use std::io::Write;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -44,35 +45,40 @@ pub(super) struct Node {
     running: OnceLock<Arc<Running>>,
 }
 
-struct Running {
-    node: Resident<Arc<hustings_node::Node>>,
+type Running = Resident<Arc<hustings_node::Node>>;
+
+/// Calls an async method of the running node, and waits.
+macro_rules! ask {
+    ($this:ident.$method:ident$arguments:tt) => {
+        $this.running()?.ask(|node| async move { Ok(node.$method$arguments.await) })?
+    };
 }
 
 impl Live for Running {
     fn end(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(async move { self.node.abort() })
+        Box::pin(async move { self.abort() })
     }
 }
 
 impl Node {
     /// `None` before `bind`, and in a forked child.
     fn own(&self) -> Option<&hustings_node::Node> {
-        Some(&self.running.get().filter(|_| self.generation == generation())?.node)
+        Some(self.running.get().filter(|_| self.generation == generation())?)
     }
 
-    fn running(&self, py: Python<'_>) -> PyResult<&Arc<Running>> {
-        check_fork(py, self.generation, "node")?;
-        self.running.get().ok_or_else(|| {
-            errors::raise(py, Error::NotStarted { what: format!("node {}", self.name) })
-        })
+    fn running(&self) -> PyResult<&Arc<Running>> {
+        check_fork(self.generation, "node")?;
+        self.running
+            .get()
+            .ok_or_else(|| raise(Error::NotStarted { what: format!("node {}", self.name) }))
     }
 }
 
 #[pymethods]
 impl Node {
     #[new]
-    fn new(py: Python<'_>, spec: NodeSpec<'_>) -> PyResult<Self> {
-        let options = spec.into_options(py)?;
+    fn new(spec: NodeSpec<'_>) -> PyResult<Self> {
+        let options = spec.into_options()?;
         Ok(Node {
             name: options.name.clone(),
             generation: generation(),
@@ -88,21 +94,21 @@ impl Node {
     #[pyo3(signature = (name, reference=None, pickled=None, own="{}"))]
     fn register(
         &self,
-        py: Python<'_>,
+
         name: String,
         reference: Option<String>,
         pickled: Option<&[u8]>,
         own: &str,
     ) -> PyResult<()> {
-        let raise = |problem: String| errors::raise(py, Error::config("own", problem));
-        let own: TaskSpec = serde_json::from_str(own).map_err(|e| raise(e.to_string()))?;
-        let own = Declaration::new(own).map_err(raise)?;
-        check_fork(py, self.generation, "node")?;
-        let source = function_source(py, reference, pickled)?;
+        let invalid = |problem: String| errors::config("own", problem);
+        let own: TaskSpec = serde_json::from_str(own).map_err(|e| invalid(e.to_string()))?;
+        let own = Declaration::new(own).map_err(invalid)?;
+        check_fork(self.generation, "node")?;
+        let source = function_source(reference, pickled)?;
         match self.running.get() {
             Some(running) => {
-                let registered = running.node.register_with(name, source, own);
-                registered.map_err(|error| errors::raise(py, error))
+                let registered = running.register_with(name, source, own);
+                registered.map_err(raise)
             }
             None => {
                 lock(&self.early).push((name, source, own));
@@ -115,24 +121,22 @@ impl Node {
     /// `TaskSpec` and `pace` fields of `Schedule` in `proto/`, both as JSON.
     fn declare(
         &self,
-        py: Python<'_>,
+
         name: String,
         codec: &str,
         payload: &[u8],
         options: &str,
         pace: &str,
     ) -> PyResult<()> {
-        check_fork(py, self.generation, "node")?;
-        let raise = |problem: String| errors::raise(py, Error::config("schedule", problem));
-        let task: TaskSpec = serde_json::from_str(options).map_err(|e| raise(e.to_string()))?;
-        let codec = parse_codec(py, codec)?.to_proto();
+        check_fork(self.generation, "node")?;
+        let invalid = |problem: String| errors::config("schedule", problem);
+        let task: TaskSpec = serde_json::from_str(options).map_err(|e| invalid(e.to_string()))?;
+        let codec = parse_codec(codec)?.to_proto();
         let task = TaskSpec { function_name: name, codec, ..task };
-        let schedule = Schedule::from_proto(parse_schedule(py, task, payload, pace)?);
-        let schedule = schedule.map_err(raise)?;
+        let schedule = Schedule::from_proto(parse_schedule(task, payload, pace)?);
+        let schedule = schedule.map_err(invalid)?;
         match self.running.get() {
-            Some(running) => {
-                running.node.declare(schedule).map_err(|error| errors::raise(py, error))
-            }
+            Some(running) => running.declare(schedule).map_err(raise),
             None => {
                 lock(&self.early_schedules).push(schedule);
                 Ok(())
@@ -141,7 +145,7 @@ impl Node {
     }
 
     /// The last load of a node with `own_score`; `None` before the first measurement.
-    fn load_to_score<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyDict>>> {
+    fn load_to_score<'py>(&self, py: Python<'py>) -> PyResult<Option<Dict<'py>>> {
         let load = self.own_score.as_ref().and_then(|own| own.load());
         load.map(|load| load_dict(py, &load)).transpose()
     }
@@ -152,26 +156,26 @@ impl Node {
     }
 
     /// Cuts the links to the nodes with these ids, and repairs all others.
-    fn isolate(&self, py: Python<'_>, others: Vec<String>) -> PyResult<()> {
+    fn isolate(&self, others: Vec<String>) -> PyResult<()> {
         let id = |text: &String| u64::from_str_radix(text, 16).map(NodeId);
         let others: Vec<NodeId> = others.iter().map(id).collect::<Result<_, _>>()?;
-        self.running(py)?.node.isolate(others).map_err(|error| errors::raise(py, error))
+        self.running()?.isolate(others).map_err(raise)
     }
 
     /// Sets or removes faults, with the arguments of `Client.inject_faults`.
     #[pyo3(signature = (links, *, heal=false, clock_rate=None, quiet=false, note=String::new()))]
     fn inject_faults(
         &self,
-        py: Python<'_>,
+
         links: Vec<Link>,
         heal: bool,
         clock_rate: Option<f64>,
         quiet: bool,
         note: String,
     ) -> PyResult<()> {
-        let request = faults::request(py, links)?;
+        let request = faults::request(links)?;
         let request = InjectFaultsRequest { heal, clock_rate, quiet, note, ..request };
-        self.running(py)?.node.inject_faults(request).map_err(|error| errors::raise(py, error))
+        self.running()?.inject_faults(request).map_err(raise)
     }
 
     /// The token of the leadership that the node holds right now. In a forked child there is none.
@@ -210,54 +214,53 @@ impl Node {
     }
 
     /// Adds the row of a fault that this process has injected into this node or another one.
-    fn note_fault(&self, py: Python<'_>, row: faults::FaultRow) -> PyResult<()> {
+    fn note_fault(&self, row: faults::FaultRow) -> PyResult<()> {
         let request =
             InjectFaultsRequest { records: vec![row.into_record()?], ..Default::default() };
-        self.own()
-            .map_or(Ok(()), |node| node.inject_faults(request))
-            .map_err(|error| errors::raise(py, error))
+        self.own().map_or(Ok(()), |node| node.inject_faults(request)).map_err(raise)
     }
 
     /// Has the node claim leaderships, and blocks until `leadership` differs from `known`, or for `timeout` seconds.
-    fn watch_leadership(&self, py: Python<'_>, known: Option<u64>, timeout: f64) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let running = self.running(py)?.clone();
-        running.node.want_leadership();
-        process(py)?.block(py, async move { running.node.leadership_change(known, timeout).await })
+    fn watch_leadership(
+        &self,
+        py: Python<'_>,
+        known: Option<u64>,
+        timeout: Timeout,
+    ) -> PyResult<()> {
+        let running = self.running()?.clone();
+        running.want_leadership();
+        process(py)?.block(py, async move { running.leadership_change(known, timeout.0).await })
     }
 
     /// The `limit` tasks that were accepted last, with their histories, as this node knows them.
-    fn latest_tasks(&self, py: Python<'_>, limit: usize) -> PyResult<TaskList> {
-        let running = self.running(py)?.clone();
-        process(py)?
-            .block_on(py, async move { running.node.latest_tasks(limit).await })
-            .map(TaskList)
+    fn latest_tasks(&self, limit: usize) -> PyResult<TaskList> {
+        ask!(self.latest_tasks(limit)).map_err(raise).map(TaskList)
     }
 
     #[getter]
     fn is_stopped(&self) -> bool {
-        self.running.get().is_some_and(|running| running.node.is_stopped())
+        self.running.get().is_some_and(|running| running.is_stopped())
     }
 
     /// Starts to listen and returns the address. The node continues the history of `earlier`.
     #[pyo3(signature = (earlier=None))]
     fn bind(&self, py: Python<'_>, earlier: Option<&Node>) -> PyResult<String> {
-        check_fork(py, self.generation, "node")?;
+        check_fork(self.generation, "node")?;
         let Some(mut options) = lock(&self.options).take() else {
             let what = format!("node {} was started before and", self.name);
-            return Err(errors::raise(py, Error::Stopped { what }));
+            return Err(raise(Error::Stopped { what }));
         };
         options.earlier_history = earlier.and_then(Node::own).map(|node| node.history());
         let process = process(py)?;
         let node = process.block_on(py, hustings_node::Node::bind(options))?;
         for (name, source, own) in std::mem::take(&mut *lock(&self.early)) {
-            node.register_with(name, source, own).map_err(|error| errors::raise(py, error))?;
+            node.register_with(name, source, own).map_err(raise)?;
         }
         for schedule in std::mem::take(&mut *lock(&self.early_schedules)) {
-            node.declare(schedule).map_err(|error| errors::raise(py, error))?;
+            node.declare(schedule).map_err(raise)?;
         }
         let address = node.address().to_owned();
-        let running = Arc::new(Running { node: Resident::new(node) });
+        let running = Arc::new(Resident::new(node));
         let live: Arc<dyn Live> = running.clone();
         process.register(Arc::downgrade(&live));
         // The options can be taken only once, so the cell is still empty.
@@ -275,143 +278,127 @@ impl Node {
         voter: bool,
     ) -> PyResult<()> {
         let entry = Entry { founders, join, voter };
-        let running = self.running(py)?;
-        py.detach(|| running.node.enter(entry)).map_err(|error| errors::raise(py, error))
+        let running = self.running()?;
+        py.detach(|| running.enter(entry)).map_err(raise)
     }
 
     /// Blocks until this node is a member and knows a leader.
-    fn wait_ready(&self, py: Python<'_>, timeout: f64) -> PyResult<()> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let running = self.running(py)?.clone();
-        process(py)?.block_on(py, async move { running.node.wait_ready(timeout).await })
+    fn wait_ready(&self, timeout: Timeout) -> PyResult<()> {
+        ask!(self.wait_ready(timeout.0)).map_err(raise)
     }
 
     /// Like `wait_ready`, for coroutines.
-    fn wait_ready_async<'py>(&self, py: Python<'py>, timeout: f64) -> PyResult<Bound<'py, PyAny>> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let running = self.running(py)?.clone();
-        let wait = async move { running.node.wait_ready(timeout).await };
+    fn wait_ready_async<'py>(
+        &self,
+        py: Python<'py>,
+        timeout: Timeout,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let running = self.running()?.clone();
+        let wait = async move { running.wait_ready(timeout.0).await };
         process(py)?.awaitable(py, wait, |py, ()| Ok(py.None()))
     }
 
     /// Hands over leadership and queued tasks, and waits up to `grace` seconds for running ones. Returns True if no
     /// task was interrupted.
     #[pyo3(signature = (grace=30.0))]
-    fn stop(&self, py: Python<'_>, grace: f64) -> PyResult<bool> {
-        let grace = parse_seconds(py, "grace", grace)?;
-        let running = self.running(py)?.clone();
-        process(py)?.block(py, async move { running.node.stop(grace).await })
+    fn stop(&self, grace: f64) -> PyResult<bool> {
+        let grace = parse_seconds("grace", grace)?;
+        Ok(ask!(self.stop(grace)))
     }
 
     /// Like `stop`, for coroutines. If it is cancelled, the node is only partly stopped: call `abort`.
     #[pyo3(signature = (grace=30.0))]
     fn stop_async<'py>(&self, py: Python<'py>, grace: f64) -> PyResult<Bound<'py, PyAny>> {
-        let grace = parse_seconds(py, "grace", grace)?;
-        let running = self.running(py)?.clone();
-        let stop = async move { Ok(running.node.stop(grace).await) };
+        let grace = parse_seconds("grace", grace)?;
+        let running = self.running()?.clone();
+        let stop = async move { Ok(running.stop(grace).await) };
         process(py)?.awaitable(py, stop, |py, whole| whole.into_py_any(py))
     }
 
     /// Ends the grace period of the current `stop`: running tasks are handed back at once.
-    fn hurry(&self, py: Python<'_>) -> PyResult<()> {
-        self.running(py)?.node.hurry();
+    fn hurry(&self) -> PyResult<()> {
+        self.running()?.hurry();
         Ok(())
     }
 
     /// Lets idle runners exit in order and kills the others. The node runs no task afterwards.
-    fn close_runners(&self, py: Python<'_>) -> PyResult<()> {
-        let running = self.running(py)?.clone();
-        process(py)?.block_on(py, async move {
-            running.node.close_runners().await;
-            Ok(())
-        })
+    fn close_runners(&self) -> PyResult<()> {
+        ask!(self.close_runners());
+        Ok(())
     }
 
     /// Stops at once like a crash and kills the runners.
     fn abort(&self, py: Python<'_>) -> PyResult<()> {
-        let running = self.running(py)?;
-        py.detach(|| running.node.abort());
+        let running = self.running()?;
+        py.detach(|| running.abort());
         Ok(())
     }
 
     /// Stops all threads of the node, but not its runners, as SIGSTOP stops a process.
     fn freeze(&self, py: Python<'_>) -> PyResult<()> {
-        let running = self.running(py)?;
-        py.detach(|| running.node.freeze()).map_err(|error| errors::raise(py, error))
+        let running = self.running()?;
+        py.detach(|| running.freeze()).map_err(raise)
     }
 
     /// Continues a frozen node.
-    fn resume(&self, py: Python<'_>) -> PyResult<()> {
-        self.running(py)?.node.resume();
+    fn resume(&self) -> PyResult<()> {
+        self.running()?.resume();
         Ok(())
     }
 
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
-    fn drain(&self, py: Python<'_>, timeout: f64) -> PyResult<bool> {
-        let timeout = parse_seconds(py, "timeout", timeout)?;
-        let running = self.running(py)?.clone();
-        process(py)?.block_on(py, async move { running.node.drain(timeout).await })
+    fn drain(&self, timeout: Timeout) -> PyResult<bool> {
+        ask!(self.drain(timeout.0)).map_err(raise)
     }
 
     /// The status as this node sees it, in the format of `Client.status`.
-    fn status<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        let running = self.running(py)?.clone();
-        let status = process(py)?.block_on(py, async move { running.node.status().await })?;
-        status_dict(py, &status)
+    fn status(&self) -> PyResult<Json> {
+        Ok(Json(json::status(&ask!(self.status()).map_err(raise)?)))
     }
 
     /// The revision and the names of the requests for nodes, and the fields of `Demand`.
     /// `None` unless this node leads.
-    fn node_requests(&self, py: Python<'_>) -> PyResult<Option<(Requests, f64, Vec<String>)>> {
-        let running = self.running(py)?.clone();
-        let view = process(py)?.block_on(py, async move { running.node.node_requests().await })?;
+    fn node_requests(&self) -> PyResult<Option<(Requests, f64, Vec<String>)>> {
+        let view = ask!(self.node_requests()).map_err(raise)?;
         Ok(view.map(|(NodeRequests { revision, names }, demand)| {
             ((revision, names), demand.nodes, demand.short_of_time)
         }))
     }
 
     /// The function of an unfinished task, and the number of calls in its journal.
-    fn recorded_calls(&self, py: Python<'_>, task: u128) -> PyResult<Option<(String, usize)>> {
-        let running = self.running(py)?.clone();
-        process(py)?.block_on(py, async move { running.node.recorded_calls(TaskId(task)).await })
+    fn recorded_calls(&self, task: u128) -> PyResult<Option<(String, usize)>> {
+        ask!(self.recorded_calls(TaskId(task))).map_err(raise)
     }
 
     /// The tasks that run on this node.
-    fn running_tasks(&self, py: Python<'_>) -> PyResult<Vec<u128>> {
-        let running = self.running(py)?.clone();
-        let tasks = process(py)?.block_on(py, async move { running.node.running_tasks().await })?;
+    fn running_tasks(&self) -> PyResult<Vec<u128>> {
+        let tasks = ask!(self.running_tasks()).map_err(raise)?;
         Ok(tasks.into_iter().map(|task| task.0).collect())
     }
 
     /// Proposes the next revision of the requests for nodes.
-    fn request_nodes(&self, py: Python<'_>, revision: u64, names: Vec<String>) -> PyResult<()> {
-        self.running(py)?.node.request_nodes(NodeRequests { revision, names });
+    fn request_nodes(&self, revision: u64, names: Vec<String>) -> PyResult<()> {
+        self.running()?.request_nodes(NodeRequests { revision, names });
         Ok(())
     }
 
     /// Sets further addresses at which this node asks to join whenever no leader reaches it.
-    fn set_contacts(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<()> {
-        self.running(py)?.node.set_contacts(&addresses).map_err(|error| errors::raise(py, error))
+    fn set_contacts(&self, addresses: Vec<String>) -> PyResult<()> {
+        self.running()?.set_contacts(&addresses).map_err(raise)
     }
 
     /// Tasks that this node knows.
     #[pyo3(signature = (state=None, limit=1000))]
-    fn tasks<'py>(
-        &self,
-        py: Python<'py>,
-        state: Option<&str>,
-        limit: usize,
-    ) -> PyResult<Vec<Bound<'py, PyDict>>> {
-        let running = self.running(py)?.clone();
-        let state = state.map(words::state).transpose().map_err(|e| errors::raise(py, e))?;
-        let ask = async move { running.node.tasks(state, limit).await };
-        process(py)?.block_on(py, ask)?.tasks.iter().map(|task| task_dict(py, task)).collect()
+    fn tasks(&self, state: Option<&str>, limit: usize) -> PyResult<Vec<Json>> {
+        let state = state.map(words::state).transpose().map_err(raise)?;
+        let listed = ask!(self.tasks(state, limit)).map_err(raise)?;
+        Ok(listed.tasks.iter().map(json::task).map(Json).collect())
     }
 
     /// This node's records after `after_seq`.
     #[pyo3(signature = (after_seq=0))]
-    fn records<'py>(&self, py: Python<'py>, after_seq: u64) -> PyResult<Vec<Bound<'py, PyDict>>> {
-        let node = &self.running(py)?.node;
+    fn records<'py>(&self, py: Python<'py>, after_seq: u64) -> PyResult<Vec<Dict<'py>>> {
+        let node = self.running()?;
         let mut rows = node.records_after(after_seq);
         while let Some(last) = rows.last()
             && let more = node.records_after(last.seq)
@@ -424,13 +411,13 @@ impl Node {
     }
 
     /// Writes a zero byte to the pipe `descriptor` when the node stops because of an error.
-    fn notify_failure(&self, py: Python<'_>, descriptor: i32) -> PyResult<()> {
+    fn notify_failure(&self, descriptor: i32) -> PyResult<()> {
         if descriptor < 0 {
             let problem = format!("{descriptor} is not an open file descriptor");
-            return Err(errors::raise(py, Error::config("descriptor", problem)));
+            return Err(errors::config("descriptor", problem));
         }
         let mut pipe = own_process::duplicate(descriptor)?;
-        self.running(py)?.node.on_failure(move || {
+        self.running()?.on_failure(move || {
             // An error means that the pipe has no reader any more.
             let _ = pipe.write_all(&[0]);
         });
@@ -440,37 +427,37 @@ impl Node {
     /// The error that stopped the node, if there was one.
     #[getter]
     fn failure(&self, py: Python<'_>) -> Option<Py<PyBaseException>> {
-        let error = self.running.get()?.node.failure()?.clone();
-        Some(errors::raise(py, error).into_value(py))
+        let error = self.running.get()?.failure()?.clone();
+        Some(raise(error).into_value(py))
     }
 
     /// True if the node's log contains voters. After `bind`, that means that it restarted with its data.
     #[getter]
     fn founded(&self) -> bool {
-        self.running.get().is_some_and(|running| running.node.is_founded())
+        self.running.get().is_some_and(|running| running.is_founded())
     }
 
     #[getter]
     fn address(&self) -> Option<String> {
-        self.running.get().map(|running| running.node.address().to_owned())
+        self.running.get().map(|running| running.address().to_owned())
     }
 
     /// The address for clients.
     #[getter]
     fn client_address(&self) -> Option<String> {
-        self.running.get().map(|running| running.node.client_address().to_owned())
+        self.running.get().map(|running| running.client_address().to_owned())
     }
 
     /// The address of the metrics for Prometheus; `None` if they are off.
     #[getter]
     fn metrics_address(&self) -> Option<String> {
-        self.running.get()?.node.served().metrics.clone()
+        self.running.get()?.served().metrics.clone()
     }
 
     /// The address of the dashboard; `None` if it is off.
     #[getter]
     fn http_address(&self) -> Option<String> {
-        self.running.get()?.node.served().page.clone()
+        self.running.get()?.served().page.clone()
     }
 
     #[getter]
@@ -480,14 +467,14 @@ impl Node {
 
     #[getter]
     fn id(&self) -> String {
-        self.running.get().map(|running| running.node.id().to_string()).unwrap_or_default()
+        self.running.get().map(|running| running.id().to_string()).unwrap_or_default()
     }
 
     fn __repr__(&self) -> String {
         let place = match self.running.get() {
             None => "not started".to_owned(),
-            Some(running) if running.node.is_stopped() => "stopped".to_owned(),
-            Some(running) => running.node.address().to_owned(),
+            Some(running) if running.is_stopped() => "stopped".to_owned(),
+            Some(running) => running.address().to_owned(),
         };
         format!("<hustings._core.Node {} {place}>", self.name)
     }

@@ -2,7 +2,7 @@
 
 use super::arguments::parse_resources;
 use super::config::config_from;
-use super::errors;
+use super::errors::{self, raise};
 use super::threads::NodeThreads;
 use hustings_core::error::Error;
 use hustings_core::load::{Load, Position};
@@ -51,7 +51,7 @@ pub(super) struct NodeSpec<'py> {
 }
 
 impl NodeSpec<'_> {
-    pub(super) fn into_options(self, py: Python<'_>) -> PyResult<NodeOptions> {
+    pub(super) fn into_options(self) -> PyResult<NodeOptions> {
         let config = config_from(self.config.as_ref())?;
         let allow_threads = self.allow_threads || !runners::are_available();
         let threads =
@@ -66,9 +66,9 @@ impl NodeSpec<'_> {
             tls: self.tls,
             enrolment: self.enrolment.map(Enrolment::from),
             position: Position { x: self.position.0, y: self.position.1 },
-            slots: parse_slots(py, self.slots)?,
+            slots: parse_slots(self.slots)?,
             labels: self.labels.unwrap_or_default(),
-            resources: parse_resources(py, self.resources.unwrap_or_default())?,
+            resources: parse_resources(self.resources.unwrap_or_default())?,
             allow_pickle: self.allow_pickle,
             threads,
             allow_faults: self.allow_faults,
@@ -96,7 +96,6 @@ impl NodeSpec<'_> {
 /// "trace", "times": [...], "values": [...]}`. A trace has one CPU availability for each time, and optionally one of
 /// memory (`"memories"`).
 pub(super) fn load_source(load: &Bound<'_, PyMapping>) -> PyResult<LoadSource> {
-    let py = load.py();
     let kind: String = load.get_item("kind")?.extract()?;
     let source = match kind.as_str() {
         "measured" => {
@@ -114,7 +113,7 @@ pub(super) fn load_source(load: &Bound<'_, PyMapping>) -> PyResult<LoadSource> {
             };
             if memories.len() != values.len() {
                 let problem = format!("{} entries for {} values", memories.len(), values.len());
-                return Err(errors::raise(py, Error::config("load.memories", problem)));
+                return Err(errors::config("load.memories", problem));
             }
             let points = values.into_iter().zip(memories);
             let loads = points.map(|(cpu_available, memory_available)| Load {
@@ -130,7 +129,7 @@ pub(super) fn load_source(load: &Bound<'_, PyMapping>) -> PyResult<LoadSource> {
             Err(Error::config("load.kind", format!("{other:?} is not {kinds}")))
         }
     };
-    source.map_err(|error| errors::raise(py, error))
+    source.map_err(raise)
 }
 
 fn one_load(load: &Bound<'_, PyMapping>) -> PyResult<Load> {
@@ -155,9 +154,9 @@ fn optional(load: &Bound<'_, PyMapping>, name: &str) -> PyResult<Option<f64>> {
     load.get_item(name)?.extract::<Option<f64>>()
 }
 
-fn parse_slots(py: Python<'_>, slots: i64) -> PyResult<u32> {
+fn parse_slots(slots: i64) -> PyResult<u32> {
     u32::try_from(slots).map_err(|_| {
         let problem = format!("{slots} is out of bounds; it must lie in [0, 4096]");
-        errors::raise(py, Error::config("slots", problem))
+        errors::config("slots", problem)
     })
 }

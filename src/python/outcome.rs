@@ -1,7 +1,7 @@
 //! Converts outcomes to Python values and exceptions, with the hooks that `hustings.codec` sets.
 
 use super::buffers::{Buffer, new_bytes, pickled_bytes};
-use super::errors;
+use super::errors::{self, raise};
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::state::command::{Codec, Failure, Outcome, Payload};
@@ -66,7 +66,7 @@ pub(super) fn decode(
             return decode_value(py, value, allow_pickle).map(Decoded::Value);
         }
         Settled::Failed(error) => {
-            let raised = errors::raise(py, error.clone());
+            let raised = raise(error.clone());
             return Ok(Decoded::Raised(raised.into_value(py).into_any()));
         }
         Settled::Outcome { outcome, attempts, node, output } => {
@@ -78,15 +78,15 @@ pub(super) fn decode(
         Settled::Refused { refusal: Refusal::DuplicateKey, message, existing, .. } => {
             let existing = existing.map(|id| id.to_string()).unwrap_or_default();
             let error = Error::DuplicateTask { existing, problem: message.clone() };
-            return Ok(Decoded::Raised(errors::raise(py, error).into_value(py).into_any()));
+            return Ok(Decoded::Raised(raise(error).into_value(py).into_any()));
         }
         Settled::Refused { refusal: Refusal::IdExpired, message, .. } => {
             let error = Error::TaskIdExpired { task: task.to_string(), problem: message.clone() };
-            return Ok(Decoded::Raised(errors::raise(py, error).into_value(py).into_any()));
+            return Ok(Decoded::Raised(raise(error).into_value(py).into_any()));
         }
         Settled::Refused { refusal, message, retry_after, .. } => {
             let story = blank(py, "rejected", message)?;
-            story.set_item(intern!(py, "refusal"), refusal_text(*refusal))?;
+            story.set_item(intern!(py, "refusal"), refusal.into_str())?;
             story.set_item(intern!(py, "retry_after_s"), retry_after.as_secs_f64())?;
             story
         }
@@ -141,7 +141,7 @@ pub(super) fn decode_value(
             let remedy =
                 "connect with allow_pickle=True if you trust the cluster; this client does not";
             let error = Error::CodecRefused { codec: "pickle".into(), remedy: remedy.into() };
-            return Err(errors::raise(py, error));
+            return Err(raise(error));
         }
     };
     if value.codec == Codec::Pickle
@@ -214,24 +214,4 @@ fn raised<'py>(
         story.set_item(intern!(py, "pickled"), PyBytes::new(py, &failure.pickled))?;
     }
     Ok(story)
-}
-
-fn refusal_text(refusal: Refusal) -> &'static str {
-    match refusal {
-        Refusal::Unspecified => "unknown",
-        Refusal::Invalid => "invalid",
-        Refusal::NotLeader => "not_leader",
-        Refusal::QueueFull => "queue_full",
-        Refusal::IdConflict => "id_conflict",
-        Refusal::UnknownFunction => "unknown_function",
-        Refusal::PayloadTooLarge => "payload_too_large",
-        Refusal::Codec => "codec",
-        Refusal::Stopping => "stopping",
-        Refusal::InvalidId => "invalid_id",
-        Refusal::IdExpired => "id_expired",
-        Refusal::DuplicateKey => "duplicate_key",
-        Refusal::Gathering => "gathering",
-        Refusal::UnknownInput => "unknown_input",
-        Refusal::MissingBlob => "missing_blob",
-    }
 }

@@ -1,6 +1,7 @@
 //! The server for the dashboard of a script's own cluster.
 
 use super::runtime::{Resident, parse_seconds, process};
+use hustings_node::dashboard::kept_rows;
 use hustings_node::dashboard::{Question, ScriptServer};
 use hustings_node::platform::lock;
 use pyo3::prelude::*;
@@ -24,7 +25,7 @@ impl PageServer {
     }
 
     fn next_request(&self, py: Python<'_>, timeout: f64) -> PyResult<Option<PageRequest>> {
-        let (server, timeout) = (self.server(py)?, parse_seconds(py, "timeout", timeout)?);
+        let (server, timeout) = (self.server()?, parse_seconds("timeout", timeout)?);
         let next = process(py)?.block(py, async move { server.next(timeout).await })?;
         Ok(next.map(|Question { what, parameters, reply }| PageRequest {
             what,
@@ -34,14 +35,14 @@ impl PageServer {
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
-        let server = self.server(py)?;
+        let server = self.server()?;
         process(py)?.block(py, async move { server.close().await })
     }
 }
 
 impl PageServer {
-    fn server(&self, py: Python<'_>) -> PyResult<Arc<ScriptServer>> {
-        self.0.check(py, "page").map(|()| Arc::clone(&self.0))
+    fn server(&self) -> PyResult<Arc<ScriptServer>> {
+        self.0.check("page").map(|()| Arc::clone(&self.0))
     }
 }
 
@@ -62,5 +63,30 @@ impl PageRequest {
             // The browser may have left.
             let _ = reply.send(if is_error { Err(text) } else { Ok(text) });
         }
+    }
+}
+
+type Row = Option<Py<PyAny>>;
+
+#[pyclass(module = "hustings._core")]
+pub(super) struct KeptRows(kept_rows::KeptRows<Row>);
+
+#[pymethods]
+impl KeptRows {
+    #[new]
+    fn new() -> Self {
+        KeptRows(Default::default())
+    }
+
+    fn add(&mut self, rows: Vec<Bound<'_, PyAny>>) -> PyResult<()> {
+        for row in rows {
+            self.0.add(&row.get_item("kind")?.extract::<String>()?, Some(row.unbind()));
+        }
+        Ok(())
+    }
+
+    fn after(&self, position: Option<u64>) -> (u64, Vec<&Row>) {
+        let old = self.0.old.iter().filter(|_| position.is_none());
+        (self.0.end, old.chain(self.0.after(position.unwrap_or(0))).collect())
     }
 }

@@ -2,7 +2,6 @@
 
 use super::buffers::{Buffer, contiguous, memory};
 use super::client::Home;
-use super::runtime::process;
 use bytes::Bytes;
 use hustings_core::proto::SharedPart as SharedPartSpec;
 use hustings_node::client::{SharedPart, Upload};
@@ -86,15 +85,7 @@ pub(super) fn share(
         Some(part) => part,
         None => {
             let upload = py.detach(|| copy_of(memory(&buffer)));
-            let there = home.clone();
-            let part = match &home.inline {
-                Some(_) => SharedPart::local(upload),
-                None => {
-                    let share = async move { there.client.share(upload).await };
-                    let Some(part) = process(py)?.block_on(py, share)? else { return Ok(None) };
-                    part
-                }
-            };
+            let Some(part) = home.backend.share(upload)? else { return Ok(None) };
             let part = Py::new(py, Part { part, home: home.clone(), digest })?;
             known.set_item(address, part.clone_ref(py))?;
             part

@@ -1,6 +1,6 @@
 //! Gives back a task's slot while the task waits for other tasks that it submitted.
 
-use super::errors;
+use super::errors::raise;
 use super::runtime::SLICE;
 use hustings_core::error::Error;
 use hustings_node::net::local_socket::{PAUSE, RESUME, SOCKET_VARIABLE, WAITS, YES};
@@ -149,12 +149,12 @@ pub(super) enum Pause {
     Shared(Py<PyAny>),
 }
 
-fn lost(py: Python<'_>, error: &io::Error) -> PyErr {
-    errors::raise(py, Error::Runner { problem: format!("the node does not answer: {error}") })
+fn lost(error: &io::Error) -> PyErr {
+    raise(Error::Runner { problem: format!("the node does not answer: {error}") })
 }
 
-fn too_many(py: Python<'_>, most: usize) -> PyErr {
-    errors::raise(py, Error::TooManyParents { most })
+fn too_many(most: usize) -> PyErr {
+    raise(Error::TooManyParents { most })
 }
 
 impl Pause {
@@ -165,7 +165,7 @@ impl Pause {
                 let mut pauses = lock(&seat.pauses);
                 seat.slot.pause().map(|()| *pauses += 1)
             });
-            paused.map_err(|most| too_many(py, most))?;
+            paused.map_err(too_many)?;
             return Ok(Some(Pause::Thread(seat)));
         }
         if let Some(end) = begin_shared_wait(py)? {
@@ -173,11 +173,11 @@ impl Pause {
         }
         let Some(line) = RUNNER.get() else { return Ok(None) };
         // First read the permission that an earlier, interrupted wait did not read.
-        while !py.detach(|| lock(line).settle()).map_err(|error| lost(py, &error))? {
+        while !py.detach(|| lock(line).settle()).map_err(|error| lost(&error))? {
             py.check_signals()?;
         }
-        let refused = py.detach(|| lock(line).pause()).map_err(|error| lost(py, &error))?;
-        refused.map_or(Ok(()), |most| Err(too_many(py, most)))?;
+        let refused = py.detach(|| lock(line).pause()).map_err(|error| lost(&error))?;
+        refused.map_or(Ok(()), |most| Err(too_many(most)))?;
         Ok(Some(Pause::Runner(line)))
     }
 
@@ -187,10 +187,10 @@ impl Pause {
         match self {
             Pause::Shared(end) => drop(end.call0(py)?),
             Pause::Runner(line) => {
-                py.detach(|| lock(line).resume()).map_err(|error| lost(py, &error))?;
+                py.detach(|| lock(line).resume()).map_err(|error| lost(&error))?;
                 while patient
                     && py.detach(|| lock(line).waiters == 0)
-                    && !py.detach(|| lock(line).settle()).map_err(|error| lost(py, &error))?
+                    && !py.detach(|| lock(line).settle()).map_err(|error| lost(&error))?
                 {
                     py.check_signals()?;
                 }

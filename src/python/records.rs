@@ -1,4 +1,4 @@
-//! Converts protobuf messages to Python dicts. Statuses and tasks take their format from [`json`]. Records are built
+//! Converts protobuf messages to Python dicts. Statuses and tasks take their format from `client::json`. Records are built
 //! directly, since a simulation has millions, and so are explanations, whose numbers may be infinite.
 
 use super::attempt::codec_name;
@@ -6,10 +6,8 @@ use hustings_core::load::Load;
 use hustings_core::record::Fields;
 use hustings_core::state::output;
 use hustings_core::task::Codec;
-use hustings_node::client::json;
 use hustings_node::client::messages::{
-    ExplainResponse, FailedTask, Record, ScheduleInfo, StatusResponse, TaskEvent, TaskInfo, fact,
-    outcome,
+    ExplainResponse, FailedTask, Record, ScheduleInfo, TaskEvent, fact, outcome,
 };
 use hustings_node::client::words::{author, condense, node_text, number, task_text};
 use hustings_sim::world::Row;
@@ -20,86 +18,72 @@ use pyo3::types::PyString;
 use pyo3::types::{PyBytes, PyDict};
 use serde_json::Value;
 
+/// A dict. A key without a value is a field of the source.
 macro_rules! dict {
-    ($py:expr, { $($key:literal: $value:expr),+ $(,)? }) => {{
-        let dict = PyDict::new($py);
-        $(dict.set_item(intern!($py, $key), $value)?;)+
+    ($py:ident, $source:tt => { $($key:ident $(: $value:expr)?,)+ }) => {{
+        let dict = pyo3::types::PyDict::new($py);
+        $(dict.set_item(pyo3::intern!($py, stringify!($key)), dict!($($value,)? &$source.$key))?;)+
         dict
     }};
+    ($value:expr $(, $($_field:tt)*)?) => { $value };
 }
+pub(super) use dict;
+
+pub(super) type Dict<'py> = Bound<'py, PyDict>;
 
 /// A schedule and its state.
-pub(super) fn schedule_dict<'py>(
-    py: Python<'py>,
-    told: &ScheduleInfo,
-) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn schedule_dict<'py>(py: Python<'py>, told: &ScheduleInfo) -> PyResult<Dict<'py>> {
     let schedule = told.schedule.clone().unwrap_or_default();
     let function = schedule.task.as_ref().map(|task| task.function_name.as_str());
-    Ok(dict!(py, {
-        "name": &schedule.name,
-        "function": function,
-        "every_ms": schedule.every_ms,
-        "cron": &schedule.cron,
-        "timezone": &schedule.timezone,
-        "catch_up": schedule.catch_up,
-        "overlap": schedule.overlap,
-        "call_digest": schedule.task.as_ref().map(|task| PyBytes::new(py, &task.call_digest)),
-        "declared": schedule.declared_ms > 0,
-        "undeclared": told.undeclared,
-        "is_ahead": told.is_ahead,
-        "paused": told.paused,
-        "next_ms": told.next_ms,
-        "last_ms": told.last_ms,
-        "last_run": task_text(&told.last_run),
-        "runs": told.runs,
-        "skipped": told.skipped,
+    Ok(dict!(py, told => {
+        name: &schedule.name,
+        function: function,
+        every_ms: schedule.every_ms,
+        cron: &schedule.cron,
+        timezone: &schedule.timezone,
+        catch_up: schedule.catch_up,
+        overlap: schedule.overlap,
+        call_digest: schedule.task.as_ref().map(|task| PyBytes::new(py, &task.call_digest)),
+        declared: schedule.declared_ms > 0,
+        undeclared, is_ahead, paused, next_ms, last_ms,
+        last_run: task_text(&told.last_run),
+        runs, skipped,
     }))
 }
 
 /// The argument of a user's score function.
-pub(super) fn load_dict<'py>(py: Python<'py>, load: &Load) -> PyResult<Bound<'py, PyDict>> {
-    Ok(dict!(py, {
-        "cpu_available": load.cpu_available,
-        "memory_available": load.memory_available,
-        "uptime_s": load.uptime_s,
-        "cpu_percent": load.cpu_percent,
-        "available_mb": load.available_mb,
-        "synthetic": load.synthetic,
+pub(super) fn load_dict<'py>(py: Python<'py>, load: &Load) -> PyResult<Dict<'py>> {
+    Ok(dict!(py, load => {
+        cpu_available, memory_available, uptime_s, cpu_percent, available_mb, synthetic,
     }))
 }
 
 /// A history record.
-pub(super) fn record_dict<'py>(py: Python<'py>, row: &Record) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn record_dict<'py>(py: Python<'py>, row: &Record) -> PyResult<Dict<'py>> {
     let (node, node_name) = author(row);
-    let dict = dict!(py, {
-        "seq": row.seq,
-        "at_us": row.at_us,
-        "node": node,
-        "node_name": node_name,
-        "kind": &row.kind,
-        "term": row.term,
-        "subject": node_text(row.subject),
-        "score": number(row.score),
-        "rank": row.rank,
-        "task_id": task_text(&row.task_id),
-        "attempt": row.attempt,
-        "value": number(row.value),
-        "detail": &row.detail,
+    let dict = dict!(py, row => {
+        seq, at_us,
+        node: node,
+        node_name: node_name,
+        kind, term,
+        subject: node_text(row.subject),
+        score: number(row.score),
+        rank,
+        task_id: task_text(&row.task_id),
+        attempt,
+        value: number(row.value),
+        detail,
     });
     with_fields(dict, &Fields::of(row))
 }
 
 /// Returns the typed fields of a row that has only its text.
 #[pyfunction]
-pub(super) fn event_fields<'py>(
-    py: Python<'py>,
-    kind: &str,
-    detail: &str,
-) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn event_fields<'py>(py: Python<'py>, kind: &str, detail: &str) -> PyResult<Dict<'py>> {
     with_fields(PyDict::new(py), &Fields::from_text(kind, detail))
 }
 
-fn with_fields<'py>(row: Bound<'py, PyDict>, fields: &Fields) -> PyResult<Bound<'py, PyDict>> {
+fn with_fields<'py>(row: Dict<'py>, fields: &Fields) -> PyResult<Dict<'py>> {
     let py = row.py();
     row.set_item(intern!(py, "cause"), fields.cause.as_str())?;
     row.set_item(intern!(py, "name"), &fields.name)?;
@@ -112,7 +96,7 @@ pub(super) fn record_dicts<'py>(
     py: Python<'py>,
     rows: &[Record],
     condensed: bool,
-) -> PyResult<Vec<Bound<'py, PyDict>>> {
+) -> PyResult<Vec<Dict<'py>>> {
     if !condensed {
         return rows.iter().map(|row| record_dict(py, row)).collect();
     }
@@ -125,30 +109,27 @@ pub(super) fn record_dicts<'py>(
 }
 
 /// A record of a simulated history, with the same fields.
-pub(super) fn row_dict<'py>(py: Python<'py>, seq: u64, row: &Row) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn row_dict<'py>(py: Python<'py>, seq: u64, row: &Row) -> PyResult<Dict<'py>> {
     let record = &row.record;
-    let dict = dict!(py, {
-        "seq": seq,
-        "at_us": row.at_us,
-        "node": node_text(row.node.0).unwrap_or_default(),
-        "node_name": &*row.name,
-        "kind": record.kind.as_str(),
-        "term": record.term,
-        "subject": node_text(record.subject.0),
-        "score": number(record.score),
-        "rank": record.rank,
-        "task_id": record.task.map(|task| task.to_string()),
-        "attempt": record.attempt,
-        "value": number(record.value),
-        "detail": &record.detail,
+    let dict = dict!(py, record => {
+        seq: seq,
+        at_us: row.at_us,
+        node: node_text(row.node.0).unwrap_or_default(),
+        node_name: &*row.name,
+        kind: record.kind.into_str(),
+        term,
+        subject: node_text(record.subject.0),
+        score: number(record.score),
+        rank,
+        task_id: record.task.map(|task| task.to_string()),
+        attempt,
+        value: number(record.value),
+        detail,
     });
     with_fields(dict, &record.fields)
 }
 
-pub(super) fn failed_dict<'py>(
-    py: Python<'py>,
-    failed: &FailedTask,
-) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn failed_dict<'py>(py: Python<'py>, failed: &FailedTask) -> PyResult<Dict<'py>> {
     let (task, outcome) = (failed.task.clone().unwrap_or_default(), failed.outcome.as_ref());
     let result = outcome.and_then(|outcome| outcome.result.as_ref());
     let failure = match result {
@@ -157,32 +138,32 @@ pub(super) fn failed_dict<'py>(
     };
     let output = outcome.map(|outcome| output::readable(&outcome.output));
     let renews = &task.renews;
-    Ok(dict!(py, {
-        "task_id": task_text(&task.task_id),
-        "function": &task.function_name,
-        "error": &failed.error,
-        "type": failure.map(|failure| &failure.type_name),
-        "message": failure.map(|failure| &failure.message),
-        "traceback": failure.map_or("", |failure| failure.traceback.as_str()),
-        "output": output.unwrap_or_default(),
-        "node": (!failed.node_name.is_empty()).then_some(&failed.node_name),
-        "attempts": outcome.map_or(0, |outcome| outcome.attempts),
-        "key": (!task.key.is_empty()).then_some(&task.key),
-        "submitted_at": failed.submitted_ms as f64 / 1_000.0,
-        "failed_at": failed.finished_ms as f64 / 1_000.0,
-        "retried_as": task_text(&failed.retried_as),
-        "retry_of": task_text(renews),
-        "has_arguments": failed.has_arguments,
-        "codec": Codec::from_proto(task.codec).ok().map(|codec| codec_name(py, codec)),
-        "payload": PyBytes::new(py, &task.payload),
-        "blob_bytes": task.blob.as_ref().map_or(0, |blob| blob.size),
+    Ok(dict!(py, failed => {
+        task_id: task_text(&task.task_id),
+        function: &task.function_name,
+        error,
+        type: failure.map(|failure| &failure.type_name),
+        message: failure.map(|failure| &failure.message),
+        traceback: failure.map_or("", |failure| failure.traceback.as_str()),
+        output: output.unwrap_or_default(),
+        node: (!failed.node_name.is_empty()).then_some(&failed.node_name),
+        attempts: outcome.map_or(0, |outcome| outcome.attempts),
+        key: (!task.key.is_empty()).then_some(&task.key),
+        submitted_at: failed.submitted_ms as f64 / 1_000.0,
+        failed_at: failed.finished_ms as f64 / 1_000.0,
+        retried_as: task_text(&failed.retried_as),
+        retry_of: task_text(renews),
+        has_arguments,
+        codec: Codec::from_proto(task.codec).ok().map(|codec| codec_name(py, codec)),
+        payload: PyBytes::new(py, &task.payload),
+        blob_bytes: task.blob.as_ref().map_or(0, |blob| blob.size),
     }))
 }
 
 pub(super) fn explanation_dict<'py>(
     py: Python<'py>,
     told: &ExplainResponse,
-) -> PyResult<Bound<'py, PyDict>> {
+) -> PyResult<Dict<'py>> {
     let facts = PyDict::new(py);
     for fact in &told.facts {
         match &fact.value {
@@ -192,34 +173,33 @@ pub(super) fn explanation_dict<'py>(
         }
     }
     let event = |event: &TaskEvent| {
-        Ok(dict!(py, {
-            "at_ms": event.at_ms,
-            "kind": &event.kind,
-            "node": node_text(event.node),
-            "node_name": (!event.node_name.is_empty()).then_some(&event.node_name),
-            "attempt": event.attempt,
+        Ok(dict!(py, event => {
+            at_ms, kind,
+            node: node_text(event.node),
+            node_name: (!event.node_name.is_empty()).then_some(&event.node_name),
+            attempt,
         }))
     };
     let history = told.history.iter().map(event).collect::<PyResult<Vec<_>>>()?;
-    Ok(dict!(py, {
-        "kind": &told.kind,
-        "sentence": &told.sentence,
-        "facts": facts,
-        "history": history,
-        "skipped": told.skipped,
+    Ok(dict!(py, told => {
+        kind, sentence,
+        facts: facts,
+        history: history,
+        skipped,
     }))
 }
 
-pub(super) fn task_dict<'py>(py: Python<'py>, task: &TaskInfo) -> PyResult<Bound<'py, PyDict>> {
-    Ok(from_json(py, &json::task(task))?.cast_into()?)
-}
+/// A status or a task, which Python gets as a dict.
+pub(super) struct Json(pub Value);
 
-/// The status of a node.
-pub(super) fn status_dict<'py>(
-    py: Python<'py>,
-    status: &StatusResponse,
-) -> PyResult<Bound<'py, PyDict>> {
-    Ok(from_json(py, &json::status(status))?.cast_into()?)
+impl<'py> IntoPyObject<'py> for Json {
+    type Target = PyAny;
+    type Output = Bound<'py, PyAny>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        from_json(py, &self.0)
+    }
 }
 
 fn from_json<'py>(py: Python<'py>, value: &Value) -> PyResult<Bound<'py, PyAny>> {

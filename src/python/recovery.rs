@@ -1,6 +1,7 @@
 //! Recoveries and backups for the command line and for local clusters.
 
-use super::errors;
+use super::errors::raise;
+use super::records::{Dict, dict};
 use hustings_core::election::recovery::Diagnosis;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
@@ -33,7 +34,7 @@ pub(super) fn force_new_cluster(
         Some(text) => alone::force(&disk, parse(text)?),
         None => alone::examine(&disk),
     });
-    done.map(told).map_err(|error| errors::raise(py, error))
+    done.map(told).map_err(raise)
 }
 
 /// Makes the empty folder `data_dir` the data directory of the only voter of a cluster that continues a backup.
@@ -43,26 +44,24 @@ pub(super) fn restore(
     file: PathBuf,
     data_dir: PathBuf,
     is_shared: bool,
-) -> PyResult<Bound<'_, PyDict>> {
+) -> PyResult<Dict<'_>> {
     let now_ms = Clock::wall_us() / 1_000;
     let restored =
         py.detach(|| backup::restore(&file, &Folder::new(&data_dir).shared(is_shared), now_ms));
-    summary_dict(py, restored.map_err(|error| errors::raise(py, error))?)
+    summary_dict(py, restored.map_err(raise)?)
 }
 
-pub(super) fn summary_dict(py: Python<'_>, summary: Summary) -> PyResult<Bound<'_, PyDict>> {
-    let (dict, Summary { head, counts }) = (PyDict::new(py), summary);
-    dict.set_item("cluster_id", head.former.to_string())?;
-    dict.set_item("last_index", head.last_log.1)?;
-    dict.set_item("taken_at", head.wall_ms as f64 / 1_000.0)?;
-    dict.set_item("unfinished_tasks", counts.unfinished_tasks)?;
-    dict.set_item("outcomes", counts.outcomes)?;
-    dict.set_item("schedules", counts.schedules)?;
-    dict.set_item("values", counts.values)?;
-    Ok(dict)
+pub(super) fn summary_dict(py: Python<'_>, summary: Summary) -> PyResult<Dict<'_>> {
+    let Summary { head, counts } = summary;
+    Ok(dict!(py, counts => {
+        cluster_id: head.former.to_string(),
+        last_index: head.last_log.1,
+        taken_at: head.wall_ms as f64 / 1_000.0,
+        unfinished_tasks, outcomes, schedules, values,
+    }))
 }
 
-pub(super) fn survey_dict(py: Python<'_>, survey: Survey) -> PyResult<Bound<'_, PyDict>> {
+pub(super) fn survey_dict(py: Python<'_>, survey: Survey) -> PyResult<Dict<'_>> {
     let dict = PyDict::new(py);
     let (mut silent, mut chosen) = (Vec::new(), None);
     let word = match survey.diagnosis {
@@ -82,16 +81,16 @@ pub(super) fn survey_dict(py: Python<'_>, survey: Survey) -> PyResult<Bound<'_, 
     let seats = survey.standings.values().flat_map(|standing| &standing.voters).flatten();
     let seats: Vec<&str> = seats.map(|(_, voter)| voter.name.as_str()).collect();
     let nodes = survey.standings.iter().map(|(address, standing)| {
-        let node = PyDict::new(py);
-        node.set_item("id", standing.node.to_string())?;
-        node.set_item("name", &standing.info.name)?;
-        node.set_item("address", address)?;
-        node.set_item("cluster_id", standing.cluster.map(|id| id.to_string()))?;
-        node.set_item("has_seat", seats.contains(&standing.info.name.as_str()))?;
-        node.set_item("has_leader", standing.has_leader)?;
-        node.set_item("last_log", (!standing.voters.is_empty()).then_some(standing.last_log))?;
-        node.set_item("is_survivor", Some(standing.node) == chosen)?;
-        Ok(node)
+        Ok(dict!(py, standing => {
+            id: standing.node.to_string(),
+            name: &standing.info.name,
+            address: address,
+            cluster_id: standing.cluster.map(|id| id.to_string()),
+            has_seat: seats.contains(&standing.info.name.as_str()),
+            has_leader,
+            last_log: (!standing.voters.is_empty()).then_some(standing.last_log),
+            is_survivor: Some(standing.node) == chosen,
+        }))
     });
     dict.set_item("diagnosis", word)?;
     dict.set_item("silent", silent)?;

@@ -1,7 +1,7 @@
 //! The native state of this process: a tokio runtime and two threads that call Python. They start on first use and are
 //! never shared with a forked child. Also contains the functions to wait so that Ctrl-C works.
 
-use super::errors;
+use super::errors::{self, raise};
 use super::logs::LogThread;
 use super::pauses::{self, Pause};
 use super::resolver::Resolver;
@@ -20,7 +20,8 @@ use std::mem::ManuallyDrop;
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock, Weak};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -60,9 +61,9 @@ static FIRST_USE: Mutex<()> = Mutex::new(());
 static SHUT_DOWN: AtomicBool = AtomicBool::new(false);
 
 /// The native state of this process. Created on first use; an error after `shutdown`.
-pub(super) fn process(py: Python<'_>) -> PyResult<&'static Process> {
+pub(super) fn process(_attached: Python<'_>) -> PyResult<&'static Process> {
     if SHUT_DOWN.load(Ordering::Acquire) {
-        return Err(errors::raise(py, Error::Stopped { what: "hustings in this process".into() }));
+        return Err(raise(Error::Stopped { what: "hustings in this process".into() }));
     }
     if let Some(process) = current() {
         return Ok(process);
@@ -72,14 +73,14 @@ pub(super) fn process(py: Python<'_>) -> PyResult<&'static Process> {
     if let Some(process) = current() {
         return Ok(process);
     }
-    let filter = Filter::parse(&std::env::var("HUSTINGS_LOG").unwrap_or_default())
-        .map_err(|error| errors::raise(py, error))?;
+    let filter =
+        Filter::parse(&std::env::var("HUSTINGS_LOG").unwrap_or_default()).map_err(raise)?;
     let runtime = Builder::new_multi_thread()
         .worker_threads(THREADS)
         .thread_name("hustings")
         .enable_all()
         .build()
-        .map_err(|e| errors::raise(py, Error::Runner { problem: format!("no threads: {e}") }))?;
+        .map_err(|e| raise(Error::Runner { problem: format!("no threads: {e}") }))?;
     let process = Box::leak(Box::new(Process {
         handle: runtime.handle().clone(),
         runtime: Mutex::new(Some(runtime)),
@@ -120,11 +121,11 @@ pub(super) fn generation() -> u32 {
 }
 
 /// Returns an error if the process was forked since generation `made`, in which `what` was created.
-pub(super) fn check_fork(py: Python<'_>, made: u32, what: &str) -> PyResult<()> {
+pub(super) fn check_fork(made: u32, what: &str) -> PyResult<()> {
     if made == generation() {
         return Ok(());
     }
-    Err(errors::raise(py, Error::Forked { what: what.into() }))
+    Err(raise(Error::Forked { what: what.into() }))
 }
 
 /// A native object that belongs to the process that created it. A forked child never drops it: threads that do not
@@ -140,8 +141,18 @@ impl<T> Resident<T> {
     }
 
     /// Returns an error in a forked child; `what` is the object's name in the error.
-    pub(crate) fn check(&self, py: Python<'_>, what: &str) -> PyResult<()> {
-        check_fork(py, self.generation, what)
+    pub(crate) fn check(&self, what: &str) -> PyResult<()> {
+        check_fork(self.generation, what)
+    }
+
+    /// Sends a request and waits; Ctrl-C works.
+    pub(crate) fn ask<R, A>(self: &Arc<Self>, call: impl FnOnce(Arc<Self>) -> A) -> PyResult<R>
+    where
+        R: Send + 'static,
+        A: Future<Output = Result<R, Error>> + Send + 'static,
+    {
+        self.check("client")?;
+        Python::attach(|py| process(py)?.block_on(py, call(self.clone())))
     }
 }
 
@@ -198,19 +209,17 @@ impl Process {
         py: Python<'_>,
         future: impl Future<Output = T> + Send + 'static,
     ) -> PyResult<T> {
-        let cell = Arc::new(Cell { value: Mutex::new(Slot::Empty), filled: Condvar::new() });
-        let filler = Filler(cell.clone());
-        let task = spawn_on(&self.handle, async move {
-            let value = future.await;
-            filler.fill(value);
-        });
+        let (sender, mut receiver) = mpsc::sync_channel(1);
+        let task = spawn_on(&self.handle, async move { drop(sender.send(future.await)) });
         loop {
-            match py.detach(|| cell.take(SLICE)) {
-                Some(Some(value)) => return Ok(value),
-                Some(None) => {
-                    return Err(errors::raise(py, Error::Stopped { what: "the runtime".into() }));
+            let receiver = &mut receiver;
+            match py.detach(move || receiver.recv_timeout(SLICE)) {
+                Ok(value) => return Ok(value),
+                // The async task ended without a value, because it was aborted or panicked.
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(raise(Error::Stopped { what: "the runtime".into() }));
                 }
-                None => {}
+                Err(RecvTimeoutError::Timeout) => {}
             }
             if let Err(interrupt) = py.check_signals() {
                 task.abort();
@@ -225,54 +234,7 @@ impl Process {
         py: Python<'_>,
         future: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> PyResult<T> {
-        self.block(py, future)?.map_err(|error| errors::raise(py, error))
-    }
-}
-
-enum Slot<T> {
-    Empty,
-    Full(T),
-    /// The async task ended without a value, because it was aborted or panicked.
-    Gone,
-}
-
-struct Cell<T> {
-    value: Mutex<Slot<T>>,
-    filled: Condvar,
-}
-
-impl<T> Cell<T> {
-    fn take(&self, at_most: Duration) -> Option<Option<T>> {
-        let slot = lock(&self.value);
-        let (mut slot, _) = self
-            .filled
-            .wait_timeout_while(slot, at_most, |slot| matches!(slot, Slot::Empty))
-            .unwrap_or_else(PoisonError::into_inner);
-        match std::mem::replace(&mut *slot, Slot::Empty) {
-            Slot::Empty => None,
-            Slot::Full(value) => Some(Some(value)),
-            Slot::Gone => Some(None),
-        }
-    }
-}
-
-struct Filler<T>(Arc<Cell<T>>);
-
-impl<T> Filler<T> {
-    fn fill(&self, value: T) {
-        *lock(&self.0.value) = Slot::Full(value);
-        self.0.filled.notify_all();
-    }
-}
-
-impl<T> Drop for Filler<T> {
-    fn drop(&mut self) {
-        let mut slot = lock(&self.0.value);
-        // If the value was taken already, there is nothing to report.
-        if matches!(*slot, Slot::Empty) {
-            *slot = Slot::Gone;
-            self.0.filled.notify_all();
-        }
+        self.block(py, future)?.map_err(raise)
     }
 }
 
@@ -339,16 +301,12 @@ fn run_greenlets(py: Python<'_>, time: Duration) -> PyResult<bool> {
 }
 
 /// Parses a timeout like the standard library: `None` waits forever, 0 or less does not wait.
-pub(super) fn parse_timeout(
-    py: Python<'_>,
-    name: &str,
-    value: Option<f64>,
-) -> PyResult<Option<Duration>> {
+pub(super) fn parse_timeout(name: &str, value: Option<f64>) -> PyResult<Option<Duration>> {
     match value {
         None => Ok(None),
         Some(s) if s.is_nan() => {
             let problem = "NaN is not a number of seconds; None waits for ever";
-            Err(errors::raise(py, Error::config(name, problem)))
+            Err(errors::config(name, problem))
         }
         Some(s) if s >= FOR_EVER_S => Ok(None),
         Some(s) => Ok(Some(Duration::from_secs_f64(s.max(0.0)))),
@@ -356,12 +314,12 @@ pub(super) fn parse_timeout(
 }
 
 /// Parses a timeout that must have an end; `inf` means thirty years.
-pub(super) fn parse_seconds(py: Python<'_>, name: &str, value: f64) -> PyResult<Duration> {
+pub(super) fn parse_seconds(name: &str, value: f64) -> PyResult<Duration> {
     if value < 0.0 {
         let problem = format!("{value} is negative; give seconds, 0 or more");
-        return Err(errors::raise(py, Error::config(name, problem)));
+        return Err(errors::config(name, problem));
     }
-    let parsed = parse_timeout(py, name, Some(value))?;
+    let parsed = parse_timeout(name, Some(value))?;
     Ok(parsed.unwrap_or(Duration::from_secs(FOR_EVER_S as u64)))
 }
 
@@ -372,7 +330,7 @@ pub(super) fn shut_down(py: Python<'_>) {
     let Some(process) = current() else { return };
     let live: Vec<_> = lock(&process.live).drain(..).filter_map(|weak| weak.upgrade()).collect();
     let left = py.detach(|| {
-        let (done, ended) = std::sync::mpsc::channel::<()>();
+        let (done, ended) = mpsc::channel::<()>();
         for item in live {
             let done = done.clone();
             spawn_on(&process.handle, async move {

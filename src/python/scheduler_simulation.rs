@@ -1,25 +1,24 @@
 //! Runs simulations of the scheduler for Python.
 
 use super::config::config_from;
-use super::errors;
-use super::interruption::{raise, run_one};
+use super::errors::raise;
+use super::interruption::run_one;
 use super::records::row_dict;
+use super::records::{Dict, dict};
 use super::simulation::seconds;
 use super::task_history::{task_row_dict, verdict_dict};
-use hustings_core::error::Error;
 use hustings_core::load::Position;
+use hustings_core::names::choose;
 use hustings_sim::scheduler::workload::{Knowledge, Sizes, Workload};
 use hustings_sim::scheduler::{Churn, Figures, SchedulerRun, SchedulerSpec, Stays, run};
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyList, PyMapping};
+use pyo3::types::{PyList, PyMapping};
 use std::time::Duration;
+use strum::VariantArray;
 
 /// Runs one simulation of the scheduler. Releases the GIL. `spec` is created by `hustings.task_simulation`.
 #[pyfunction]
-pub(super) fn run_shop<'py>(
-    py: Python<'py>,
-    spec: &Bound<'py, PyMapping>,
-) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> PyResult<Dict<'py>> {
     let wanted: bool = spec.get_item("rows")?.extract()?;
     let spec = spec_from(spec)?;
     let ran = run_one(py, |interrupt| {
@@ -57,53 +56,34 @@ fn stays_tuple(stays: &Stays) -> (f64, f64, f64, f64) {
     (mean.as_secs_f64(), p50.as_secs_f64(), p99.as_secs_f64(), max.as_secs_f64())
 }
 
-fn figures_dict<'py>(py: Python<'py>, figures: &Figures) -> PyResult<Bound<'py, PyDict>> {
-    let dict = PyDict::new(py);
-    dict.set_item("tasks", figures.tasks)?;
-    dict.set_item("finished", figures.finished)?;
-    dict.set_item("failed", figures.failed)?;
-    dict.set_item("makespan_s", figures.makespan.map(|d| d.as_secs_f64()))?;
-    dict.set_item("bound_s", figures.bound.as_secs_f64())?;
-    dict.set_item("stays", stays_tuple(&figures.stays))?;
-    dict.set_item("ideal", stays_tuple(&figures.ideal))?;
-    dict.set_item("steals", figures.steals)?;
-    dict.set_item("copies", figures.copies)?;
-    dict.set_item("calls", figures.calls)?;
-    dict.set_item("refused", figures.refused.clone())?;
-    dict.set_item("spells", figures.spells)?;
-    dict.set_item("spell", stays_tuple(&figures.spell))?;
-    dict.set_item("idle_s", figures.idle.as_secs_f64())?;
-    dict.set_item("busy_s", figures.busy.as_secs_f64())?;
-    dict.set_item("entries", figures.entries)?;
-    dict.set_item("late", figures.late)?;
-    dict.set_item("deaths", figures.deaths)?;
-    Ok(dict)
+fn figures_dict<'py>(py: Python<'py>, figures: &Figures) -> PyResult<Dict<'py>> {
+    Ok(dict!(py, figures => {
+        tasks, finished, failed,
+        makespan_s: figures.makespan.map(|d| d.as_secs_f64()),
+        bound_s: figures.bound.as_secs_f64(),
+        stays: stays_tuple(&figures.stays),
+        ideal: stays_tuple(&figures.ideal),
+        steals, copies, calls, refused, spells,
+        spell: stays_tuple(&figures.spell),
+        idle_s: figures.idle.as_secs_f64(),
+        busy_s: figures.busy.as_secs_f64(),
+        entries, late, deaths,
+    }))
 }
 
-fn named<T: Copy>(
-    py: Python<'_>,
-    field: &str,
-    name: &str,
-    known: &[(&'static str, T)],
-) -> PyResult<T> {
-    let found = known.iter().find(|(known, _)| *known == name);
-    found.map(|(_, value)| *value).ok_or_else(|| {
-        let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        let problem = format!("{name:?} is none of {}", names.join(", "));
-        errors::raise(py, Error::config(field, problem))
-    })
+fn named<T: Copy + Into<&'static str>>(field: &str, name: &str, known: &[T]) -> PyResult<T> {
+    choose(known, field, name, "is none of").map_err(raise)
 }
 
 fn workload_from(spec: &Bound<'_, PyMapping>) -> PyResult<Workload> {
-    let py = spec.py();
     let text = |name: &str| spec.get_item(name)?.extract::<String>();
     Ok(Workload {
         tasks: spec.get_item("tasks")?.extract()?,
-        sizes: named(py, "workload.sizes", &text("sizes")?, Sizes::ALL)?,
+        sizes: named("workload.sizes", &text("sizes")?, Sizes::VARIANTS)?,
         mean: seconds(spec, "mean_s")?,
         straggling: spec.get_item("straggling")?.extract()?,
         slow_spells: spec.get_item("slow_spells")?.extract()?,
-        knowledge: named(py, "workload.knowledge", &text("knowledge")?, Knowledge::ALL)?,
+        knowledge: named("workload.knowledge", &text("knowledge")?, Knowledge::VARIANTS)?,
         idempotent: spec.get_item("idempotent")?.extract()?,
         pile_up: spec.get_item("pile_up")?.extract()?,
         rho: spec.get_item("rho")?.extract()?,

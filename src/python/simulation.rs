@@ -1,13 +1,15 @@
 //! Runs simulations for Python: a single run with its records, or many runs on all cores with their summaries.
 
 use super::config::config_from;
-use super::errors;
-use super::interruption::{raise, run_all, run_one};
+use super::errors::{self, raise};
+use super::interruption::{run_all, run_one};
 use super::node_spec::load_source;
+use super::records::{Dict, dict};
 use super::records::{load_dict, row_dict};
 use super::task_history::{task_row_dict, verdict_dict};
 use hustings_core::error::Error;
 use hustings_core::load::Position;
+use hustings_core::names::choose;
 use hustings_node::net::faults::LinkFault;
 use hustings_sim::bugs::Bug;
 use hustings_sim::chronicle::LeadershipPeriod;
@@ -24,6 +26,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyMapping};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use strum::VariantArray;
 
 /// Maximum number of runs in one sweep.
 const MAX_RUNS: usize = 1_000_000;
@@ -35,7 +38,7 @@ const MAX_THREADS: usize = 256;
 pub(super) fn run_simulation<'py>(
     py: Python<'py>,
     spec: &Bound<'py, PyMapping>,
-) -> PyResult<Bound<'py, PyDict>> {
+) -> PyResult<Dict<'py>> {
     let spec = spec.clone().unbind();
     let run = run_one(py, |interrupt| {
         let spec = Python::attach(|py| spec_from(spec.bind(py)))?;
@@ -66,8 +69,8 @@ pub(super) fn run_sweep<'py>(
     spec: &Bound<'py, PyMapping>,
     seeds: Vec<u64>,
     threads: usize,
-) -> PyResult<Vec<Bound<'py, PyDict>>> {
-    check_sweep(seeds.len(), threads).map_err(|e| errors::raise(py, e))?;
+) -> PyResult<Vec<Dict<'py>>> {
+    check_sweep(seeds.len(), threads).map_err(raise)?;
     spec_from(spec)?;
     let spec = spec.clone().unbind();
     let finished = run_all(py, (seeds.len(), threads), |turn, interrupt| {
@@ -89,30 +92,26 @@ pub(super) fn run_hours<'py>(
     hours: f64,
     seed: u64,
     bug: Option<&str>,
-) -> PyResult<Bound<'py, PyDict>> {
-    let bug = bug.map(Bug::parse).transpose().map_err(|e| errors::raise(py, e))?;
+) -> PyResult<Dict<'py>> {
+    let bug = bug.map(Bug::parse).transpose().map_err(raise)?;
     let spec = HoursSpec { hours, seed, bug };
-    let run = py.detach(|| hours::run(&spec)).map_err(|e| errors::raise(py, e))?;
-    let dict = PyDict::new(py);
-    dict.set_item("hours", run.hours)?;
-    dict.set_item("due", run.runs.due)?;
-    dict.set_item("created", run.runs.created)?;
-    dict.set_item("left_out", run.runs.left_out)?;
-    dict.set_item("tasks", run.tasks)?;
-    dict.set_item("waiting", run.waiting)?;
-    dict.set_item("attempts", run.attempts)?;
-    dict.set_item("leaders", run.leaders)?;
-    dict.set_item("entries", run.entries)?;
-    dict.set_item("faults", run.faults)?;
-    dict.set_item("trace", format!("{:016x}", run.trace))?;
+    let run = py.detach(|| hours::run(&spec)).map_err(raise)?;
+    let dict = dict!(py, run => {
+        hours,
+        due: run.runs.due,
+        created: run.runs.created,
+        left_out: run.runs.left_out,
+        tasks, waiting, attempts, leaders, entries, faults,
+        trace: format!("{:016x}", run.trace),
+    });
     let count = |kind| run.findings.iter().filter(|finding| finding.kind == kind).count();
     let broken = PyDict::new(py);
-    for kind in Broken::ALL {
-        broken.set_item(kind.as_str(), count(kind))?;
+    for &kind in Broken::VARIANTS {
+        broken.set_item(kind.into_str(), count(kind))?;
     }
     dict.set_item("broken", broken)?;
     let told = |found: &hours::Finding| {
-        (found.kind.as_str(), found.at.as_secs_f64() / 3_600.0, found.problem.clone())
+        (found.kind.into_str(), found.at.as_secs_f64() / 3_600.0, found.problem.clone())
     };
     dict.set_item("findings", run.findings.iter().map(told).collect::<Vec<_>>())?;
     Ok(dict)
@@ -138,7 +137,7 @@ type MessageTuple<'a> = (&'a str, &'a str, u64, &'a str, &'a str, u64, u64, &'a 
 fn message_tuple(message: &Message) -> MessageTuple<'_> {
     let Message { content, from, to, sent, ended, fate } = message;
     let us = |at: &Duration| at.as_micros() as u64;
-    (content.kind, content.answer, content.term, from, to, us(sent), us(ended), fate.as_str())
+    (content.kind, content.answer, content.term, from, to, us(sent), us(ended), fate.into_str())
 }
 
 /// Microseconds at which a voter began to wait, its name, and for how many it waits.
@@ -151,62 +150,53 @@ fn log_tuple(log: &LogTail) -> (u64, &str, &[(u64, u64)], u64) {
     (log.at.as_micros() as u64, &log.node, &log.entries, log.commit)
 }
 
-fn summary_dict<'py>(py: Python<'py>, run: &Run) -> PyResult<Bound<'py, PyDict>> {
-    let dict = PyDict::new(py);
+fn summary_dict<'py>(py: Python<'py>, run: &Run) -> PyResult<Dict<'py>> {
     let reigns: Vec<_> =
         run.reigns.iter().map(|reign| reign_dict(py, run, reign)).collect::<PyResult<_>>()?;
-    dict.set_item("reigns", reigns)?;
-    let unfinished = run.unfinished.map(|(cause, since)| (cause.as_str(), since.as_secs_f64()));
-    dict.set_item("unfinished", unfinished)?;
+    let unfinished = run.unfinished.map(|(cause, since)| (cause.into_str(), since.as_secs_f64()));
     let violations: Vec<_> =
         run.violations.iter().map(|v| (v.promise, v.at.as_secs_f64(), v.problem.clone())).collect();
-    dict.set_item("violations", violations)?;
-    dict.set_item("trace", format!("{:016x}", run.trace))?;
-    dict.set_item("facts", run.facts)?;
-    dict.set_item("messages", run.messages)?;
-    dict.set_item("dropped", run.dropped)?;
-    dict.set_item("skipped_s", run.skipped.iter().map(|at| at.as_secs_f64()).collect::<Vec<_>>())?;
-    dict.set_item("faults", run.faults.clone())?;
-    dict.set_item("writes", run.writes)?;
-    dict.set_item("duration_s", run.duration.as_secs_f64())?;
-    dict.set_item("healed_s", run.healed.map(|d| d.as_secs_f64()))?;
-    dict.set_item("drained_s", run.drained.map(|d| d.as_secs_f64()))?;
-    dict.set_item("tasks", verdict_dict(py, &run.verdict)?)?;
-    Ok(dict)
+    Ok(dict!(py, run => {
+        reigns: reigns,
+        unfinished: unfinished,
+        violations: violations,
+        trace: format!("{:016x}", run.trace),
+        facts, messages, dropped,
+        skipped_s: run.skipped.iter().map(|at| at.as_secs_f64()).collect::<Vec<_>>(),
+        faults, writes,
+        duration_s: run.duration.as_secs_f64(),
+        healed_s: run.healed.map(|d| d.as_secs_f64()),
+        drained_s: run.drained.map(|d| d.as_secs_f64()),
+        tasks: verdict_dict(py, &run.verdict)?,
+    }))
 }
 
-fn reign_dict<'py>(
-    py: Python<'py>,
-    run: &Run,
-    reign: &LeadershipPeriod,
-) -> PyResult<Bound<'py, PyDict>> {
-    let dict = PyDict::new(py);
-    let since = |end: Duration| reign.lost.map(|lost| end.saturating_sub(lost).as_secs_f64());
-    dict.set_item("term", reign.term)?;
-    dict.set_item("leader", &*reign.name)?;
-    dict.set_item("cause", reign.cause.as_str())?;
-    dict.set_item("at_s", reign.began.as_secs_f64())?;
-    dict.set_item("duration_s", since(reign.began))?;
-    dict.set_item("accepted_s", reign.accepted.and_then(since))?;
+fn reign_dict<'py>(py: Python<'py>, run: &Run, reign: &LeadershipPeriod) -> PyResult<Dict<'py>> {
     let best = reign.best.and_then(|best| run.names.get(&best));
-    dict.set_item("best", best.map(|name| &**name))?;
-    dict.set_item("terms", reign.terms)?;
-    Ok(dict)
+    let since = |end: Duration| reign.lost.map(|lost| end.saturating_sub(lost).as_secs_f64());
+    Ok(dict!(py, reign => {
+        term,
+        leader: &*reign.name,
+        cause: reign.cause.into_str(),
+        at_s: reign.began.as_secs_f64(),
+        duration_s: since(reign.began),
+        accepted_s: reign.accepted.and_then(since),
+        best: best.map(|name| &**name),
+        terms,
+    }))
 }
 
 pub(super) fn seconds(spec: &Bound<'_, PyMapping>, name: &str) -> PyResult<Duration> {
     let value: f64 = spec.get_item(name)?.extract()?;
-    duration(spec.py(), name, value)
+    duration(name, value)
 }
 
-fn duration(py: Python<'_>, name: &str, value: f64) -> PyResult<Duration> {
-    Duration::try_from_secs_f64(value).map_err(|e| {
-        errors::raise(py, Error::config(name, format!("{value} is out of bounds: {e}")))
-    })
+fn duration(name: &str, value: f64) -> PyResult<Duration> {
+    Duration::try_from_secs_f64(value)
+        .map_err(|e| errors::config(name, format!("{value} is out of bounds: {e}")))
 }
 
 fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
-    let py = spec.py();
     let loads = spec.get_item("loads")?.try_iter()?;
     let loads = loads.map(|load| loads_from(load?.cast::<PyMapping>()?));
     let script = spec.get_item("script")?.try_iter()?.map(|step| step_from(&step?));
@@ -216,12 +206,12 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         false => Some(failures_from(failures.cast::<PyMapping>()?)?),
     };
     let recorded: Vec<(f64, f64)> = spec.get_item("recorded_s")?.extract()?;
-    let recorded = recorded.into_iter().map(|(from, until)| {
-        Ok((duration(py, "recorded_s", from)?, duration(py, "recorded_s", until)?))
-    });
+    let recorded = recorded
+        .into_iter()
+        .map(|(from, until)| Ok((duration("recorded_s", from)?, duration("recorded_s", until)?)));
     let positions: BTreeMap<String, (f64, f64)> = spec.get_item("positions")?.extract()?;
     let bug: Option<String> = spec.get_item("bug")?.extract()?;
-    let bug = bug.map(|name| Bug::parse(&name)).transpose().map_err(|e| errors::raise(py, e))?;
+    let bug = bug.map(|name| Bug::parse(&name)).transpose().map_err(raise)?;
     Ok(Spec {
         job_step: std::time::Duration::ZERO,
         nodes: spec.get_item("nodes")?.extract()?,
@@ -262,7 +252,7 @@ fn score_fn(function: Py<PyAny>) -> ScoreFn {
 
 fn ways_from(spec: &Bound<'_, PyMapping>) -> PyResult<NetworkModel> {
     let way = |(least, most): (f64, f64)| {
-        let bound = |value| duration(spec.py(), "latency_s", value);
+        let bound = |value| duration("latency_s", value);
         Ok::<_, PyErr>((bound(least)?, bound(most)?))
     };
     let between: Vec<(String, String, (f64, f64))> = spec.get_item("ways_s")?.extract()?;
@@ -283,7 +273,6 @@ fn work_from(spec: &Bound<'_, PyMapping>) -> PyResult<Option<Work>> {
 }
 
 fn loads_from(load: &Bound<'_, PyMapping>) -> PyResult<Loads> {
-    let py = load.py();
     let number = |name: &str| load.get_item(name)?.extract::<f64>();
     let kind: String = load.get_item("kind")?.extract()?;
     let loads = match kind.as_str() {
@@ -304,17 +293,18 @@ fn loads_from(load: &Bound<'_, PyMapping>) -> PyResult<Loads> {
         _ if load.contains("drawn")? => return load_source(load).map(Loads::Drawn),
         _ => return load_source(load).map(Loads::Given),
     };
-    loads.map_err(|e| errors::raise(py, e))
+    loads.map_err(raise)
 }
 
 fn failures_from(failures: &Bound<'_, PyMapping>) -> PyResult<Failures> {
-    let py = failures.py();
     let kinds: Vec<String> = failures.get_item("kinds")?.extract()?;
-    let kinds: Result<Vec<_>, Error> = kinds.iter().map(|kind| FailureKind::parse(kind)).collect();
+    let kind =
+        |name| choose(FailureKind::VARIANTS, "failures.kinds", name, "cannot fail; choose from");
+    let kinds: Result<Vec<_>, Error> = kinds.iter().map(|name| kind(name)).collect();
     Ok(Failures {
         mtbf: seconds(failures, "mtbf_s")?,
         mttr: seconds(failures, "mttr_s")?,
-        kinds: kinds.map_err(|e| errors::raise(py, e))?,
+        kinds: kinds.map_err(raise)?,
         spare_majority: failures.get_item("spare_majority")?.extract()?,
         seed: failures.get_item("seed")?.extract()?,
     })
@@ -336,7 +326,6 @@ fn maybe_given(arguments: &Bound<'_, PyAny>) -> PyResult<Option<Who>> {
 
 /// Reads `(seconds, action, arguments)`; `hustings.simulation` has checked it.
 fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
-    let py = step.py();
     let (at, name, arguments): (f64, String, Bound<'_, PyAny>) = step.extract()?;
     let one = || arguments.get_item(0)?.extract::<String>().map(who);
     let maybe =
@@ -359,8 +348,8 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         }
         "cut" => Action::Link(maybe(0)?, maybe(1)?, LinkFault { cut: true, ..none }),
         "delay" => {
-            let delay = duration(py, "delay", number(2)?)?;
-            let jitter = duration(py, "jitter", number(3)?)?;
+            let delay = duration("delay", number(2)?)?;
+            let jitter = duration("jitter", number(3)?)?;
             Action::Link(maybe(0)?, maybe(1)?, LinkFault { delay, jitter, ..none })
         }
         "drop" => Action::Link(maybe(0)?, maybe(1)?, LinkFault { drop_ratio: number(2)?, ..none }),
@@ -372,15 +361,15 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         "rot" => Action::Rot(one()?),
         "full" => Action::Full(one()?),
         "sync_error" => Action::SyncError(one()?),
-        "slow_disk" => Action::SlowDisk(one()?, duration(py, "slow_disk", number(1)?)?),
+        "slow_disk" => Action::SlowDisk(one()?, duration("slow_disk", number(1)?)?),
         "hung_disk" => Action::HungDisk(one()?),
-        "rollback" => Action::Rollback(one()?, duration(py, "rollback", number(1)?)?),
-        "suspend" => Action::Suspend(duration(py, "suspend", number(0)?)?),
+        "rollback" => Action::Rollback(one()?, duration("rollback", number(1)?)?),
+        "suspend" => Action::Suspend(duration("suspend", number(0)?)?),
         "heal" => Action::Heal,
         other => {
             let error = Error::config("script", format!("{other:?} is no action"));
-            return Err(errors::raise(py, error));
+            return Err(raise(error));
         }
     };
-    Ok(Step { at: duration(py, "script", at)?, action })
+    Ok(Step { at: duration("script", at)?, action })
 }

@@ -1,12 +1,12 @@
 //! The items of a generator task for Python: iterated by threads and coroutines.
 
-use super::client::{CANCEL_TIMEOUT, Home};
+use super::client::Home;
+use super::errors::raise;
 use super::future::Future;
+use super::outcome;
 use super::runtime::{Resident, parse_timeout, process, wait_sliced};
-use super::{errors, outcome};
 use hustings_core::error::Error;
 use hustings_node::client::{Item, Reader};
-use hustings_node::platform::spawn_on;
 use pyo3::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,8 +20,8 @@ pub(super) struct ItemReader {
 }
 
 impl ItemReader {
-    fn check(&self, py: Python<'_>) -> PyResult<()> {
-        self.reader.check(py, "client and its streams")
+    fn check(&self) -> PyResult<()> {
+        self.reader.check("client and its streams")
     }
 }
 
@@ -29,25 +29,25 @@ impl ItemReader {
 impl ItemReader {
     #[new]
     fn new(py: Python<'_>, future: &Future) -> PyResult<Self> {
-        future.check(py)?;
+        future.check()?;
         let (home, handle) = (future.home(), future.shared_handle());
         let process = process(py)?;
         let _inside = process.handle().enter();
-        let reader = home.client.read(handle).map_err(|error| errors::raise(py, error))?;
+        let reader = home.client.read(handle).map_err(raise)?;
         Ok(ItemReader { reader: Resident::new(reader), home, attempt: AtomicU32::new(0) })
     }
 
     /// The next item, in a tuple; `None` after the last one.
     #[pyo3(signature = (timeout=None))]
     fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<(Py<PyAny>,)>> {
-        self.check(py)?;
-        let timeout = parse_timeout(py, "timeout", timeout)?;
+        self.check()?;
+        let timeout = parse_timeout("timeout", timeout)?;
         let Some(taken) = wait_sliced(py, timeout, |at_most| self.reader.take(at_most))? else {
             let what = format!("the next item of task {}", self.reader.handle().task());
             let waited = timeout.unwrap_or_default();
-            return Err(errors::raise(py, Error::WaitTimeout { what, waited }));
+            return Err(raise(Error::WaitTimeout { what, waited }));
         };
-        let Some(Item { value, attempt }) = taken.map_err(|error| errors::raise(py, error))? else {
+        let Some(Item { value, attempt }) = taken.map_err(raise)? else {
             return Ok(None);
         };
         self.attempt.store(attempt, Ordering::Relaxed);
@@ -56,7 +56,7 @@ impl ItemReader {
 
     /// For coroutines: an awaitable that is done when `next` would not block.
     fn ready<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.check(py)?;
+        self.check()?;
         let ready = self.reader.ready();
         let wait = async move {
             ready.await;
@@ -67,16 +67,12 @@ impl ItemReader {
 
     /// Stops reading. If the task has no outcome yet, cancels and kills it, without waiting for that.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
-        self.check(py)?;
+        self.check()?;
         self.reader.close();
         let handle = self.reader.handle();
         // After `shutdown`, there is no connection to the cluster.
-        let Ok(process) = process(py) else { return Ok(()) };
-        if handle.settled().is_none() {
-            let (home, id) = (self.home.clone(), handle.id());
-            let cancel =
-                async move { home.client.cancel(&[id], true, CANCEL_TIMEOUT).await.map(drop) };
-            drop(spawn_on(process.handle(), cancel));
+        if process(py).is_ok() && handle.settled().is_none() {
+            self.home.backend.cancel_future(handle, true, false)?;
         }
         Ok(())
     }

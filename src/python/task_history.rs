@@ -1,7 +1,7 @@
 //! Converts histories of tasks between Python dicts and native rows, and checks them.
 
 use super::errors;
-use hustings_core::error::Error;
+use super::records::{Dict, dict};
 use hustings_sim::diary::TaskRow;
 use hustings_sim::total_queue::{Flaw, Kind, Row, Verdict, judge};
 use pyo3::prelude::*;
@@ -17,17 +17,17 @@ pub(super) fn check_history<'py>(
     py: Python<'py>,
     rows: &Bound<'py, PyAny>,
     whole: bool,
-) -> PyResult<Bound<'py, PyDict>> {
+) -> PyResult<Dict<'py>> {
     let mut read = Vec::new();
     for row in rows.try_iter()? {
         if read.len() == MAX_ROWS {
             let problem = format!("more than {MAX_ROWS}; check it in parts, by task");
-            return Err(errors::raise(py, Error::config("rows", problem)));
+            return Err(errors::config("rows", problem));
         }
         let row = row?;
         let row = row.cast::<PyMapping>().map_err(|_| {
             let problem = format!("row {} is no mapping", read.len());
-            errors::raise(py, Error::config("rows", problem))
+            errors::config("rows", problem)
         })?;
         read.push(row_from(row, read.len())?);
     }
@@ -36,10 +36,8 @@ pub(super) fn check_history<'py>(
 }
 
 fn row_from(row: &Bound<'_, PyMapping>, number: usize) -> PyResult<Row<String, String>> {
-    let py = row.py();
-    let wrong = |field: &str, problem: String| {
-        errors::raise(py, Error::config(format!("rows[{number}].{field}"), problem))
-    };
+    let wrong =
+        |field: &str, problem: String| errors::config(format!("rows[{number}].{field}"), problem);
     let get = |field: &str| row.get_item(field).ok().filter(|value| !value.is_none());
     let text = |field: &str| -> PyResult<Option<String>> {
         let Some(value) = get(field) else { return Ok(None) };
@@ -54,7 +52,7 @@ fn row_from(row: &Bound<'_, PyMapping>, number: usize) -> PyResult<Row<String, S
         })
     };
     let name = text("kind")?.ok_or_else(|| wrong("kind", "it is missing".into()))?;
-    let kind = Kind::parse(&name).ok_or_else(|| wrong("kind", format!("{name:?} is none")))?;
+    let kind = name.parse::<Kind>().map_err(|_| wrong("kind", format!("{name:?} is none")))?;
     let (client, node) = (text("client")?, text("node")?);
     let is_client = client.is_some();
     let who = client.or(node).ok_or_else(|| wrong("node", "give node or client".into()))?;
@@ -70,10 +68,10 @@ fn row_from(row: &Bound<'_, PyMapping>, number: usize) -> PyResult<Row<String, S
 }
 
 /// A row as a dict; absent fields are left out.
-pub(super) fn task_row_dict<'py>(py: Python<'py>, row: &TaskRow) -> PyResult<Bound<'py, PyDict>> {
+pub(super) fn task_row_dict<'py>(py: Python<'py>, row: &TaskRow) -> PyResult<Dict<'py>> {
     let dict = PyDict::new(py);
     dict.set_item("at_us", row.at_us)?;
-    dict.set_item("kind", row.kind.as_str())?;
+    dict.set_item("kind", row.kind.into_str())?;
     dict.set_item("task", row.task.to_string())?;
     dict.set_item(if row.client { "client" } else { "node" }, &*row.who)?;
     if row.token != 0 {
@@ -86,20 +84,15 @@ pub(super) fn task_row_dict<'py>(py: Python<'py>, row: &TaskRow) -> PyResult<Bou
 }
 
 /// The result of a check as a dict: counts, and for each flaw its tasks with a description.
-pub(super) fn verdict_dict<'py>(
-    py: Python<'py>,
-    verdict: &Verdict,
-) -> PyResult<Bound<'py, PyDict>> {
-    let dict = PyDict::new(py);
-    dict.set_item("submitted", verdict.submitted)?;
-    dict.set_item("accepted", verdict.accepted)?;
-    dict.set_item("outcomes", verdict.outcomes)?;
-    dict.set_item("attempts", verdict.attempts)?;
+pub(super) fn verdict_dict<'py>(py: Python<'py>, verdict: &Verdict) -> PyResult<Dict<'py>> {
+    let dict = dict!(py, verdict => {
+        submitted, accepted, outcomes, attempts,
+    });
     for flaw in [Flaw::Lost, Flaw::Double, Flaw::Invented, Flaw::Contradicting] {
         let found = verdict.findings.iter().filter(|finding| finding.flaw == flaw);
         let found: Vec<(&str, &str)> =
             found.map(|finding| (&*finding.task, &*finding.problem)).collect();
-        dict.set_item(flaw.as_str(), found)?;
+        dict.set_item(flaw.into_str(), found)?;
     }
     Ok(dict)
 }

@@ -1,15 +1,15 @@
 //! Tasks with their histories, which are converted only if a script looks at them.
 
-use super::records::{explanation_dict, task_dict};
+use super::records::{Dict, Json, explanation_dict};
+use hustings_node::client::json;
 use hustings_node::client::messages::{ListTasksResponse, TaskInfo};
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 
 /// The latest tasks of a cluster at one moment.
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct TaskList(pub ListTasksResponse);
 
-type Row<'py> = (Bound<'py, PyDict>, Option<Bound<'py, PyDict>>);
+type Row<'py> = (Json, Option<Dict<'py>>);
 
 #[pymethods]
 impl TaskList {
@@ -23,7 +23,7 @@ impl TaskList {
     fn rows<'py>(&self, py: Python<'py>) -> PyResult<Vec<Row<'py>>> {
         let row = |task: &TaskInfo| {
             let explanation = task.explanation.as_ref().map(|told| explanation_dict(py, told));
-            Ok((task_dict(py, task)?, explanation.transpose()?))
+            Ok((Json(json::task(task)), explanation.transpose()?))
         };
         self.0.tasks.iter().map(row).collect()
     }

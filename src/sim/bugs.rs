@@ -6,8 +6,9 @@
 use crate::world::{SimVoter, World};
 use futures::FutureExt;
 use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
-use hustings_core::error::{Error, Result};
+use hustings_core::error::Result;
 use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::names::choose;
 use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{
@@ -22,8 +23,10 @@ use hustings_core::values::ValueCommand;
 use hustings_node::net::raft_transport::{HeartbeatReply, Reply};
 use hustings_node::storage::Stores;
 use std::sync::Arc;
+use strum::VariantArray;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Bug {
     /// A voter restarts without its last vote, and votes again in the same term.
     VoteNotPersisted,
@@ -137,92 +140,34 @@ pub enum Bug {
 }
 
 /// Bugs of elections and of the log, with the names for tests and scripts.
-pub const BUGS: &[(&str, Bug)] = &[
-    ("vote_not_persisted", Bug::VoteNotPersisted),
-    ("two_votes_in_a_term", Bug::TwoVotesInATerm),
-    ("score_beats_log", Bug::ScoreBeatsLog),
-    ("silence_is_consent", Bug::SilenceIsConsent),
-    ("id_reused_after_loss", Bug::IdReusedAfterLoss),
-    ("dispatch_on_server_state", Bug::DispatchOnServerState),
-    ("lease_on_wall_clock", Bug::LeaseOnWallClock),
-    ("ack_before_commit", Bug::AckBeforeCommit),
-    ("stale_read", Bug::StaleRead),
-    ("poll_ignored", Bug::PollIgnored),
-    ("address_not_learned", Bug::AddressNotLearned),
-    ("higher_term_ignored", Bug::HigherTermIgnored),
-];
+pub const BUGS: &[Bug] = between(Bug::VoteNotPersisted, Bug::HigherTermIgnored);
 
 /// Bugs of leaderships, for simulations whose scripts ask for them.
-pub const LEADERSHIP_BUGS: &[(&str, Bug)] =
-    &[("silence_renews", Bug::SilenceRenews), ("lease_clock_stops", Bug::LeaseClockStops)];
+pub const LEADERSHIP_BUGS: &[Bug] = between(Bug::SilenceRenews, Bug::LeaseClockStops);
 
 /// Bugs of tasks and disks, for simulations that have some.
-pub const TASK_BUGS: &[(&str, Bug)] = &[
-    ("sync_forgets", Bug::SyncForgets),
-    ("torn_tail_accepted", Bug::TornTailAccepted),
-    ("token_ignored", Bug::TokenIgnored),
-    ("dedupe_by_id", Bug::DedupeById),
-    ("late_answer_taken", Bug::LateAnswerTaken),
-    ("steal_without_log", Bug::StealWithoutLog),
-    ("outcome_forgotten", Bug::OutcomeForgotten),
-    ("run_twice", Bug::RunTwice),
-    ("missed_run_forgotten", Bug::MissedRunForgotten),
-    ("inputs_ignored", Bug::InputsIgnored),
-    ("failed_input_ignored", Bug::FailedInputIgnored),
-];
+pub const TASK_BUGS: &[Bug] = between(Bug::SyncForgets, Bug::FailedInputIgnored);
 
 /// Bugs of recoveries and of sick machines, for simulations with these faults.
-pub const RECOVERY_BUGS: &[(&str, Bug)] = &[
-    ("older_log_continued", Bug::OlderLogContinued),
-    ("rollback_ignored", Bug::RollbackIgnored),
-    ("hung_disk_ignored", Bug::HungDiskIgnored),
-    ("suspend_not_counted", Bug::SuspendNotCounted),
-];
+pub const RECOVERY_BUGS: &[Bug] = between(Bug::OlderLogContinued, Bug::SuspendNotCounted);
 
 /// Bugs of large values, for simulations that have some.
-pub const VALUE_BUGS: &[(&str, Bug)] = &[
-    ("copy_not_awaited", Bug::CopyNotAwaited),
-    ("copy_dropped_early", Bug::CopyDroppedEarly),
-    ("repair_skipped", Bug::RepairSkipped),
-    ("copy_leaked", Bug::CopyLeaked),
-    ("store_unbounded", Bug::StoreUnbounded),
-    ("dropped_unread", Bug::DroppedUnread),
-    ("bundle_dropped", Bug::BundleDropped),
-];
+pub const VALUE_BUGS: &[Bug] = between(Bug::CopyNotAwaited, Bug::BundleDropped);
 
 /// Bugs that only the simulation of many hours can show.
-pub(crate) const HOURS_BUGS: &[(&str, Bug)] = &[
-    ("limit_ignored", Bug::LimitIgnored),
-    ("shared_crash_counts", Bug::SharedCrashCounts),
-    ("failed_start_counts", Bug::FailedStartCounts),
-    ("limit_reordered", Bug::LimitReordered),
-    ("replaced_not_awaited", Bug::ReplacedNotAwaited),
-    ("cache_ignored", Bug::CacheIgnored),
-    ("arguments_not_keyed", Bug::ArgumentsNotKeyed),
-    ("unread_expires", Bug::UnreadExpires),
-    ("resume_forgotten", Bug::ResumeForgotten),
-    ("time_left_ignored", Bug::TimeLeftIgnored),
-    ("retried_on_same_node", Bug::RetriedOnSameNode),
-    ("child_not_journaled", Bug::ChildNotJournaled),
-    ("sleep_shortened", Bug::SleepShortened),
-    ("early_signal_lost", Bug::EarlySignalLost),
-    ("signal_overtakes", Bug::SignalOvertakes),
-    ("round_loses_signals", Bug::RoundLosesSignals),
-    ("late_step_dropped", Bug::LateStepDropped),
-];
+pub(crate) const HOURS_BUGS: &[Bug] = between(Bug::LimitIgnored, Bug::LateStepDropped);
 
 /// How late a run is that [`Bug::MissedRunForgotten`] forgets.
 const MISSED_MS: u64 = 300;
 
+const fn between(first: Bug, last: Bug) -> &'static [Bug] {
+    Bug::VARIANTS.split_at(last as usize + 1).0.split_at(first as usize).1
+}
+
 impl Bug {
     pub fn parse(name: &str) -> Result<Self> {
-        let all = || [BUGS, TASK_BUGS, VALUE_BUGS, HOURS_BUGS, RECOVERY_BUGS].into_iter().flatten();
-        let found = all().find(|(known, _)| *known == name);
-        found.map(|(_, bug)| *bug).ok_or_else(|| {
-            let names: Vec<&str> = all().map(|(name, _)| *name).collect();
-            let problem = format!("{name:?} is no planted bug; choose one of {}", names.join(", "));
-            Error::config("bug", problem)
-        })
+        let all = [BUGS, TASK_BUGS, VALUE_BUGS, HOURS_BUGS, RECOVERY_BUGS].concat();
+        choose(&all, "bug", name, "is no planted bug; choose one of")
     }
 }
 

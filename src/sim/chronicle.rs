@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Why a period of leadership began.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Cause {
     /// The cluster had no leader before.
     Founding,
@@ -20,17 +21,6 @@ pub enum Cause {
     Failover,
     /// The previous leader had no fault, so its replacement is unexplained.
     Needless,
-}
-
-impl Cause {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Cause::Founding => "founding",
-            Cause::Handover => "handover",
-            Cause::Failover => "failover",
-            Cause::Needless => "needless",
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -2,13 +2,13 @@
 
 use crate::loads::{exponential, unit};
 use crate::script::{Action, Director, Who};
-use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use hustings_core::record::{Cause, Record};
 use hustings_core::rng::SeededRng;
 use hustings_node::net::faults::LinkFault;
 use std::sync::Arc;
 use std::time::Duration;
+use strum::VariantArray;
 
 /// The most that a failure of the kind `delay` adds to a message, one way.
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_millis(500);
@@ -27,7 +27,8 @@ pub struct Failures {
     pub seed: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum FailureKind {
     /// The process dies and is restarted.
     Kill,
@@ -76,41 +77,8 @@ impl FailureKind {
     }
 }
 
-/// The kinds with their names in scripts.
-pub const FAILURE_KINDS: &[(&str, FailureKind)] = &[
-    ("kill", FailureKind::Kill),
-    ("freeze", FailureKind::Freeze),
-    ("partition", FailureKind::Partition),
-    ("one_way", FailureKind::OneWay),
-    ("loss", FailureKind::Loss),
-    ("delay", FailureKind::Delay),
-    ("clock", FailureKind::Clock),
-    ("handover", FailureKind::Handover),
-    ("power_cut", FailureKind::PowerCut),
-    ("torn", FailureKind::Torn),
-    ("rot", FailureKind::Rot),
-    ("full", FailureKind::Full),
-    ("sync_error", FailureKind::SyncError),
-    ("slow_disk", FailureKind::SlowDisk),
-    ("move", FailureKind::Move),
-    ("suspend", FailureKind::Suspend),
-    ("hung_disk", FailureKind::HungDisk),
-    ("rollback", FailureKind::Rollback),
-];
-
 /// Only one in this many power cuts and suspends happens, because each stops all voters.
 const POWER_CUT_ONE_IN: usize = 4;
-
-impl FailureKind {
-    pub fn parse(name: &str) -> Result<Self> {
-        let found = FAILURE_KINDS.iter().find(|(known, _)| *known == name);
-        found.map(|(_, kind)| *kind).ok_or_else(|| {
-            let names: Vec<&str> = FAILURE_KINDS.iter().map(|(name, _)| *name).collect();
-            let problem = format!("{name:?} cannot fail; choose from {}", names.join(", "));
-            Error::config("failures.kinds", problem)
-        })
-    }
-}
 
 impl Director {
     /// Lets one node fail again and again until `until`.

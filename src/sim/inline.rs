@@ -14,7 +14,7 @@ use hustings_core::registry::Registry;
 use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explanation::{Explanation, explain};
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome, Released};
+use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome};
 use hustings_core::testing::{Notice, TestCluster};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
 use hustings_core::{MonotonicTime, proto as pb};
@@ -100,20 +100,9 @@ impl InlineCluster {
     }
 
     /// Handles a request to follow or acknowledge tasks.
-    pub fn subscribe(&mut self, session: SessionId, wishes: pb::OutcomesRequest) {
-        let ids = |list: &[Bytes]| list.iter().filter_map(|id| TaskId::from_bytes(id)).collect();
-        let (follow, read): (Vec<_>, Vec<_>) = (ids(&wishes.follow), ids(&wishes.acknowledge));
-        if !follow.is_empty() {
-            self.tell(Event::FromClient { session, message: FromClient::Follow(follow) });
-        }
-        if !read.is_empty() {
-            self.tell(Event::FromClient { session, message: FromClient::Acknowledge(read) });
-        }
-        if !wishes.received.is_empty() {
-            let released =
-                Box::new(Released { received: ids(&wishes.received), ..Released::default() });
-            self.tell(Event::FromClient { session, message: FromClient::Release(released) });
-        }
+    pub fn subscribe(&mut self, wishes: pb::OutcomesRequest) {
+        let Ok((session, messages)) = intake::subscriptions(&wishes) else { return };
+        messages.into_iter().for_each(|message| self.tell(Event::FromClient { session, message }));
     }
 
     /// Takes the messages for the client since the last call.

@@ -10,6 +10,7 @@
 //! seeded, all waiting uses virtual time, and there is only one thread. gRPC, Python and the work of the tasks are not
 //! simulated.
 
+mod agenda;
 mod audit;
 pub mod bugs;
 pub mod chronicle;

@@ -8,9 +8,10 @@ use hustings_core::load::Load;
 use hustings_core::rng::SeededRng;
 use hustings_node::clock::START;
 use hustings_node::load::LoadSource;
+use hustings_node::platform::lock;
 use hustings_node::platform::random::random_jitter;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -189,7 +190,7 @@ pub(super) async fn measure(
     post: SimVoter,
 ) {
     let SimVoter { clock, consensus, founding, life, .. } = post;
-    let lock = || loads.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || lock(&loads);
     let skipped = match *lock() {
         Loads::Drawn(_) => {
             Duration::from_secs(config.score.seed % DRAWN_S * DRAWN_STEP_S % DRAWN_S)

@@ -4,8 +4,9 @@
 use crate::world::World;
 use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
 use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_node::platform::lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Messages that one run records. Further ones are left out.
@@ -17,7 +18,8 @@ const MAX_LOGS: usize = 100_000;
 const LOG_TAIL: usize = 40;
 
 /// What became of a message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Fate {
     /// Still on its way when the run ended.
     #[default]
@@ -27,17 +29,6 @@ pub enum Fate {
     Lost,
     /// Its sender or its receiver had stopped waiting for it.
     Unheard,
-}
-
-impl Fate {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Fate::Travelling => "travelling",
-            Fate::Arrived => "arrived",
-            Fate::Lost => "lost",
-            Fate::Unheard => "unheard",
-        }
-    }
 }
 
 /// The kind of a message and its content, as far as it matters for an election.
@@ -105,6 +96,7 @@ struct Kept {
 pub struct Recorder {
     /// From when until when, in order and without overlaps. Empty: nothing is recorded.
     spans: Vec<(Duration, Duration)>,
+    /// Vectors of plain values are valid even after a panic.
     kept: Mutex<Kept>,
 }
 
@@ -122,13 +114,8 @@ impl Recorder {
         next.checked_sub(1).and_then(|last| self.spans.get(last)).is_some_and(|span| at < span.1)
     }
 
-    // Vectors of plain values are valid even after a panic.
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn take(&self) -> (Vec<Message>, Vec<Wait>, Vec<LogTail>) {
-        let kept = std::mem::take(&mut *self.kept());
+        let kept = std::mem::take(&mut *lock(&self.kept));
         (kept.messages, kept.waits, kept.logs)
     }
 }
@@ -144,7 +131,7 @@ impl Slip {
 
     fn close(&mut self, fate: Fate) {
         let Some((world, place)) = self.0.take() else { return };
-        let mut kept = world.recorder.kept();
+        let mut kept = lock(&world.recorder.kept);
         // Nothing is there any more after the end of the run.
         if let Some(message) = kept.messages.get_mut(place) {
             (message.ended, message.fate) = (world.elapsed(), fate);
@@ -170,7 +157,7 @@ impl World {
         }
         self.note_logs();
         let (from, to) = (self.name_of(from), self.name_of(to));
-        let mut kept = self.recorder.kept();
+        let mut kept = lock(&self.recorder.kept);
         if kept.messages.len() >= MAX_MESSAGES {
             return Slip::default();
         }
@@ -186,7 +173,7 @@ impl World {
         }
         for (node, post) in self.posts() {
             let (entries, commit) = (post.stores.log.tail(LOG_TAIL), post.consensus.applied().1);
-            let kept = &mut *self.recorder.kept();
+            let kept = &mut *lock(&self.recorder.kept);
             let latest = kept.latest.get(&node).and_then(|place| kept.logs.get(*place));
             let is_same = latest.is_some_and(|old| old.entries == entries && old.commit == commit);
             if !is_same && kept.logs.len() < MAX_LOGS {
@@ -206,7 +193,7 @@ impl World {
             return;
         };
         let (at, node) = (self.elapsed(), self.name_of(node));
-        let mut kept = self.recorder.kept();
+        let mut kept = lock(&self.recorder.kept);
         if kept.waits.len() < MAX_WAITS {
             kept.waits.push(Wait { at, node, patience });
         }

@@ -26,7 +26,7 @@ use hustings_node::storage::raft_types::{EncodedBatch, Voter};
 use hustings_node::storage::{Storage, Stores};
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use xxhash_rust::xxh3::xxh3_64;
@@ -260,7 +260,7 @@ impl Nodes {
     }
 
     fn next_life(&self) -> u64 {
-        let mut lives = self.lives.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lives = lock(&self.lives);
         *lives += 1;
         *lives
     }

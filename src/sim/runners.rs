@@ -8,10 +8,11 @@ use crate::world::{Incarnation, World};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Assignment, Ended};
 use hustings_core::state::command::{Function, Report};
+use hustings_node::platform::lock;
 use hustings_node::platform::spawn;
 use hustings_node::runner::executor::TaskExecutor;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -26,6 +27,7 @@ pub(crate) struct Runners {
     life: Arc<Incarnation>,
     work: Work,
     ends: UnboundedSender<Ended>,
+    /// A map of plain values is consistent even after a panic.
     busy: Arc<Mutex<Busy>>,
 }
 
@@ -39,11 +41,6 @@ impl Runners {
         ends: UnboundedSender<Ended>,
     ) -> Self {
         Runners { world, node, name, life, work, ends, busy: Arc::default() }
-    }
-
-    // A map of plain values is consistent even after a panic.
-    fn busy(&self) -> MutexGuard<'_, Busy> {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -61,7 +58,7 @@ impl Runners {
             self.world.note(Fact::Value(ValueFact::OtherBundle { task }));
         }
         let killed = Arc::new(Notify::new());
-        self.busy().insert((task, token), killed.clone());
+        lock(&self.busy).insert((task, token), killed.clone());
         let (world, node, name) = (self.world.clone(), self.node, self.name.clone());
         world.note(Fact::Task(TaskFact::Began { node, task, token }));
         world.tell(Kind::Started, task, &name, Some(token));
@@ -77,7 +74,7 @@ impl Runners {
             if !life.awake().await {
                 return;
             }
-            busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&(task, token));
+            lock(&busy).remove(&(task, token));
             let done = matches!(report, Report::Value(_));
             world.note(Fact::Task(TaskFact::Ended { task, token, done }));
             world.tell(Kind::Ended, task, &name, Some(token));
@@ -93,7 +90,7 @@ impl TaskExecutor for Runners {
     }
 
     fn kill(&self, task: TaskId, token: FencingToken) {
-        if let Some(killed) = self.busy().get(&(task, token)) {
+        if let Some(killed) = lock(&self.busy).get(&(task, token)) {
             killed.notify_one();
         }
     }

@@ -30,8 +30,12 @@ const SCHEDULES: &[Wanted] = &[
     ("minutes", Err("* * * * *"), CatchUp::Once, Overlap::Skip),
 ];
 
-fn schedule((name, pace, catch_up, overlap): &Wanted) -> Schedule {
-    let function = FunctionRef { name: "work".to_owned(), hash: FunctionHash(0) };
+fn schedule(wanted: &Wanted) -> Schedule {
+    schedule_of(FunctionRef { name: "work".to_owned(), hash: FunctionHash(0) }, wanted)
+}
+
+pub(crate) fn schedule_of(function: FunctionRef, wanted: &Wanted) -> Schedule {
+    let (name, pace, catch_up, overlap) = wanted;
     let task = TaskSpec::new(TaskId(1), SessionId::default(), function);
     let pace = match pace {
         Ok(every) => Pace::Every(*every),

@@ -28,7 +28,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
 /// The kind of a row; see the table above.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::EnumString,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Kind {
     Submitted,
     Accepted,
@@ -38,27 +41,6 @@ pub enum Kind {
     Ended,
     Outcome,
     Cancelled,
-}
-
-pub(crate) const KINDS: &[(&str, Kind)] = &[
-    ("submitted", Kind::Submitted),
-    ("accepted", Kind::Accepted),
-    ("refused", Kind::Refused),
-    ("unknown", Kind::Unknown),
-    ("started", Kind::Started),
-    ("ended", Kind::Ended),
-    ("outcome", Kind::Outcome),
-    ("cancelled", Kind::Cancelled),
-];
-
-impl Kind {
-    pub fn parse(name: &str) -> Option<Self> {
-        KINDS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
-    }
-
-    pub fn as_str(self) -> &'static str {
-        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
-    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -78,7 +60,8 @@ pub struct Row<Task, Who> {
 }
 
 /// An error in a history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Flaw {
     /// An accepted task never finished.
     Lost,
@@ -89,17 +72,6 @@ pub enum Flaw {
     Invented,
     /// A task has two different outcomes.
     Contradicting,
-}
-
-impl Flaw {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Flaw::Lost => "lost",
-            Flaw::Double => "double",
-            Flaw::Invented => "invented",
-            Flaw::Contradicting => "contradicting",
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -130,6 +102,7 @@ impl Verdict {
     }
 }
 
+#[derive(Default)]
 struct Seen<'r, Who> {
     submitted: bool,
     accepted: Option<u64>,
@@ -144,26 +117,10 @@ struct Seen<'r, Who> {
     uncancelled: bool,
 }
 
-impl<Who> Default for Seen<'_, Who> {
-    fn default() -> Self {
-        Seen {
-            submitted: false,
-            accepted: None,
-            cancelled: false,
-            starts: BTreeMap::new(),
-            begun: 0,
-            outcomes: BTreeSet::new(),
-            early: None,
-            unstarted: None,
-            uncancelled: false,
-        }
-    }
-}
-
 impl<'r, Who: Ord> Seen<'r, Who> {
     fn take<Task>(&mut self, row: &'r Row<Task, Who>) {
         if !self.submitted && !matches!(row.kind, Kind::Submitted | Kind::Cancelled) {
-            self.early.get_or_insert(row.kind.as_str());
+            self.early.get_or_insert(row.kind.into_str());
         }
         match row.kind {
             Kind::Submitted => self.submitted = true,
@@ -220,7 +177,7 @@ pub fn judge<'r, Task, Who>(
 ) -> Verdict
 where
     Task: Ord + Display + 'r,
-    Who: Ord + 'r,
+    Who: Default + Ord + 'r,
 {
     let mut tasks: BTreeMap<&Task, Seen<'r, Who>> = BTreeMap::new();
     for row in rows {
@@ -243,7 +200,7 @@ where
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.flaw.as_str(), self.task, self.problem)
+        write!(f, "{} {}: {}", self.flaw.into_str(), self.task, self.problem)
     }
 }
 
@@ -255,7 +212,7 @@ mod tests {
     fn check(history: &str, whole: bool, expected: &[Flaw]) {
         let row = |(n, line): (usize, &str)| {
             let mut parts = line.split_whitespace();
-            let kind = Kind::parse(parts.next().unwrap()).unwrap();
+            let kind = parts.next().unwrap().parse::<Kind>().unwrap();
             let who = parts.next().unwrap().to_owned();
             let rest: Vec<&str> = parts.collect();
             let token = rest.first().and_then(|t| t.parse().ok()).unwrap_or(0);

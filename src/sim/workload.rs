@@ -9,6 +9,7 @@ use hustings_core::election::RaftRole;
 use hustings_core::ids::{LogIndex, NodeId, TaskId};
 use hustings_core::state::command::{Batch, Command};
 use hustings_node::net::faults::LinkFault;
+use hustings_node::platform::lock;
 use hustings_node::platform::random::random_range;
 use hustings_node::platform::spawn;
 use hustings_node::raft::View;
@@ -17,7 +18,7 @@ use openraft::EntryPayload;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long a client waits for one answer.
@@ -41,6 +42,7 @@ pub(crate) struct Ledger {
     acknowledged: AtomicU64,
     known: AtomicU64,
     last_term: AtomicU64,
+    /// A vector of plain values is consistent even after a panic.
     told: Mutex<Vec<(Duration, LogIndex)>>,
 }
 
@@ -68,18 +70,13 @@ impl Ledger {
 
     /// Time and index of the acknowledged writes.
     pub(super) fn take_told(&self) -> Vec<(Duration, LogIndex)> {
-        std::mem::take(&mut *self.told())
-    }
-
-    // A vector of plain values is consistent even after a panic.
-    fn told(&self) -> MutexGuard<'_, Vec<(Duration, LogIndex)>> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut *lock(&self.told))
     }
 
     fn acknowledge(&self, world: &World, index: LogIndex, content: u64, term: u64) {
         self.acknowledged.fetch_add(1, SeqCst);
         self.known.fetch_max(index, SeqCst);
-        let mut told = self.told();
+        let mut told = lock(&self.told);
         if told.len() < MAX_TOLD {
             told.push((world.elapsed(), index));
         }

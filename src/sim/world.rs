@@ -1,5 +1,6 @@
 //! The simulated world: its nodes, time, links and observations.
 
+// Maps and vectors of plain values are consistent even after a panic, which ends the run anyway.
 use crate::bugs::Bug;
 use crate::chronicle::{Cause, Chronicle, LeadershipPeriod};
 use crate::diary::Diary;
@@ -21,6 +22,7 @@ use hustings_node::blobs::local::Medium;
 use hustings_node::clock::{Clock, START};
 use hustings_node::membership::founding::FoundingState;
 use hustings_node::net::faults::FaultTable;
+use hustings_node::platform::lock;
 use hustings_node::platform::random::random_range;
 use hustings_node::raft::Consensus;
 use hustings_node::storage::raft_types::Entry;
@@ -29,7 +31,7 @@ use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -191,11 +193,6 @@ pub struct World {
 
 fn draw((least, most): (Duration, Duration)) -> Duration {
     Duration::from_micros(random_range(least.as_micros() as u64..=most.as_micros() as u64))
-}
-
-// Maps and vectors of plain values are consistent even after a panic, which ends the run anyway.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl World {

@@ -331,7 +331,7 @@ impl Group {
         let mut story = String::new();
         for (node, at, r) in self.records.lock().unwrap().iter() {
             if r.kind != RecordKind::Scored {
-                let (kind, by) = (r.kind.as_str(), node.0);
+                let (kind, by) = (r.kind.into_str(), node.0);
                 let about = format!("t{} n{} rank {} {}", r.term, r.subject.0, r.rank, r.detail);
                 story += &format!("{:>8} n{by} {kind} {about}\n", at % 100_000_000);
             }

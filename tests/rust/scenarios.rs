@@ -289,7 +289,7 @@ impl World {
             RecordKind::HandoverStarted => format!("to n{}: {}", record.subject.0, record.detail),
             _ => format!("n{} term {}", record.subject.0, record.term),
         };
-        let line = format!("  {at:>5} n{} {} {about}", id.0, record.kind.as_str());
+        let line = format!("  {at:>5} n{} {} {about}", id.0, record.kind.into_str());
         writeln!(self.told, "{}", line.trim_end()).unwrap();
     }
 }

@@ -42,7 +42,8 @@ fn leaderships_never_overlap_whatever_fails() {
 
 #[test]
 fn every_bug_planted_in_leaderships_is_seen() {
-    for (name, bug) in LEADERSHIP_BUGS {
+    for bug in LEADERSHIP_BUGS {
+        let name = bug.into_str();
         let is_seen = |seed| {
             let run = simulate(hunt(seed, Some(*bug))).unwrap();
             run.violations.iter().any(|violation| violation.promise == "G22")

@@ -53,7 +53,8 @@ fn after_these_faults_the_cluster_leads_and_every_future_settles() {
 
 #[test]
 fn every_bug_planted_among_recoveries_is_seen() {
-    for (name, bug) in RECOVERY_BUGS {
+    for bug in RECOVERY_BUGS {
+        let name = bug.into_str();
         let found = (0..50).find_map(|seed| {
             let spec = Spec { bug: Some(*bug), stop_at_violation: true, ..faults_for(*bug, seed) };
             simulate(spec).unwrap().violations.into_iter().next().map(|found| (seed, found))

@@ -3,9 +3,10 @@
 use crate::simulation::{self, distinct, secs};
 use hustings_core::config::Placement;
 use hustings_sim::bugs::{Bug, TASK_BUGS};
-use hustings_sim::failures::{FAILURE_KINDS, FailureKind};
+use hustings_sim::failures::FailureKind;
 use hustings_sim::work::Work;
 use hustings_sim::{Run, Spec, simulate};
+use strum::VariantArray;
 
 fn calm(nodes: usize, workers: usize, seed: u64, seconds: f64) -> Spec {
     let work = Some(Work::default());
@@ -65,7 +66,7 @@ fn failing_disks(nodes: usize, workers: usize, seed: u64, seconds: f64) -> Spec 
     let mut spec = chaos(nodes, workers, seed, seconds);
     (spec.disk, spec.storage) = (true, true);
     if let Some(failures) = &mut spec.failures {
-        failures.kinds = FAILURE_KINDS.iter().map(|(_, kind)| *kind).collect();
+        failures.kinds = FailureKind::VARIANTS.to_vec();
         failures.spare_majority = seed.is_multiple_of(2);
     }
     spec
@@ -130,7 +131,7 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
 }
 
 fn bugs() -> Vec<Bug> {
-    TASK_BUGS.iter().map(|(_, bug)| *bug).chain([Bug::AckBeforeCommit]).collect()
+    TASK_BUGS.iter().copied().chain([Bug::AckBeforeCommit]).collect()
 }
 
 #[test]

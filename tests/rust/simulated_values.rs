@@ -42,7 +42,8 @@ fn every_bug_planted_among_large_values_is_seen() {
         let run = simulate(Spec { bug: Some(bug), stop_at_violation: true, ..spec }).unwrap();
         run.violations.into_iter().find(|violation| violation.promise == "G19").map(|v| (seed, v))
     };
-    for (name, bug) in VALUE_BUGS {
+    for bug in VALUE_BUGS {
+        let name = bug.into_str();
         let found = (0..50).find_map(|seed| hunt(*bug, seed));
         let (seed, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));
         eprintln!("{name}: seed {seed}: {}", violation.problem);

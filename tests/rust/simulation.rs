@@ -5,13 +5,14 @@ use hustings_core::config::Config;
 use hustings_node::net::faults::LinkFault;
 use hustings_sim::bugs::{BUGS, Bug};
 use hustings_sim::chronicle::Cause;
-use hustings_sim::failures::{FAILURE_KINDS, FailureKind, Failures};
+use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::loads::Loads;
 use hustings_sim::script::{Action, Step, Who};
 use hustings_sim::world::NetworkModel;
 use hustings_sim::{Run, Spec, simulate};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use strum::VariantArray;
 
 pub fn secs(n: f64) -> Duration {
     Duration::from_secs_f64(n)
@@ -22,11 +23,7 @@ pub fn chaos(nodes: usize, seed: u64, seconds: f64) -> Spec {
     let failures = Failures {
         mtbf: secs(8.0),
         mttr: secs(1.5),
-        kinds: FAILURE_KINDS
-            .iter()
-            .map(|(_, kind)| *kind)
-            .filter(|kind| !kind.needs_disk())
-            .collect(),
+        kinds: FailureKind::VARIANTS.iter().copied().filter(|kind| !kind.needs_disk()).collect(),
         // Without disks, data that a majority loses at the same time is really lost.
         spare_majority: seed.is_multiple_of(2) || seed.is_multiple_of(3),
         seed,
@@ -186,7 +183,8 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
 
 #[test]
 fn every_planted_bug_is_seen() {
-    for (name, bug) in BUGS {
+    for bug in BUGS {
+        let name = bug.into_str();
         let found = (0..400).find_map(|seed| {
             let run = simulate(hunt(*bug, seed)).unwrap();
             run.violations.first().map(|violation| (seed + 1, violation.clone()))
@@ -205,7 +203,7 @@ pub fn distinct(hunts: impl Iterator<Item = Spec>) -> BTreeMap<String, Spec> {
 #[test]
 fn without_a_bug_the_same_hunts_find_nothing() {
     for seed in 0..8 {
-        for (text, spec) in distinct(BUGS.iter().map(|(_, bug)| hunt(*bug, seed))) {
+        for (text, spec) in distinct(BUGS.iter().map(|bug| hunt(*bug, seed))) {
             let run = simulate(spec).unwrap();
             assert!(run.violations.is_empty(), "{text}: {:#?}", run.violations);
         }

@@ -1,11 +1,12 @@
 //! Simulated clusters whose tasks have large arguments and results, with a small store and with faults. The tests and
 //! the suite `sim-values` share them.
 
-use hustings_sim::failures::{FAILURE_KINDS, FailureKind, Failures};
+use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::loads::Loads;
 use hustings_sim::work::{LARGE, Work};
 use hustings_sim::{Run, Spec, simulate};
 use std::time::Duration;
+use strum::VariantArray;
 
 /// The store holds about 25 values.
 pub(crate) const STORE_BYTES: u64 = 64 << 10;
@@ -29,7 +30,7 @@ pub(crate) fn spec(fate: FaultScenario, seed: u64, seconds: u64) -> Spec {
     // Long tasks make the arguments pile up.
     let mean = Duration::from_millis(1_500);
     let work = Some(Work { large: 0.6, per_s: 3.0, mean, ..Work::default() });
-    let kinds = || FAILURE_KINDS.iter().map(|(_, kind)| *kind);
+    let kinds = || FailureKind::VARIANTS.iter().copied();
     let mut failures = Failures {
         mtbf: Duration::from_secs(8),
         mttr: Duration::from_millis(1_500),

@@ -1,10 +1,28 @@
-"""Accepts NumPy's numbers and arrays where arguments are checked as Python's."""
+"""Checks numbers among arguments. NumPy's numbers and arrays count as Python's."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from ..errors import ConfigError
+
 
 def plain(value: Any) -> Any:
     """Return a NumPy scalar as a number and an array as a list, and anything else as it is."""
     return value.tolist() if type(value).__module__ == "numpy" else value
+
+
+def number(name: str, value: object, least: float, most: float) -> float:
+    """A number within its bounds; raises ``ConfigError`` by name."""
+    value = plain(value)
+    if isinstance(value, bool) or not isinstance(value, (int, float)) or not least <= value <= most:
+        raise ConfigError(f"{name}={value!r}: give a number from {least:g} to {most:g}")
+    return float(value)
+
+
+def whole(name: str, value: object, least: int, most: int) -> int:
+    """A whole number within its bounds; raises ``ConfigError`` by name."""
+    value = plain(value)
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+        raise ConfigError(f"{name}={value!r}: give a whole number from {least} to {most}")
+    return value

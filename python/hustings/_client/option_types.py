@@ -74,3 +74,13 @@ class DecoratorOptions(_SharedOptions, total=False):
     tz: str | None
     catch_up: str
     overlap: str
+
+
+class MapOptions(TypedDict, total=False):
+    """The keyword arguments of ``map``."""
+
+    timeout: Duration | None
+    chunksize: int
+    buffersize: int | None
+    ordered: bool
+    progress: bool

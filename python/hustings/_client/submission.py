@@ -27,15 +27,12 @@ from ..history.tasks import Explanation, TaskEvent, build_explanation, build_his
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import offload, parent
-from .binding import CALL_CARRIED as CALL_CARRIED
-from .binding import Bound, NamedCall, Shipping
-from .binding import Send as Send
+from .binding import CALL_CARRIED as CALL_CARRIED, Bound, NamedCall, Send as Send, Shipping
 from .cache import CachedResult, ProjectCode, list_cache
 from .earlier_work import EarlierWork
 from .map_results import Results, check_map, chunks
-from .option_types import CallOptions, Unpack
-from .prepared import MAX_CACHED as MAX_CACHED
-from .prepared import Prepared
+from .option_types import CallOptions, MapOptions, Unpack
+from .prepared import MAX_CACHED as MAX_CACHED, Prepared
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
 from .waiting import Deadline
@@ -122,36 +119,18 @@ class BaseCluster:
 
     @overload
     def map(
-        self,
-        fn: str,
-        *iterables: Iterable[Any],
-        timeout: Duration | None = None,
-        chunksize: int = 1,
-        buffersize: int | None = None,
-        ordered: bool = True,
-        progress: bool = False,
+        self, fn: str, *iterables: Iterable[Any], **options: Unpack[MapOptions]
     ) -> Results[Any]: ...
     @overload
     def map(
         self,
         fn: Callable[..., Coroutine[Any, Any, R]],
         *iterables: Iterable[Any],
-        timeout: Duration | None = None,
-        chunksize: int = 1,
-        buffersize: int | None = None,
-        ordered: bool = True,
-        progress: bool = False,
+        **options: Unpack[MapOptions],
     ) -> Results[R]: ...
     @overload
     def map(
-        self,
-        fn: Callable[..., R],
-        *iterables: Iterable[Any],
-        timeout: Duration | None = None,
-        chunksize: int = 1,
-        buffersize: int | None = None,
-        ordered: bool = True,
-        progress: bool = False,
+        self, fn: Callable[..., R], *iterables: Iterable[Any], **options: Unpack[MapOptions]
     ) -> Results[R]: ...
     def map(
         self,

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import TypeAlias, TypeVar
 
 from .. import _core
-from .._base.numbers import plain
+from .._base.numbers import plain, whole
 from ..errors import ConfigError, HustingsWarning
 
 Position: TypeAlias = "tuple[float, float] | tuple[float] | float"
@@ -89,9 +89,7 @@ def check_data_dir(value: object) -> str | None:
 def check_slots(value: object, least: int = 1) -> int:
     """Slots are a whole number from ``least`` to ``MAX_SLOTS``."""
     value = plain(value)
-    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= MAX_SLOTS:
-        raise ConfigError(f"slots={value!r}: give a whole number from {least} to {MAX_SLOTS}")
-    return value
+    return whole("slots", value, least, MAX_SLOTS)
 
 
 MAX_VOTERS = 7

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
+from .._base.numbers import number
 from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError
 from ..history.members import ClockFault, LinkFault, Member, Snapshot
 from .injector import FailureInjector as FailureInjector
-from .resolver import AnyNode, OwnNode, OwnNodes, resolve
-from .resolver import unknown_node as unknown_node
+from .resolver import AnyNode, OwnNode, OwnNodes, resolve, unknown_node as unknown_node
 
 
 class NodeAccess(Protocol):
@@ -107,17 +106,17 @@ class LinkFaults:
         jitter: float = 0.0,
     ) -> None:
         """Delay messages from ``source`` to ``target``; ``None`` means all nodes."""
-        seconds = _bounded("seconds", seconds, 0.0, MAX_DELAY_S)
-        jitter = _bounded("jitter", jitter, 0.0, MAX_DELAY_S)
+        seconds = number("seconds", seconds, 0.0, MAX_DELAY_S)
+        jitter = number("jitter", jitter, 0.0, MAX_DELAY_S)
         self._change(self._pairs(source, target), delay_s=seconds, jitter_s=jitter)
 
     def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
         """Drop a share of the messages from ``source`` to ``target``; ``None`` means all nodes."""
-        self._change(self._pairs(source, target), drop=_bounded("ratio", ratio, 0.0, 1.0))
+        self._change(self._pairs(source, target), drop=number("ratio", ratio, 0.0, 1.0))
 
     def clock_rate(self, node: AnyNode, rate: float) -> None:
         """Has a node's clock run at another rate."""
-        rate = _bounded("rate", rate, *RATES)
+        rate = number("rate", rate, *RATES)
         with self._lock:
             name = self._name(node)
             self._inject(self._ids()[name][1], clock_rate=rate)
@@ -305,14 +304,3 @@ class LinkFaults:
         if self._local is None:
             return True
         return any(n.name == name and n.state == "running" for n in self._local.nodes)
-
-
-def _bounded(field: str, value: object, least: float, most: float) -> float:
-    if (
-        isinstance(value, bool)
-        or not isinstance(value, (int, float))
-        or not math.isfinite(value)
-        or not least <= value <= most
-    ):
-        raise ConfigError(f"{field}={value!r}: give a number from {least:g} to {most:g}")
-    return float(value)

@@ -9,7 +9,6 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from random import Random
-from types import TracebackType
 from typing import Any, Protocol
 
 from .._base.random_failures import KINDS, RandomFailures
@@ -146,12 +145,7 @@ class FailureInjector:
     def __enter__(self) -> FailureInjector:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     def __repr__(self) -> str:

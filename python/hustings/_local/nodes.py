@@ -26,8 +26,15 @@ from ..errors import (
 )
 from ..history.missing import describe_clusters
 from ..options import check_labels, check_resources
-from .arguments import MAX_VOTERS, FixedIdle, Position, check_position, check_voters, per_node
-from .arguments import PerNode as PerNode
+from .arguments import (
+    MAX_VOTERS,
+    FixedIdle,
+    PerNode as PerNode,
+    Position,
+    check_position,
+    check_voters,
+    per_node,
+)
 from .node_spec import bind_local_node
 from .recovery import KnownNode, Recovery
 from .release import IN_USE, bind_when_released

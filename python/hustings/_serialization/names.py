@@ -14,8 +14,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from .._base.pinning import pin_module
-from .._inspect.modules import is_installed as is_installed
-from .._inspect.modules import is_installed_path as is_installed_path
+from .._inspect.modules import is_installed as is_installed, is_installed_path as is_installed_path
 from .._platform.references import name_in_os
 
 if TYPE_CHECKING:

@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 from . import terminal
 from .help import GROUPS, MODULES, add_examples, format_overview, paint_help
 
+Group = argparse._ActionsContainer
 Run = Callable[[argparse.Namespace], int]
 """Performs a command, and returns its exit code."""
 
@@ -108,8 +109,9 @@ def make_parser(words: Sequence[str] | None = None) -> Parser:
             command = commands.add_parser(name, help=summary, description=summary)
             command.add_argument("--json", action="store_true", help="print JSON")
             if words is None or name == wanted:
-                add = importlib.import_module(f".commands.{module}", __package__).COMMANDS[name]
-                command.set_defaults(run=add(command))
+                found = importlib.import_module(f".commands.{module}", __package__)
+                define = getattr(found, f"define_{name.replace('-', '_')}")
+                command.set_defaults(run=define(command))
     return parser
 
 
@@ -207,3 +209,18 @@ def add_tls(parser: argparse.ArgumentParser) -> None:
         metavar="FOLDER",
         help="this end's certificate, from `hustings certs` (default: HUSTINGS_TLS; none: no TLS)",
     )
+
+
+def add_flag(parser: Group, name: str, text: str) -> None:
+    parser.add_argument(name, action="store_true", help=text)
+
+
+def add_list(parser: Group, name: str, metavar: str, text: str) -> None:
+    """Add an option that may be repeated."""
+    parser.add_argument(name, action="append", default=[], metavar=metavar, help=text)
+
+
+def add_time(
+    parser: Group, name: str, text: str, default: object = None, read: Any = seconds
+) -> None:
+    parser.add_argument(name, type=read, default=default, metavar="TIME", help=text)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from argparse import Namespace
 from datetime import datetime
 from typing import Any
@@ -17,8 +16,7 @@ Told = tuple[Any, str]
 def run(arguments: Namespace) -> int:
     """Perform the command that ``arguments.what`` names."""
     told, text = _COMMANDS.get(arguments.what, _issue)(arguments)
-    terminal.show(json.dumps(told) if arguments.json else text)
-    return 0
+    return terminal.answer(arguments, told, text)
 
 
 def show_date(at: datetime) -> str:

@@ -200,11 +200,9 @@ def backup(cluster: Cluster, arguments: Namespace) -> int:
     with contextlib.suppress(HustingsError):  # the backup is complete in any case
         if lost := (cluster._client.status()["store"] or {}).get("lost"):
             terminal.report(f"{lost} large values are lost, and so not in the backup", "yellow")
-    if arguments.json:
-        print(json.dumps({"file": arguments.file, **summary}))
-    else:
-        terminal.show(f"{arguments.file}: {_contents(summary)}")
-    return 0
+    return terminal.answer(
+        arguments, {"file": arguments.file, **summary}, f"{arguments.file}: {_contents(summary)}"
+    )
 
 
 def _is_shared() -> bool:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import shutil
 import sys
+from argparse import Namespace
 from typing import Literal, TextIO
 
 Style = Literal["bold", "red", "green", "yellow", "cyan"]
@@ -70,3 +72,9 @@ def _is_terminal(stream: TextIO | None) -> bool:
 def warn(text: str) -> None:
     """Warn beside the output, which may be JSON for a program."""
     report(text, "yellow")
+
+
+def answer(arguments: Namespace, data: object, text: str) -> int:
+    """Print the result of a command, with ``--json`` as data. Returns the exit code."""
+    show(json.dumps(data) if arguments.json else text)
+    return 0

@@ -13,7 +13,6 @@ import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Mapping, Sequence
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
@@ -21,12 +20,10 @@ from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._client import current, parent, selection
 from .._client.cache import initializer_key
-from .._client.current import current_cluster
-from .._client.current import has_opened_cluster as has_opened_cluster
 from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, reporting_wait, warn_of_undeclared
 from .._client.stream import Stream
-from .._client.submission import BaseCluster, Submission
+from .._client.submission import BaseCluster
 from .._local.arguments import (
     Position,
     check_data_dir,
@@ -65,7 +62,6 @@ from ..errors import (
     StoppedError,
     WaitTimeoutError,
 )
-from ..errors import NoClusterError as NoClusterError
 from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
 from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
@@ -73,12 +69,8 @@ from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
 from ..options import check_labels, check_resources, suffix_of, task_id_bytes
 from . import connections
 from .deployment import Deployment, LaunchedDeployment
-from .events import MAX_EVENTS as MAX_EVENTS
-from .events import MAX_FAULT_ROWS as MAX_FAULT_ROWS
-from .events import MAX_NAMES as MAX_NAMES
 from .events import EventBuffer
 from .local import LocalDeployment, start_nodes
-from .shutdown import MAX_PRINTED as MAX_PRINTED
 from .shutdown import Shutdown, close_with_process
 
 if TYPE_CHECKING:
@@ -1123,24 +1115,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         current.entered.set((*current.entered.get(), self))
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if self._step_out():
             self._leave(error)
 
     async def __aenter__(self) -> Cluster:
         return self.__enter__()
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if not self._step_out():
             return
         leaving = asyncio.ensure_future(asyncio.to_thread(self._leave, error))
@@ -1220,6 +1202,3 @@ def _free_name(name: str) -> str:
 def _seconds(timeout: Duration, name: str = "timeout") -> float:
     Deadline(timeout, name)
     return float(as_seconds(name, timeout))
-
-
-__all__ = ["Cluster", "Submission", "current_cluster"]

@@ -21,8 +21,8 @@ from .elections import (
     Failover,
     Handover,
     LeadershipPeriod,
+    Reign as Reign,
 )
-from .elections import Reign as Reign
 from .faults import Fault, read_faults
 from .fields import with_fields
 from .files import read_table, write_table
@@ -30,8 +30,7 @@ from .foundings import split_by_cluster
 from .gaps import Gap, find_gaps
 from .layout import Layout
 from .ordering import natural_order
-from .summary import LeadershipStats, Summary, is_electing, summarise
-from .summary import Steadiness as Steadiness
+from .summary import LeadershipStats, Steadiness as Steadiness, Summary, is_electing, summarise
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
 
 if TYPE_CHECKING:

@@ -49,8 +49,7 @@ try:
 except ImportError:
     from django_tasks import base, signals
     from django_tasks.backends.base import BaseTaskBackend
-    from django_tasks.exceptions import InvalidTaskError as InvalidTask
-    from django_tasks.exceptions import TaskResultDoesNotExist
+    from django_tasks.exceptions import InvalidTaskError as InvalidTask, TaskResultDoesNotExist
     from django_tasks.utils import normalize_json
 
 F = TypeVar("F", bound=Callable[..., Any])

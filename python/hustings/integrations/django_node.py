@@ -25,8 +25,7 @@ from .._runner.limits import here
 from .._runner.nested import find_cluster
 from ..context import get_context
 from ..errors import HustingsError
-from ..tasks import Task
-from ..tasks import task as make_task
+from ..tasks import Task, task as make_task
 from .django import (
     HustingsBackend,
     base,

@@ -13,7 +13,6 @@ import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .. import _core, certs
@@ -25,15 +24,17 @@ from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, register
 from .._client.schedules import warn_never_runs
-from .._local.arguments import MAX_SLOTS as MAX_SLOTS
-from .._local.arguments import MAX_VOTERS as MAX_VOTERS
-from .._local.arguments import FixedIdle
-from .._local.arguments import Position as Position
-from .._local.arguments import check_data_dir as check_data_dir
-from .._local.arguments import check_position as check_position
-from .._local.arguments import check_slots as check_slots
-from .._local.arguments import check_voters as check_voters
-from .._local.arguments import cores as cores
+from .._local.arguments import (
+    MAX_SLOTS as MAX_SLOTS,
+    MAX_VOTERS as MAX_VOTERS,
+    FixedIdle,
+    Position as Position,
+    check_data_dir as check_data_dir,
+    check_position as check_position,
+    check_slots as check_slots,
+    check_voters as check_voters,
+    cores as cores,
+)
 from .._local.injector import check_live
 from .._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
 from .._local.scoring import ScoreFn, check_score_fn
@@ -50,8 +51,7 @@ from ..tasks import Task, as_task, task
 from .blocking import call_blocking
 from .callbacks import Callbacks
 from .group import NodeGroup, started_alone
-from .leadership import Callback, LeadershipRequest
-from .leadership import Leadership as Leadership
+from .leadership import Callback, Leadership as Leadership, LeadershipRequest
 from .loops import running_loop
 from .single import DOWN, ENDED, SingleNode
 
@@ -786,23 +786,13 @@ class Node(FixedIdle):
     def __enter__(self) -> Node:
         return self if self._state in ("running", *DOWN) else self.start()
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     async def __aenter__(self) -> Node:
         return self if self._state in ("running", "frozen") else await self.start_async()
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.stop_async()
 
     def __repr__(self) -> str:

@@ -14,7 +14,6 @@ import warnings
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property, partial
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
@@ -369,12 +368,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     def __enter__(self) -> NodeGroup:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         try:
             if self._connection is not None:
                 self._connection._leave(error)

@@ -8,7 +8,7 @@ from typing import Any
 
 from .. import _core
 from .._base import ineffective
-from .._base.numbers import plain
+from .._base.numbers import number, plain, whole
 from .._base.random_failures import RandomFailures
 from .._local.arguments import PerNode, Position, check_position, cores, per_node
 from .._local.scoring import ScoreFn, check_score_fn
@@ -18,6 +18,7 @@ from ..history.events import EventLog
 from ..loads import LoadsArgument, choose_load, constant, resolve
 from .results import (
     LeaderChange,
+    Outcome as Outcome,
     Run,
     SimulationResult,
     TaskFigures,
@@ -25,10 +26,8 @@ from .results import (
     Violation,
     call_native,
 )
-from .results import Outcome as Outcome
 from .sweeps import Sweep
 from .variants import expand
-from .workloads import number, whole
 
 MAX_NODES = 9
 """Nodes of one simulation; all of them vote."""

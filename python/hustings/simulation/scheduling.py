@@ -11,14 +11,14 @@ from typing import Any
 
 from .. import _core
 from .._base import ineffective
-from .._base.numbers import plain
+from .._base.numbers import number, plain, whole
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
 from ..history.layout import Layout
 from ..history.members import html_table
 from ..node import Position, check_position, cores
-from .workloads import Workload, number, whole
+from .workloads import Workload
 
 MAX_WORKERS = 20_000
 """Workers of one run."""

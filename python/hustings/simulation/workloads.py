@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from .._base.numbers import plain
+from .._base.numbers import number, whole
 from ..errors import ConfigError, did_you_mean
 
 SIZES = ("constant", "uniform", "exponential", "pareto", "bimodal")
@@ -94,22 +94,6 @@ WORKLOADS: Mapping[str, Mapping[str, Any]] = {
 }
 """The workloads that are measured, by name: what to give to :class:`Workload` beside the number of
 tasks and their mean."""
-
-
-def number(name: str, value: object, least: float, most: float) -> float:
-    """A number within its bounds; raises ``ConfigError`` by name."""
-    value = plain(value)
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or not least <= value <= most:
-        raise ConfigError(f"{name}={value!r}: give a number from {least:g} to {most:g}")
-    return float(value)
-
-
-def whole(name: str, value: object, least: int, most: int) -> int:
-    """A whole number within its bounds; raises ``ConfigError`` by name."""
-    value = plain(value)
-    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
-        raise ConfigError(f"{name}={value!r}: give a whole number from {least} to {most}")
-    return value
 
 
 __all__ = ["WORKLOADS", "Workload"]

@@ -2,11 +2,14 @@
 
 use super::Config;
 use super::distances::Distances;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::names::choose;
 use std::sync::Arc;
+use strum::VariantArray;
 
 /// How the leader assigns queued tasks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Placement {
     /// `lpt` while all nodes are within the leader's reach; otherwise `p2c` with the longest tasks first.
     #[default]
@@ -22,7 +25,8 @@ pub enum Placement {
 }
 
 /// What happens to a task that only nodes beyond the leader's reach could run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(crate) enum OutOfReach {
     /// The task waits until such a node moves closer or another node leads.
     #[default]
@@ -32,48 +36,9 @@ pub(crate) enum OutOfReach {
 }
 
 impl Placement {
-    pub const NAMES: &'static [&'static str] = &["auto", "window", "random", "p2c", "lpt"];
-    const ALL: [Placement; 5] =
-        [Placement::Auto, Placement::Window, Placement::Random, Placement::P2c, Placement::Lpt];
-
     pub fn parse(name: &str) -> Result<Self> {
-        let found = Placement::ALL.into_iter().find(|policy| policy.name() == name);
-        found.ok_or_else(|| not_a_choice("placement", name, "a policy", Placement::NAMES))
+        choose(Placement::VARIANTS, "placement", name, "is not a policy; choose one of")
     }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Placement::Auto => "auto",
-            Placement::Window => "window",
-            Placement::Random => "random",
-            Placement::P2c => "p2c",
-            Placement::Lpt => "lpt",
-        }
-    }
-}
-
-impl OutOfReach {
-    pub(crate) const NAMES: &'static [&'static str] = &["wait", "relay"];
-
-    pub(crate) fn parse(name: &str) -> Result<Self> {
-        match name {
-            "wait" => Ok(OutOfReach::Wait),
-            "relay" => Ok(OutOfReach::Relay),
-            other => Err(not_a_choice("out_of_reach", other, "a choice", OutOfReach::NAMES)),
-        }
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            OutOfReach::Wait => "wait",
-            OutOfReach::Relay => "relay",
-        }
-    }
-}
-
-fn not_a_choice(field: &str, given: &str, what: &str, names: &[&str]) -> Error {
-    let shown: String = given.chars().take(60).collect();
-    Error::config(field, format!("{shown:?} is not {what}; choose one of {}", names.join(", ")))
 }
 
 pub struct Choice {
@@ -90,7 +55,7 @@ pub const CHOICES: &[Choice] = &[
     Choice {
         name: "placement",
         doc: "who gets a waiting task: auto, window, random, p2c or lpt",
-        get: |config| config.placement.name().to_owned(),
+        get: |config| config.placement.into_str().to_owned(),
         set: |config, text| {
             config.placement = Placement::parse(text)?;
             Ok(())
@@ -99,9 +64,10 @@ pub const CHOICES: &[Choice] = &[
     Choice {
         name: "out_of_reach",
         doc: "a task that only nodes beyond the leader's reach could run: wait or relay",
-        get: |config| config.out_of_reach.name().to_owned(),
+        get: |config| config.out_of_reach.into_str().to_owned(),
         set: |config, text| {
-            config.out_of_reach = OutOfReach::parse(text)?;
+            let problem = "is not a choice; choose one of";
+            config.out_of_reach = choose(OutOfReach::VARIANTS, "out_of_reach", text, problem)?;
             Ok(())
         },
     },

@@ -198,26 +198,11 @@ pub fn did_you_mean<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Str
 
 /// People often omit the module of a function or the section of a setting. That counts as one mistake.
 fn distance_of(word: &str, name: &str) -> usize {
-    let whole = edit_distance(word, name);
+    let whole = strsim::levenshtein(word, name);
     match name.rsplit_once('.') {
-        Some((_, last)) => whole.min(1 + edit_distance(word, last)),
+        Some((_, last)) => whole.min(1 + strsim::levenshtein(word, last)),
         None => whole,
     }
-}
-
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let next = (diagonal + usize::from(x != *y)).min(row[j] + 1).min(row[j + 1] + 1);
-            diagonal = row[j + 1];
-            row[j + 1] = next;
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

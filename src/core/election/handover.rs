@@ -46,7 +46,7 @@ pub fn plan_handover(table: &Ranking, me: NodeId, live: impl Fn(NodeId) -> bool)
 }
 
 /// Prevents a handover after every short peak of load.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Stabiliser {
     margin: f64,
     floor: f64,
@@ -68,10 +68,7 @@ impl Stabiliser {
             dwell: config.handover_dwell,
             cooldown: config.handover_cooldown,
             doublings: config.handover_doublings as usize,
-            led_since: None,
-            worse_since: None,
-            early_except: None,
-            yielded: VecDeque::new(),
+            ..Stabiliser::default()
         }
     }
 

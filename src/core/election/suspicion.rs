@@ -39,7 +39,7 @@ pub(crate) enum Cause {
 }
 
 /// Watches one leader at a time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Detector {
     heartbeat: Duration,
     /// Round-trip time to the leader.
@@ -84,19 +84,9 @@ impl Detector {
     pub(crate) fn new(config: &ElectionConfig) -> Self {
         Detector {
             heartbeat: config.heartbeat,
-            trip: Duration::ZERO,
             least: Limit::SUSPICION.at_least(config.suspicion_min),
             most: Limit::LONGEST_SILENCE.at_least(config.suspicion_max.max(config.suspicion_min)),
-            leader: None,
-            term: 0,
-            contact: None,
-            last_heartbeat: None,
-            gaps: Gaps::default(),
-            evidence: None,
-            announced: false,
-            doubled_until: MonotonicTime(0),
-            grace_until: MonotonicTime(0),
-            armed: None,
+            ..Detector::default()
         }
     }
 

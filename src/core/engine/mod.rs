@@ -111,6 +111,7 @@ impl EngineOptions {
     }
 }
 
+#[derive(Default)]
 pub struct Engine {
     scheduler: Scheduler,
     worker: Worker,
@@ -152,20 +153,11 @@ impl Engine {
             )
             .with_time_zones(*time_zones),
             worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
-            out: Outbox::default(),
-            in_flight: InFlight::default(),
-            announcements: Announcements::default(),
             intervals: *intervals,
             worker_lease: config.limits.worker_lease,
-            voters: BTreeSet::new(),
             measured: (Load::default(), 0.0),
-            next_status: MonotonicTime(0),
-            starts_due: None,
-            has_followed: false,
-            was_admitted: false,
             me: (me.id, me.incarnation),
-            is_drained: false,
-            is_disk_hung: false,
+            ..Engine::default()
         }
     }
 

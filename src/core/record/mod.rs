@@ -7,7 +7,8 @@ pub use fields::{Cause, Fields};
 use crate::ids::{NodeId, TaskId, Term};
 
 /// The kind of a [`Record`]. Its text is the `kind` column. The comments name the columns that are set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum RecordKind {
     /// `name`: the address of this node's page, if it serves one. Pages of other nodes lead there.
     NodeStarted,
@@ -98,56 +99,6 @@ pub enum RecordKind {
     /// A fault of `subject`, or of the link from the writer to `subject`, was injected or ended: `cause`, `groups`.
     /// Without a `subject` it concerns the whole network.
     Fault,
-}
-
-impl RecordKind {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            RecordKind::NodeStarted => "node_started",
-            RecordKind::NodeStopped => "node_stopped",
-            RecordKind::Suspected => "suspected",
-            RecordKind::FalseSuspicion => "false_suspicion",
-            RecordKind::Polled => "polled",
-            RecordKind::PollLost => "poll_lost",
-            RecordKind::Campaigned => "campaigned",
-            RecordKind::Voted => "voted",
-            RecordKind::VoteRefused => "vote_refused",
-            RecordKind::BecameLeader => "became_leader",
-            RecordKind::SteppedDown => "stepped_down",
-            RecordKind::Followed => "followed",
-            RecordKind::HandoverStarted => "handover_started",
-            RecordKind::Scored => "scored",
-            RecordKind::ScoreCorrected => "score_corrected",
-            RecordKind::Loaded => "loaded",
-            RecordKind::StorageFailed => "storage_failed",
-            RecordKind::DiskChanged => "disk_changed",
-            RecordKind::Recovered => "recovered",
-            RecordKind::Rejoined => "rejoined",
-            RecordKind::SecondHistory => "second_history",
-            RecordKind::MemberJoined => "member_joined",
-            RecordKind::MemberLost => "member_lost",
-            RecordKind::MemberSilent => "member_silent",
-            RecordKind::PeerDown => "peer_down",
-            RecordKind::PeerUp => "peer_up",
-            RecordKind::PeerStopping => "peer_stopping",
-            RecordKind::RunnerReady => "runner_ready",
-            RecordKind::CallbackFailed => "callback_failed",
-            RecordKind::EventsDropped => "events_dropped",
-            RecordKind::NodeAvoided => "node_avoided",
-            RecordKind::NodeRecovered => "node_recovered",
-            RecordKind::MemberMoved => "member_moved",
-            RecordKind::Stolen => "stolen",
-            RecordKind::Copied => "copied",
-            RecordKind::Retried => "retried",
-            RecordKind::Reassigned => "reassigned",
-            RecordKind::TaskFailed => "task_failed",
-            RecordKind::LimitChanged => "limit_changed",
-            RecordKind::LateCompletion => "late_completion",
-            RecordKind::ScheduleChanged => "schedule_changed",
-            RecordKind::ScheduleSkipped => "schedule_skipped",
-            RecordKind::Fault => "fault",
-        }
-    }
 }
 
 /// One row. The node's history adds the writer, the time and the order.

@@ -48,7 +48,7 @@ impl Deadlines {
 }
 
 /// The `queue_timeout` and `deadline` of the tasks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct TimeLimits {
     checks: Deadlines,
     /// Tasks whose end is proposed. They are at most `slice`, so that other commands do not wait behind a million.

@@ -493,7 +493,7 @@ impl Question<'_> {
         });
         answer.history.extend(story.steps.iter().map(|step| Told {
             at_ms: at(step.at_ms),
-            kind: step.kind.as_str(),
+            kind: step.kind.into_str(),
             node: step.node,
             node_name: self.name(step.node),
             attempt: step.attempt,

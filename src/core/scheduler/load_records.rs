@@ -11,7 +11,7 @@ use std::time::Duration;
 /// With more nodes than this, the interval grows, so that the number of records stays the same.
 const LOAD_RECORDED: usize = 64;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LoadRecords {
     interval: Duration,
     next: MonotonicTime,

@@ -100,7 +100,7 @@ use workers::{WorkerState, Workers};
 pub use log_clock::LogClock;
 
 /// The scheduling half of a node. Idle while the node does not lead.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Scheduler {
     me: NodeId,
     config: Arc<Config>,
@@ -172,41 +172,15 @@ impl Scheduler {
     ) -> Self {
         Scheduler {
             me,
-            term: 0,
-            leading: false,
-            has_lapsed: false,
             slice,
-            rebuilt_at: 0,
             chance: SeededRng::seeded(seed),
-            codes: BTreeMap::new(),
-            log_clock: LogClock::default(),
-            voters: Voters::default(),
             limits: FittedLimits::new(&config.limits, None),
-            proposals: Proposals::default(),
-            workers: Workers::default(),
-            to_workers: WorkerOutbox::default(),
             reach: Reach::new(&config),
-            leases: Leases::default(),
-            pools: Pools::default(),
-            idle_workers: IdleWorkers::default(),
-            failing_nodes: FailingNodes::default(),
             load_records: LoadRecords::new(load_records, MonotonicTime(0)),
-            pending: PendingTasks::default(),
-            scan: Scan::default(),
-            has_more_to_place: false,
-            durations: Durations::default(),
-            steals: PendingSteals::default(),
-            copies: Copies::default(),
-            replacements: Replacements::default(),
             deadlines: TimeLimits::new(slice),
-            last_starts: LastStarts::default(),
-            schedules: Schedules::default(),
-            followers: Followers::default(),
-            diagnoses: Diagnoses::default(),
             functions: ClientFunctions::new(takes_code),
-            cancellations: Cancellations::default(),
-            values: ValueTracker::default(),
             config,
+            ..Scheduler::default()
         }
     }
 

@@ -11,6 +11,7 @@ use crate::state::ClusterState;
 use crate::state::command::{AssignCause, Command, ReleaseCause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use strum::VariantArray;
 
 /// How long a thief gets no second steal while its victim has not answered.
 const SERVED: Duration = Duration::from_secs(1);
@@ -66,7 +67,7 @@ impl PendingSteals {
     /// Refusals by reason. Up to `no_profit` they count requests, from `started` on single tasks.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let count = |why: &StealRefusal| self.refused.get(why).copied().unwrap_or(0);
-        StealRefusal::ALL.iter().map(move |why| (why.as_str(), count(why)))
+        StealRefusal::VARIANTS.iter().map(move |why| (why.into_str(), count(why)))
     }
 
     fn refuse(&mut self, why: StealRefusal) {

@@ -42,108 +42,46 @@ pub(crate) struct Candidates<'a> {
 }
 
 /// A placement policy. It only sees nodes that are eligible, in reach, and meet the needs of the task.
-pub(crate) trait Policy {
-    /// The node that runs the task; `None`: the task stays in the queue.
-    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId>;
-
-    /// True if `worker`, which meets the needs of the task, could be chosen now.
-    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool;
-
-    /// True if tasks stay with the leader until a window has room.
-    fn assigns_late(&self) -> bool {
-        false
-    }
-
+#[derive(Clone, Copy)]
+pub(crate) struct Policy {
+    placement: Placement,
     /// True if tasks that are expected to take longest go first.
-    fn longest_first(&self) -> bool {
-        false
-    }
+    pub longest_first: bool,
 }
-
-struct Window;
-struct Random;
-struct TwoChoices;
-struct Longest;
-struct LongestPushed;
 
 /// The policy for the configured name. `unreached`: some node is out of the leader's reach.
-pub(crate) fn policy(placement: Placement, unreached: bool) -> &'static dyn Policy {
+pub(crate) fn policy(placement: Placement, unreached: bool) -> Policy {
+    let longest_first = matches!(placement, Placement::Auto | Placement::Lpt);
     match placement {
         // Nodes out of the leader's reach only get work by stealing. A window would leave nothing to steal.
-        Placement::Auto if unreached => &LongestPushed,
-        Placement::Auto | Placement::Lpt => &Longest,
-        Placement::Window => &Window,
-        Placement::Random => &Random,
-        Placement::P2c => &TwoChoices,
+        Placement::Auto if unreached => Policy { placement: Placement::P2c, longest_first },
+        placement => Policy { placement, longest_first },
     }
 }
 
-impl Policy for Window {
-    fn assigns_late(&self) -> bool {
-        true
+impl Policy {
+    /// The node that runs the task; `None`: the task stays in the queue.
+    pub(crate) fn choose(self, from: &Candidates<'_>, rng: &mut SeededRng) -> Option<NodeId> {
+        match self.placement {
+            Placement::Auto | Placement::Lpt | Placement::Window => from.with_a_place(),
+            Placement::Random => from.drawn(rng),
+            // The power of two choices (Mitzenmacher, IEEE TPDS 12(10), 2001).
+            Placement::P2c => {
+                let (one, other) = (from.drawn(rng)?, from.drawn(rng)?);
+                Some(if from.finish_us(other) < from.finish_us(one) { other } else { one })
+            }
+        }
     }
 
-    fn choose(&self, from: &Candidates<'_>, _: &mut SeededRng) -> Option<NodeId> {
-        from.with_a_place()
+    /// True if `worker`, which meets the needs of the task, could be chosen now.
+    pub(crate) fn takes(self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        from.fits(worker)
+            && if self.assigns_late() { from.has_place(worker) } else { from.has_room(worker) }
     }
 
-    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
-        from.fits(worker) && from.has_place(worker)
-    }
-}
-
-impl Policy for Longest {
-    fn assigns_late(&self) -> bool {
-        true
-    }
-
-    fn choose(&self, from: &Candidates<'_>, _: &mut SeededRng) -> Option<NodeId> {
-        from.with_a_place()
-    }
-
-    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
-        from.fits(worker) && from.has_place(worker)
-    }
-
-    fn longest_first(&self) -> bool {
-        true
-    }
-}
-
-impl Policy for Random {
-    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId> {
-        from.drawn(chance)
-    }
-
-    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
-        from.fits(worker) && from.has_room(worker)
-    }
-}
-
-impl Policy for TwoChoices {
-    /// The power of two choices (Mitzenmacher, IEEE TPDS 12(10), 2001).
-    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId> {
-        let (one, other) = (from.drawn(chance)?, from.drawn(chance)?);
-        let sooner = from.finish_us(other) < from.finish_us(one);
-        Some(if sooner { other } else { one })
-    }
-
-    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
-        from.fits(worker) && from.has_room(worker)
-    }
-}
-
-impl Policy for LongestPushed {
-    fn choose(&self, from: &Candidates<'_>, chance: &mut SeededRng) -> Option<NodeId> {
-        TwoChoices.choose(from, chance)
-    }
-
-    fn takes(&self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
-        from.fits(worker) && from.has_room(worker)
-    }
-
-    fn longest_first(&self) -> bool {
-        true
+    /// True if tasks stay with the leader until a window has room.
+    pub(crate) fn assigns_late(self) -> bool {
+        !matches!(self.placement, Placement::Random | Placement::P2c)
     }
 }
 

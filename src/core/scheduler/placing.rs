@@ -205,7 +205,7 @@ impl Scheduler {
         let mut skipped = 0;
         self.has_more_to_place = false;
         while self.proposals.may_assign() && failed.len() < MAX_FAILURES {
-            let Some((head, charge)) = self.pending.head(self.policy().longest_first()) else {
+            let Some((head, charge)) = self.pending.head(self.policy().longest_first) else {
                 break;
             };
             if commands.len() + skipped == self.slice {
@@ -291,7 +291,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn policy(&self) -> &'static dyn super::placement::Policy {
+    pub(super) fn policy(&self) -> super::placement::Policy {
         policy(self.config.placement, self.pools.has_unreached())
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(crate) type Cell = (i64, i64);
 
 /// The configured distances and limits.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Reach {
     assign: f64,
     steal: f64,

@@ -11,7 +11,7 @@ use crate::state::ClusterState;
 use crate::state::command::{Command, Rules};
 use crate::values::capacity::Capacity;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct FittedLimits {
     configured: Limits,
     limits: Limits,

@@ -15,6 +15,7 @@ use crate::scheduler::workers::{WorkerState, Workers};
 use crate::state::ClusterState;
 use crate::state::needs::Taken;
 use std::cmp::Reverse;
+use strum::VariantArray;
 
 /// Victims that are examined in each cell, those with most work first.
 const LOOKS: usize = 32;
@@ -35,7 +36,10 @@ pub(crate) struct Steal {
 }
 
 /// Why an idle node gets nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub(crate) enum StealRefusal {
     /// The node is no member, has no open session, or drains.
     NotEligible,
@@ -57,36 +61,6 @@ pub(crate) enum StealRefusal {
     Started,
     /// The thief is gone or drains. The tasks that the victim gave back are queued at the leader.
     ThiefGone,
-}
-
-impl StealRefusal {
-    pub(crate) const ALL: [StealRefusal; 10] = [
-        StealRefusal::NotEligible,
-        StealRefusal::NotIdle,
-        StealRefusal::CpuFloor,
-        StealRefusal::NoVictim,
-        StealRefusal::OutOfReach,
-        StealRefusal::NeedsUnmet,
-        StealRefusal::StolenTooOften,
-        StealRefusal::NoProfit,
-        StealRefusal::Started,
-        StealRefusal::ThiefGone,
-    ];
-
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            StealRefusal::NotEligible => "not_eligible",
-            StealRefusal::NotIdle => "not_idle",
-            StealRefusal::CpuFloor => "cpu_floor",
-            StealRefusal::NoVictim => "no_victim",
-            StealRefusal::OutOfReach => "out_of_reach",
-            StealRefusal::NeedsUnmet => "needs_unmet",
-            StealRefusal::StolenTooOften => "stolen_too_often",
-            StealRefusal::NoProfit => "no_profit",
-            StealRefusal::Started => "started",
-            StealRefusal::ThiefGone => "thief_gone",
-        }
-    }
 }
 
 /// The data for choosing a steal.

@@ -22,7 +22,7 @@ const START_US: u64 = 100_000;
 /// Former members whose names are kept.
 const MAX_FORMER: usize = 256;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct WorkerState {
     pub member: Member,
     /// The functions that the node can run; `None`: not known yet, and assumed to be all.
@@ -56,23 +56,7 @@ pub struct WorkerState {
 impl WorkerState {
     /// A new member without a session.
     pub fn new(member: Member, now: MonotonicTime) -> Self {
-        WorkerState {
-            member,
-            registry: None,
-            open: false,
-            heard: now,
-            status: NodeStatus::default(),
-            holds: Holdings::default(),
-            assignments: 0,
-            revoking: BTreeMap::new(),
-            speed: Speed::default(),
-            hops: None,
-            is_silent: false,
-            is_stalled: false,
-            stall_checked: now,
-            lost: false,
-            touched: false,
-        }
+        WorkerState { member, heard: now, stall_checked: now, ..WorkerState::default() }
     }
 
     /// True if the session is open.

@@ -29,7 +29,8 @@ pub struct Step {
     pub kind: StepKind,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum StepKind {
     /// An attempt was assigned to a node.
     Assigned,
@@ -68,30 +69,6 @@ choice! {
     StepKind = pb::TaskStepKind {
         Assigned, Stolen, Failed, TimedOut, Crashed, HandedBack, NodeLost, Replaced, Copied,
         NotLoaded, Suspended, Cached, SignalsDropped, Paused, Requeued, MatchedByPosition
-    }
-}
-
-impl StepKind {
-    /// The word shown to people.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            StepKind::Assigned => "assigned",
-            StepKind::Stolen => "stolen",
-            StepKind::Failed => "failed",
-            StepKind::TimedOut => "timed_out",
-            StepKind::Crashed => "crashed",
-            StepKind::HandedBack => "handed_back",
-            StepKind::NodeLost => "node_lost",
-            StepKind::Replaced => "replaced",
-            StepKind::Copied => "copied",
-            StepKind::NotLoaded => "not_loaded",
-            StepKind::Suspended => "suspended",
-            StepKind::Cached => "cached",
-            StepKind::SignalsDropped => "signals_dropped",
-            StepKind::Paused => "paused",
-            StepKind::Requeued => "requeued",
-            StepKind::MatchedByPosition => "matched_by_position",
-        }
     }
 }
 

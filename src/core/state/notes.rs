@@ -59,27 +59,15 @@ oneof! {
     write {}
     read(keep) {}
 }
-convert!(Recovery = pb::Recovery, |it| it.to_proto(), |it, _| Recovery::from_proto(&it));
 
-impl Recovery {
-    pub fn to_proto(self) -> pb::Recovery {
-        pb::Recovery {
-            former_cluster_id: self.former.to_bytes().to_vec().into(),
-            last_log_term: self.last_log.0,
-            last_log_index: self.last_log.1,
-            wall_ms: self.wall_ms,
-        }
-    }
-
-    pub fn from_proto(recovery: &pb::Recovery) -> Result<Self, String> {
-        let former = ClusterId::from_bytes(&recovery.former_cluster_id);
-        Ok(Recovery {
-            former: former.ok_or("recovery.former_cluster_id: it must be 16 bytes")?,
-            last_log: (recovery.last_log_term, recovery.last_log_index),
-            wall_ms: recovery.wall_ms,
-        })
-    }
+record! {
+    Recovery = pb::Recovery { former_cluster_id as former, wall_ms }
+    write(it) { last_log_term: it.last_log.0, last_log_index: it.last_log.1 }
+    read(it, keep) { last_log: (it.last_log_term, it.last_log_index) }
 }
+convert!(ClusterId = bytes::Bytes, |it| it.to_bytes().to_vec().into(), |it, _| {
+    ClusterId::from_bytes(&it).ok_or_else(|| "it must be 16 bytes".into())
+});
 
 impl ClusterState {
     /// By how many milliseconds the wall clock of the last leader was ahead of the clock of the log.

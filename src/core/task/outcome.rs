@@ -6,7 +6,7 @@ use crate::proto::outcome::Result as Case;
 use bytes::Bytes;
 
 /// An exception of user code.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failure {
     /// `module.QualName` of the class.
     pub type_name: String,

@@ -5,8 +5,9 @@ use crate::ids::BlobRef;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Codec {
+    #[default]
     Json,
     /// Pickle protocol 5. It can run code, so both sides must allow it.
     Pickle,

@@ -15,7 +15,7 @@ const FEW_PARTS: usize = 256;
 pub(crate) const DEFAULT_PRIORITY: u8 = 5;
 
 /// A task as its client submitted it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskSpec {
     pub id: TaskId,
     /// The client session that receives the outcome.
@@ -157,40 +157,8 @@ impl TaskSpec {
             session,
             function: Arc::new(function),
             codec: Codec::Json,
-            payload: Bytes::new(),
-            blob: None,
-            retries: 0,
-            timeout_ms: 0,
             priority: DEFAULT_PRIORITY,
-            backoff_ms: 0,
-            retry_rules: None,
-            timing: Timing::default(),
-            dedup_key: None,
-            needs: None,
-            idempotent: false,
-            in_thread: false,
-            trace: None,
-            keep_ms: 0,
-            drop_arguments: false,
-            own_options: false,
-            explicit: ExplicitFields::default(),
-            given_id: None,
-            inputs: Vec::new(),
-            memory: 0,
-            parent: None,
-            shared: Box::default(),
-            limit: None,
-            checksummed_result: false,
-            lineage: None,
-            bundle: None,
-            plain_function: FunctionHash(0),
-            cache: None,
-            reserves_outcome: false,
-            workflow: false,
-            concurrency: 0,
-            reduced_concurrency: 0,
-            is_coroutine: false,
-            django_priority: None,
+            ..TaskSpec::default()
         }
     }
 
@@ -419,7 +387,7 @@ pub struct GivenId {
 }
 
 /// A function by name and hash.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FunctionRef {
     pub name: String,
     /// Hash of a function that a client sent; 0: the function that the executing node registered under the name.

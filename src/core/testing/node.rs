@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::time::Duration;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TestNode {
     pub member: Member,
     pub engine: Engine,
@@ -77,16 +77,9 @@ impl TestNode {
         TestNode {
             engine: Engine::new(&member, options, seed),
             member,
-            process: Process::default(),
             is_up: true,
             started: now,
-            side: 0,
-            attempts: BTreeMap::new(),
-            links: BTreeMap::new(),
-            upstream: None,
-            requests: VecDeque::new(),
-            proposals: VecDeque::new(),
-            abandoned: Vec::new(),
+            ..TestNode::default()
         }
     }
 

@@ -25,7 +25,7 @@ const MAX_REMINDER_WAIT: Duration = Duration::from_secs(2);
 /// Each wait is then this many times the last one.
 const REMINDER_GROWTH: u32 = 16;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Worker {
     cooldown: Duration,
     term: Term,
@@ -89,27 +89,7 @@ impl Worker {
     /// `cooldown` is the shortest time between two requests for work. Up to `stage` attempts may wait in the queues of
     /// the runners.
     pub(crate) fn new(me: Member, cooldown: Duration, stage: usize) -> Self {
-        Worker {
-            me,
-            cpu_available: 0.0,
-            busy: 0,
-            shares: Shares::default(),
-            sharing: BTreeSet::new(),
-            taken: Taken::default(),
-            cooldown,
-            term: 0,
-            connected: false,
-            draining: false,
-            queue: Queue::default(),
-            running: BTreeMap::new(),
-            staged: VecDeque::new(),
-            stage,
-            ended: BTreeMap::new(),
-            starting: BTreeMap::new(),
-            ask_at: None,
-            greatest_token: FencingToken(0),
-            ask_wait: MIN_ASK_WAIT,
-        }
+        Worker { me, cooldown, stage, ask_wait: MIN_ASK_WAIT, ..Worker::default() }
     }
 
     /// False if a leader of a later term has connected.

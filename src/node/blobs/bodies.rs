@@ -1,10 +1,11 @@
 //! Fetches functions that are too large for the log, once for all attempts that run them on this node.
 
+use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::ids::{BlobRef, FunctionHash};
 use hustings_core::state::command::{Function, FunctionSource};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::OnceCell;
 
 /// Maximum number and bytes of functions to keep. The oldest one is dropped first.
@@ -26,7 +27,7 @@ impl Bodies {
         if !matches!(function.source, FunctionSource::Stored(_)) {
             return Some(function.clone());
         }
-        let kept = self.lock();
+        let kept = lock(&self.kept);
         let found = kept.iter().find(|(hash, ..)| *hash == function.hash);
         found.and_then(|(_, _, cell)| cell.get().cloned())
     }
@@ -48,7 +49,7 @@ impl Bodies {
     }
 
     fn cell(&self, hash: FunctionHash, size: u64) -> Cell {
-        let mut kept = self.lock();
+        let mut kept = lock(&self.kept);
         if let Some((_, _, cell)) = kept.iter().find(|(known, ..)| *known == hash) {
             return cell.clone();
         }
@@ -60,9 +61,5 @@ impl Bodies {
         let cell = Cell::default();
         kept.push_back((hash, size, cell.clone()));
         cell
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(FunctionHash, u64, Cell)>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,7 @@
 //! Cancels tasks: here if they were never sent, otherwise in the cluster.
 
 use super::control::PAUSE;
+use super::control::rpc;
 use super::{Client, Handle, wire};
 use crate::clock::Clock;
 use crate::platform::lock;
@@ -10,7 +11,7 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 /// Maximum number of ids in one call of `cancel`.
@@ -91,13 +92,8 @@ impl Client {
         ids.sort_unstable();
         for batch in ids.rchunks(BATCH) {
             let (task_ids, calls) = (wire::ids_bytes(batch), AtomicU32::new(0));
-            let response = self
-                .ask(left, "the cancellation", |mut grpc| {
-                    calls.fetch_add(1, Ordering::Relaxed);
-                    let request = proto::CancelRequest { task_ids: task_ids.clone(), kill };
-                    async move { grpc.cancel(request).await }
-                })
-                .await?;
+            let request = proto::CancelRequest { task_ids, kill };
+            let response = self.ask(left, "the cancellation", rpc!(cancel, request, calls)).await?;
             cancelled.extend(wire::parse_ids(&response.cancelled));
             if calls.into_inner() > 1 {
                 // The leader that was asked first may have cancelled them before it died.

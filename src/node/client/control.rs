@@ -6,7 +6,7 @@ use super::refused::{
     Again, Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
     schedule_refused,
 };
-use super::{Client, Grpc, Handle, Phase, wire};
+use super::{Client, Grpc, Handle, Phase, ScheduleChange, wire};
 use crate::clock::Clock;
 use crate::net::access::ASK_A_VOTER;
 use crate::net::address;
@@ -20,7 +20,7 @@ use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 /// Maximum number of rows in one list.
@@ -37,15 +37,17 @@ const GATHERING_CHECK: Duration = Duration::from_millis(5);
 /// While a request waits, the node's status is checked at least this often within the timeout.
 const LOOKS: u32 = 4;
 
-/// A call of a gRPC method that can be repeated.
+/// A call of a gRPC method that can be repeated. `calls` counts how often it was made.
 macro_rules! rpc {
-    ($method:ident, $request:expr) => {
-        |mut grpc: Grpc| {
+    ($method:ident, $request:expr $(, $calls:ident)?) => {
+        |mut grpc: $crate::client::Grpc| {
+            $($calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed);)?
             let request = Clone::clone(&$request);
             async move { grpc.$method(request).await }
         }
     };
 }
+pub(super) use rpc;
 
 impl Client {
     /// The status of the node at `address`. Without an address, that of the leader, or of any node if there is no
@@ -435,18 +437,10 @@ impl Client {
     }
 
     /// Creates, changes, runs or removes a schedule.
-    pub async fn change_schedule(
-        &self,
-        change: proto::change_schedule_request::Change,
-        timeout: Duration,
-    ) -> Result<()> {
-        let removes = matches!(change, proto::change_schedule_request::Change::Remove(_));
+    pub async fn change_schedule(&self, change: ScheduleChange, timeout: Duration) -> Result<()> {
+        let removes = matches!(change, ScheduleChange::Remove(_));
         let (request, calls) = (self.schedule_request(change), AtomicU32::new(0));
-        let call = |mut grpc: Grpc| {
-            calls.fetch_add(1, Ordering::Relaxed);
-            let request = request.clone();
-            async move { grpc.change_schedule(request).await }
-        };
+        let call = rpc!(change_schedule, request, calls);
         match self.ask_or(timeout, "schedule", call, schedule_refused).await {
             // The leader that was asked first may have removed it before it died.
             Err(Error::Config { .. }) if removes && calls.into_inner() > 1 => Ok(()),
@@ -455,12 +449,9 @@ impl Client {
     }
 
     /// The request for a change, with the function that it needs.
-    pub fn schedule_request(
-        &self,
-        change: proto::change_schedule_request::Change,
-    ) -> proto::ChangeScheduleRequest {
+    pub fn schedule_request(&self, change: ScheduleChange) -> proto::ChangeScheduleRequest {
         let function = match &change {
-            proto::change_schedule_request::Change::Put(schedule) => {
+            ScheduleChange::Put(schedule) => {
                 let hash = schedule.task.as_ref().and_then(hash_of);
                 let session = &mut lock(&self.shared.state).session;
                 hash.and_then(|hash| Some(session.functions().get(hash)?.to_proto()))
@@ -478,15 +469,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<Vec<proto::ScheduleInfo>> {
         let request = proto::ListSchedulesRequest { name: name.to_owned() };
-        let listed = self
-            .ask_or(
-                timeout,
-                "the list of schedules",
-                rpc!(list_schedules, request),
-                schedule_refused,
-            )
-            .await;
-        listed.map(|listed| listed.schedules)
+        let call = rpc!(list_schedules, request);
+        Ok(self.ask_or(timeout, "the list of schedules", call, schedule_refused).await?.schedules)
     }
 
     /// Sets or removes faults on the node at `address`.

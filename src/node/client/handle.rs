@@ -17,7 +17,8 @@ use std::time::Duration;
 pub(crate) const MAX_WATCHERS: usize = 100_000;
 
 /// The state of a task as far as this client knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Phase {
     /// Not yet accepted by a majority.
     Submitted,
@@ -41,21 +42,6 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Phase::Submitted => "submitted",
-            Phase::Accepted => "accepted",
-            Phase::Running => "running",
-            Phase::Succeeded => "succeeded",
-            Phase::Failed => "failed",
-            Phase::Cancelled => "cancelled",
-            Phase::Expired => "expired",
-            Phase::Quarantined => "quarantined",
-            Phase::Lost => "lost",
-            Phase::Rejected => "rejected",
-        }
-    }
-
     fn of(settled: &Settled) -> Phase {
         match settled {
             Settled::Outcome { outcome: Outcome::Value(_), .. } => Phase::Succeeded,

@@ -1,14 +1,15 @@
 //! Requests about the journals of tasks: those of an attempt, and signals.
 
+use super::control::rpc;
 use super::refused::{Attempt, is_passing, refused};
-use super::{Client, Grpc, wire};
+use super::{Client, wire};
 use crate::net::describe;
 use crate::platform::lock;
 use crate::proto;
 use hustings_core::error::{Error, Result};
 use hustings_core::feature::Feature;
 use hustings_core::ids::TaskId;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 /// An attempt waits for a leader as long as it takes: an outage is no error of its task.
@@ -19,10 +20,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 impl Client {
     /// Writes to the journal of an attempt, or reads a part of it. Returns once a majority has the change.
     pub async fn journal(&self, request: proto::StepsRequest) -> Result<proto::StepsResponse> {
-        let call = |mut grpc: Grpc| {
-            let request = request.clone();
-            async move { grpc.steps(request).await }
-        };
+        let call = rpc!(steps, request);
         let refused =
             |address: &str, status: &tonic::Status| write_refused("step", address, status);
         self.ask_or(FOR_EVER, "the journal", call, refused).await
@@ -45,11 +43,7 @@ impl Client {
         let task_id = wire::id_bytes(handle.map_or(task, |handle| handle.task()));
         let request = proto::SendSignalRequest { task_id, signal: Some(signal) };
         let calls = AtomicU32::new(0);
-        let call = |mut grpc: Grpc| {
-            calls.fetch_add(1, Ordering::Relaxed);
-            let request = request.clone();
-            async move { grpc.send_signal(request).await }
-        };
+        let call = rpc!(send_signal, request, calls);
         let refused =
             |address: &str, status: &tonic::Status| write_refused("signal", address, status);
         let answer = self.ask_or(timeout, "the signal", call, refused).await?;

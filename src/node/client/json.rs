@@ -4,12 +4,20 @@ use crate::client::messages::{
     Counters, ExplainResponse, LimitStatus, LinkFault, Load, Member, MemberStatus, RankedVoter,
     Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
 };
-use crate::client::words::{author, node_text, number, role_text, state_text, task_text};
+use crate::client::words::{author, node_text, number, task_text};
 use hustings_core::ids::ClusterId;
 use hustings_core::proto::{Recovery, StoreStatus, WaitingTasks};
 use hustings_core::record::Fields;
 use hustings_core::state::needs::THOUSANDTHS;
 use serde_json::{Map, Value, json};
+
+/// A JSON object. A key without a value is a field of the source.
+macro_rules! object {
+    ($source:ident => { $($key:ident $(: $value:expr)?,)* }) => {
+        Value::from_iter([$((stringify!($key), object!($($value,)? $source.$key))),*])
+    };
+    ($value:expr $(, $($_field:tt)*)?) => { json!($value) };
+}
 
 fn text(value: &str) -> Option<&str> {
     Some(value).filter(|text| !text.is_empty())
@@ -19,43 +27,40 @@ fn text(value: &str) -> Option<&str> {
 pub fn record(row: &Record, count: u64) -> Value {
     let Fields { cause, name, groups } = Fields::of(row);
     let (node, node_name) = author(row);
-    json!({
-        "seq": row.seq,
-        "at_us": row.at_us,
-        "node": node,
-        "node_name": node_name,
-        "kind": row.kind,
-        "term": row.term,
-        "subject": node_text(row.subject),
-        "score": number(row.score),
-        "rank": row.rank,
-        "task_id": task_text(&row.task_id),
-        "attempt": row.attempt,
-        "value": number(row.value),
-        "detail": row.detail,
-        "cause": cause.as_str(),
-        "name": name,
-        "groups": groups,
-        "count": count,
+    object!(row => {
+        seq, at_us,
+        node: node,
+        node_name: node_name,
+        kind, term,
+        subject: node_text(row.subject),
+        score: number(row.score),
+        rank,
+        task_id: task_text(&row.task_id),
+        attempt,
+        value: number(row.value),
+        detail,
+        cause: cause.as_str(),
+        name: name,
+        groups: groups,
+        count: count,
     })
 }
 
 pub fn task(task: &TaskInfo) -> Value {
-    json!({
-        "task_id": task_text(&task.task_id),
-        "function": task.function_name,
-        "state": state_text(task.state()),
-        "node": node_text(task.node),
-        "attempt": task.attempt,
-        "token": task.token,
-        "key": text(&task.key),
-        "node_name": text(&task.node_name),
-        "submitted_at": task.submitted_ms as f64 / 1_000.0,
-        "finished_at": (task.finished_ms > 0).then_some(task.finished_ms as f64 / 1_000.0),
-        "error": text(&task.error),
-        "waits_for": text(&task.waits_for),
-        "is_cleanup": task.is_cleanup,
-        "cached_code": (task.cached_code != 0).then(|| format!("{:016x}", task.cached_code)),
+    object!(task => {
+        task_id: task_text(&task.task_id),
+        function: task.function_name,
+        state: task.state().into_str(),
+        node: node_text(task.node),
+        attempt, token,
+        key: text(&task.key),
+        node_name: text(&task.node_name),
+        submitted_at: task.submitted_ms as f64 / 1_000.0,
+        finished_at: (task.finished_ms > 0).then_some(task.finished_ms as f64 / 1_000.0),
+        error: text(&task.error),
+        waits_for: text(&task.waits_for),
+        is_cleanup,
+        cached_code: (task.cached_code != 0).then(|| format!("{:016x}", task.cached_code)),
     })
 }
 
@@ -66,20 +71,18 @@ pub fn explanation(told: &ExplainResponse) -> Value {
     };
     let facts = told.facts.iter().filter_map(|f| Some((f.name.clone(), fact(f.value.as_ref()?))));
     let event = |event: &TaskEvent| {
-        json!({
-            "at_ms": event.at_ms,
-            "kind": event.kind,
-            "node": node_text(event.node),
-            "node_name": text(&event.node_name),
-            "attempt": event.attempt,
+        object!(event => {
+            at_ms, kind,
+            node: node_text(event.node),
+            node_name: text(&event.node_name),
+            attempt,
         })
     };
-    json!({
-        "kind": told.kind,
-        "sentence": told.sentence,
-        "facts": facts.collect::<Map<String, Value>>(),
-        "history": told.history.iter().map(event).collect::<Vec<_>>(),
-        "skipped": told.skipped,
+    object!(told => {
+        kind, sentence,
+        facts: facts.collect::<Map<String, Value>>(),
+        history: told.history.iter().map(event).collect::<Vec<_>>(),
+        skipped,
     })
 }
 
@@ -98,82 +101,56 @@ fn load(load: Option<&Load>) -> Value {
     })
 }
 
-fn me(member: &Member) -> Map<String, Value> {
+fn me(member: &Member) -> Value {
     let labels = member.labels.iter().map(|label| (label.name.clone(), json!(label.value)));
     let amount = |thousandths: u64| thousandths as f64 / THOUSANDTHS as f64;
     let resources = member.resources.iter().map(|r| (r.name.clone(), json!(amount(r.thousandths))));
-    let fields = [
-        ("id", json!(node_text(member.id))),
-        ("name", json!(member.name)),
-        ("address", json!(member.address)),
-        ("slots", json!(member.slots)),
-        ("x", json!(number(member.x))),
-        ("y", json!(number(member.y))),
-        ("voter", json!(member.voter)),
-        ("pid", json!(member.pid)),
-        ("feature_level", json!(member.level.max(1))),
-        ("labels", Value::Object(labels.collect())),
-        ("resources", Value::Object(resources.collect())),
-    ];
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    object!(member => {
+        id: node_text(member.id),
+        name, address, slots,
+        x: number(member.x),
+        y: number(member.y),
+        voter, pid,
+        feature_level: member.level.max(1),
+        labels: Value::Object(labels.collect()),
+        resources: Value::Object(resources.collect()),
+    })
 }
 
 fn member(status: &MemberStatus) -> Value {
-    let mut fields = me(status.member.as_ref().unwrap_or(&Member::default()));
-    let rest = [
-        ("alive", json!(status.alive)),
-        ("draining", json!(status.draining)),
-        ("score", json!(number(status.score))),
-        ("queued", json!(status.queued)),
-        ("running", json!(status.running)),
-        ("missing_copies", json!(status.missing_copies)),
-        ("disk_full", json!(status.is_disk_full)),
-        ("assignments", json!(status.assignments)),
-        ("certificate_expires_at", json!(Some(status.certificate_expires_s).filter(|s| *s > 0))),
-        ("synthetic", json!(status.synthetic || status.load.is_some_and(|load| load.synthetic))),
-        ("load", load(status.load.as_ref())),
-    ];
-    fields.extend(rest.into_iter().map(|(name, value)| (name.to_owned(), value)));
-    Value::Object(fields)
+    let fields = me(status.member.as_ref().unwrap_or(&Member::default()));
+    let rest = object!(status => {
+        alive, draining,
+        score: number(status.score),
+        queued, running, missing_copies,
+        disk_full: status.is_disk_full,
+        assignments,
+        certificate_expires_at: Some(status.certificate_expires_s).filter(|s| *s > 0),
+        synthetic: status.synthetic || status.load.is_some_and(|load| load.synthetic),
+        load: load(status.load.as_ref()),
+    });
+    [fields, rest].iter().filter_map(Value::as_object).flat_map(Map::clone).collect()
 }
 
 fn counters(c: &Counters) -> Value {
-    json!({
-        "accepted": c.accepted,
-        "succeeded": c.succeeded,
-        "failed": c.failed,
-        "cancelled": c.cancelled,
-        "expired": c.expired,
-        "lost": c.lost,
-        "retries": c.retries,
-        "reassigned": c.reassigned,
-        "steals": c.steals,
-        "copies": c.copies,
-        "copies_first": c.copies_first,
-        "late_completions": c.late_completions,
-        "duplicates": c.duplicates,
-        "pending": c.pending,
-        "assigned": c.assigned,
-        "delayed": c.delayed,
-        "blocked": c.blocked,
+    object!(c => {
+        accepted, succeeded, failed, cancelled, expired, lost, retries, reassigned, steals, copies,
+        copies_first, late_completions, duplicates, pending, assigned, delayed, blocked,
     })
 }
 
 fn refusals(refusals: &Refusals) -> Value {
-    json!({
-        "wrong_cluster": refusals.wrong_cluster,
-        "wrong_node": refusals.wrong_node,
-        "strangers": refusals.strangers,
+    object!(refusals => {
+        wrong_cluster, wrong_node, strangers,
     })
 }
 
 fn steals(steals: Option<&Steals>) -> Value {
     let Some(steals) = steals else { return Value::Null };
     let refused = steals.refused.iter().map(|r| (r.reason.clone(), json!(r.count)));
-    json!({
-        "asked": steals.asked,
-        "granted": steals.granted,
-        "refused": refused.collect::<Map<String, Value>>(),
+    object!(steals => {
+        asked, granted,
+        refused: refused.collect::<Map<String, Value>>(),
     })
 }
 
@@ -199,12 +176,11 @@ fn ranked(voter: &RankedVoter) -> Value {
 fn limit(status: &LimitStatus) -> Value {
     let limit = status.limit.clone().unwrap_or_default();
     let per_second = limit.per_second_thousandths as f64 / 1_000.0;
-    json!({
-        "key": limit.key,
-        "concurrent": Some(limit.concurrent).filter(|most| *most > 0),
-        "per_second": Some(per_second).filter(|most| *most > 0.0),
-        "running": status.running,
-        "tasks": status.tasks,
+    object!(status => {
+        key: limit.key,
+        concurrent: Some(limit.concurrent).filter(|most| *most > 0),
+        per_second: Some(per_second).filter(|most| *most > 0.0),
+        running, tasks,
     })
 }
 
@@ -226,11 +202,10 @@ fn waiting(functions: &[WaitingTasks]) -> Value {
 
 fn avoided_nodes(status: &StatusResponse) -> Value {
     let all = status.avoided_nodes.iter().map(|one| {
-        json!({
-            "node": one.node_name,
-            "function": one.function_name,
-            "cannot_load": one.cannot_load,
-            "error": one.error,
+        object!(one => {
+            node: one.node_name,
+            function: one.function_name,
+            cannot_load, error,
         })
     });
     all.collect()
@@ -246,48 +221,43 @@ fn paused_workflows(status: &StatusResponse) -> Value {
 }
 
 pub fn status(status: &StatusResponse) -> Value {
-    json!({
-        "me": status.me.as_ref().map(me),
-        "cluster_id": ClusterId::from_bytes(&status.cluster_id).map(|id| id.to_string()),
-        "role": role_text(status.role()),
-        "term": status.term,
-        "leader_node": node_text(status.leader_node),
-        "leader_address": text(&status.leader_address),
-        "leader_ready": status.leader_ready,
-        "score": number(status.score),
-        "load": load(status.load.as_ref()),
-        "last_log_index": status.last_log_index,
-        "applied_index": status.applied_index,
-        "members": status.members.iter().map(member).collect::<Vec<_>>(),
-        "voters": status.voters,
-        "voters_reachable": status.voters_reachable,
-        "counters": counters(status.counters.as_ref().unwrap_or(&Counters::default())),
-        "version": status.version,
-        "feature_level": status.feature_level,
-        "draining": status.draining,
-        "uptime_s": status.uptime_ms as f64 / 1_000.0,
-        "allow_pickle": status.allow_pickle,
-        "allow_faults": status.allow_faults,
-        "faults": status.faults.iter().map(fault).collect::<Vec<_>>(),
-        "clock_rate": number(status.clock_rate),
-        "removed": status.removed,
-        "problem": text(&status.problem),
-        "refusals": refusals(status.refusals.as_ref().unwrap_or(&Refusals::default())),
-        "steals": steals(status.steals.as_ref()),
-        "limits": status.limits.iter().map(limit).collect::<Vec<_>>(),
-        "limited_keys": status.limited_keys,
-        "missing_functions": waiting(&status.missing_functions),
-        "paused_functions": waiting(&status.paused_functions),
-        "paused_workflows": paused_workflows(status),
-        "avoided_nodes": avoided_nodes(status),
-        "evicted_failures": waiting(&status.evicted_failures),
-        "departed": status.departed.iter().map(departed).collect::<Vec<_>>(),
-        "reach": [status.assign_reach, status.steal_reach],
-        "callback_error": text(&status.callback_error),
-        "idle_s": status.idle_ms as f64 / 1_000.0,
-        "store": status.store.map(store),
-        "seated": status.is_seated,
-        "recovery": status.recovery.as_ref().map(recovery),
-        "ranking": status.ranking.iter().map(ranked).collect::<Vec<_>>(),
+    object!(status => {
+        me: status.me.as_ref().map(me),
+        cluster_id: ClusterId::from_bytes(&status.cluster_id).map(|id| id.to_string()),
+        role: status.role().into_str(),
+        term,
+        leader_node: node_text(status.leader_node),
+        leader_address: text(&status.leader_address),
+        leader_ready,
+        score: number(status.score),
+        load: load(status.load.as_ref()),
+        last_log_index, applied_index,
+        members: status.members.iter().map(member).collect::<Vec<_>>(),
+        voters, voters_reachable,
+        counters: counters(status.counters.as_ref().unwrap_or(&Counters::default())),
+        version, feature_level, draining,
+        uptime_s: status.uptime_ms as f64 / 1_000.0,
+        allow_pickle, allow_faults,
+        faults: status.faults.iter().map(fault).collect::<Vec<_>>(),
+        clock_rate: number(status.clock_rate),
+        removed,
+        problem: text(&status.problem),
+        refusals: refusals(status.refusals.as_ref().unwrap_or(&Refusals::default())),
+        steals: steals(status.steals.as_ref()),
+        limits: status.limits.iter().map(limit).collect::<Vec<_>>(),
+        limited_keys,
+        missing_functions: waiting(&status.missing_functions),
+        paused_functions: waiting(&status.paused_functions),
+        paused_workflows: paused_workflows(status),
+        avoided_nodes: avoided_nodes(status),
+        evicted_failures: waiting(&status.evicted_failures),
+        departed: status.departed.iter().map(departed).collect::<Vec<_>>(),
+        reach: [status.assign_reach, status.steal_reach],
+        callback_error: text(&status.callback_error),
+        idle_s: status.idle_ms as f64 / 1_000.0,
+        store: status.store.map(store),
+        seated: status.is_seated,
+        recovery: status.recovery.as_ref().map(recovery),
+        ranking: status.ranking.iter().map(ranked).collect::<Vec<_>>(),
     })
 }

@@ -68,7 +68,7 @@ impl Row for Record {
     }
 
     fn as_dropped(&self, cause: Cause) -> Self {
-        let (kind, detail) = (RecordKind::EventsDropped.as_str().into(), cause.as_str().into());
+        let (kind, detail) = (RecordKind::EventsDropped.into_str().into(), cause.as_str().into());
         Record { kind, detail, at_us: self.at_us, ..Record::default() }
     }
 }

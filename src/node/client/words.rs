@@ -1,15 +1,12 @@
 //! Texts for values of the client protocol, as used in Python's dicts and in the dashboard's JSON.
 
-use super::messages::{Record, Role, TaskState};
-use hustings_core::error::{Error, Result};
+use super::messages::{Record, TaskState};
+use hustings_core::error::Result;
 use hustings_core::ids::{NodeId, TaskId};
+use hustings_core::names::choose;
 use std::collections::BTreeMap;
+use strum::VariantArray;
 
-/// The names that [`state`] accepts.
-const STATES: [&str; 7] =
-    ["pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired"];
-/// Maximum number of characters of an unknown name in an error.
-const SHOWN_CHARS: usize = 40;
 /// Kinds of records that are hidden because every status contains the same values.
 const SHOWN: [&str; 2] = ["scored", "loaded"];
 /// Kinds of records that can come in thousands.
@@ -39,37 +36,9 @@ pub fn number(value: f64) -> f64 {
     if value.is_nan() { 0.0 } else { value + 0.0 }
 }
 
-pub(crate) fn role_text(role: Role) -> &'static str {
-    match role {
-        Role::Unspecified => "unknown",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
-        Role::Worker => "worker",
-    }
-}
-
-pub(crate) fn state_text(state: TaskState) -> &'static str {
-    match state {
-        TaskState::Unspecified => "unknown",
-        TaskState::Pending => "pending",
-        TaskState::Assigned => "assigned",
-        TaskState::Succeeded => "succeeded",
-        TaskState::Failed => "failed",
-        TaskState::Cancelled => "cancelled",
-        TaskState::Quarantined => "quarantined",
-        TaskState::Expired => "expired",
-    }
-}
-
 /// The state with this name; the error lists all names.
 pub fn state(name: &str) -> Result<TaskState> {
-    let mut states = (1..=7).filter_map(|n| TaskState::try_from(n).ok());
-    states.find(|state| state_text(*state) == name).ok_or_else(|| {
-        let (shown, known) =
-            (name.chars().take(SHOWN_CHARS).collect::<String>(), STATES.join(", "));
-        Error::config("state", format!("{shown:?} is not a state; choose one of {known}"))
-    })
+    choose(&TaskState::VARIANTS[1..], "state", name, "is not a state; choose one of")
 }
 
 /// Shortens a list of records for display. Drops records whose values every status contains. Of frequent similar
@@ -102,8 +71,10 @@ mod tests {
 
     #[test]
     fn every_state_is_found_by_its_word() {
-        for word in STATES {
-            assert_eq!(state(word).ok().map(state_text), Some(word));
+        for word in
+            ["pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired"]
+        {
+            assert_eq!(state(word).ok().map(<&str>::from), Some(word));
         }
         for bad in ["unknown", "", &"x".repeat(1_000)] {
             let problem = state(bad).unwrap_err().to_string();

@@ -5,19 +5,20 @@
 //!   client (follows the leader, watches all nodes) ──▶ last status and records ──▶ viewers, each at its own pace
 //! ```
 
+use super::kept_rows::KeptRows;
 use super::trouble::{Texts, detail};
 use crate::client::json;
 use crate::client::messages::Record;
 use crate::client::words::condense;
 use crate::client::{Client, ClientOptions};
+use crate::platform::lock;
 use crate::platform::spawn;
 use hustings_core::error::{Error, Result};
 use serde_json::{Value, json};
-use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -25,21 +26,6 @@ use tokio::sync::Notify;
 pub(crate) const VIEWERS: usize = 16;
 /// Maximum number of concurrent requests of viewers.
 const ASKING: usize = 8;
-/// Number of records to keep for new viewers.
-const KEPT_ROWS: usize = 2_000;
-/// Number of older records to keep beyond these, of the kinds that tell who led: thousands of steals must not push out
-/// the terms of a whole lesson.
-const KEPT_TERM_ROWS: usize = 4_000;
-const OF_TERMS: [&str; 8] = [
-    "became_leader",
-    "followed",
-    "suspected",
-    "false_suspicion",
-    "handover_started",
-    "stepped_down",
-    "campaigned",
-    "fault",
-];
 /// Maximum number of records in one message, besides the older ones of terms.
 const ROWS_PER_MESSAGE: usize = 300;
 /// Maximum number of records to read at once.
@@ -62,6 +48,7 @@ pub(crate) struct Feed {
     /// The folder with the certificate.
     tls: Option<PathBuf>,
     texts: Texts,
+    /// Text and numbers are valid even after a panic.
     kept: Mutex<Kept>,
     /// Notified when there is news.
     rung: Notify,
@@ -77,33 +64,8 @@ struct Kept {
     status: Arc<str>,
     /// Number of statuses so far.
     told: u64,
-    rows: VecDeque<Row>,
-    /// The position after the last record.
-    end: u64,
-    /// Records of terms that came before `rows`.
-    old: VecDeque<Arc<str>>,
-}
-
-/// A record as JSON.
-struct Row {
-    text: Arc<str>,
-    of_term: bool,
-}
-
-impl Kept {
-    fn add(&mut self, row: Row) {
-        if self.rows.len() >= KEPT_ROWS
-            && let Some(oldest) = self.rows.pop_front()
-            && oldest.of_term
-        {
-            if self.old.len() >= KEPT_TERM_ROWS {
-                self.old.pop_front();
-            }
-            self.old.push_back(oldest.text);
-        }
-        self.rows.push_back(row);
-        self.end += 1;
-    }
+    /// The records as JSON.
+    rows: KeptRows<String>,
 }
 
 impl Feed {
@@ -127,10 +89,7 @@ impl Feed {
     pub(crate) fn seat(self: &Arc<Self>) -> Option<Viewer> {
         take_place(&self.viewers, VIEWERS)?;
         self.wanted.notify_one();
-        let begin = {
-            let kept = self.kept();
-            kept.end - kept.rows.len() as u64
-        };
+        let begin = lock(&self.kept).rows.begin();
         Some(Viewer { feed: self.clone(), told: None, at: begin })
     }
 
@@ -150,7 +109,7 @@ impl Feed {
             loop {
                 let mut rung = pin!(self.rung.notified());
                 rung.as_mut().enable();
-                if let Some(client) = &self.kept().client {
+                if let Some(client) = &lock(&self.kept).client {
                     return client.clone();
                 }
                 rung.await;
@@ -163,11 +122,6 @@ impl Feed {
                 Err(Error::WaitTimeout { what, waited: CONNECT_TTL })
             }
         }
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        // Text and numbers are valid even after a panic.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_wanted(&self) -> bool {
@@ -194,7 +148,7 @@ impl Feed {
 
     /// Publishes what `client` receives, until there were no viewers for a while.
     async fn follow(&self, client: Arc<Client>) {
-        self.kept().client = Some(client.clone());
+        lock(&self.kept).client = Some(client.clone());
         self.rung.notify_waiters();
         let statuses = async {
             loop {
@@ -228,17 +182,16 @@ impl Feed {
         }
         {
             // Clear the data, so that the next viewer gets nothing outdated.
-            let mut kept = self.kept();
+            let mut kept = lock(&self.kept);
             kept.client = None;
             kept.status = "null".into();
             kept.rows.clear();
-            kept.old.clear();
         }
         client.close().await;
     }
 
     fn tell(&self, status: Value) {
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         kept.status = status.to_string().into();
         kept.told += 1;
         drop(kept);
@@ -250,12 +203,11 @@ impl Feed {
         if rows.is_empty() {
             return;
         }
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         for (row, count) in rows {
-            let of_term = OF_TERMS.contains(&row.kind.as_str());
             let mut told = json::record(row, count);
             told["detail"] = json!(detail(row, self.texts));
-            kept.add(Row { text: told.to_string().into(), of_term });
+            kept.rows.add(&row.kind, told.to_string());
         }
         drop(kept);
         self.rung.notify_waiters();
@@ -305,18 +257,17 @@ impl Viewer {
     }
 
     fn take(&mut self) -> Option<String> {
-        let kept = self.feed.kept();
-        let begin = kept.end - kept.rows.len() as u64;
-        let at = self.at.max(begin);
+        let kept = lock(&self.feed.kept);
+        let at = self.at.max(kept.rows.begin());
         let (first, news) = (self.told.is_none(), self.told != Some(kept.told));
-        if !news && at == kept.end {
+        if !news && at == kept.rows.end {
             return None;
         }
         let missed = if first { 0 } else { at - self.at };
-        let rows = kept.rows.iter().skip((at - begin) as usize).take(ROWS_PER_MESSAGE);
-        let old = kept.old.iter().filter(|_| first).map(|row| &**row);
+        let rows = kept.rows.after(at).take(ROWS_PER_MESSAGE);
+        let old = kept.rows.old.iter().filter(|_| first);
         let count = rows.len() as u64;
-        let rows: Vec<&str> = old.chain(rows.map(|row| &*row.text)).collect();
+        let rows: Vec<&str> = old.chain(rows).map(String::as_str).collect();
         let status = if news { &*kept.status } else { "null" };
         (self.at, self.told) = (at + count, Some(kept.told));
         let rows = rows.join(",");
@@ -327,21 +278,6 @@ impl Viewer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn records_of_terms_outlast_those_of_tasks() {
-        let mut kept = Kept::default();
-        for n in 0..KEPT_ROWS * 3 {
-            kept.add(Row { text: n.to_string().into(), of_term: n % KEPT_ROWS == 7 });
-        }
-        assert_eq!((kept.rows.len(), kept.end), (KEPT_ROWS, 3 * KEPT_ROWS as u64));
-        let old: Vec<&str> = kept.old.iter().map(|row| &**row).collect();
-        assert_eq!(old, ["7", (KEPT_ROWS + 7).to_string().as_str()]);
-        for _ in 0..KEPT_TERM_ROWS + KEPT_ROWS {
-            kept.add(Row { text: "x".into(), of_term: true });
-        }
-        assert_eq!(kept.old.len(), KEPT_TERM_ROWS);
-    }
 
     #[test]
     fn places_are_bounded_and_given_back() {

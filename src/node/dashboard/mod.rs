@@ -12,6 +12,7 @@ mod events;
 mod feed;
 mod files;
 mod guard;
+pub mod kept_rows;
 mod page;
 mod scrape;
 mod script;

@@ -72,17 +72,12 @@ impl Site for Page {
         }
         let (feed, trouble, texts) = (self.feed.clone(), self.trouble.clone(), self.about.texts);
         async move {
+            let query = request.uri.query().unwrap_or("");
             match request.uri.path() {
                 "/events" => stream(&feed, line),
-                "/tasks" => tasks(&feed, request.uri.query().unwrap_or(""), texts).await,
-                "/why" => why(&feed, request.uri.query().unwrap_or(""), texts).await,
-                "/trouble" => told_answer(match request.uri.query() {
-                    None | Some("") => trouble.ask(&feed, texts).await,
-                    Some(query) => ask(&feed, "trouble", query, texts).await,
-                }),
-                "/task" => {
-                    let query = request.uri.query().unwrap_or("");
-                    told_answer(ask(&feed, "task", query, texts).await)
+                "/trouble" if query.is_empty() => told_answer(trouble.ask(&feed, texts).await),
+                path @ ("/tasks" | "/why" | "/trouble" | "/task") => {
+                    told_answer(ask(&feed, &path[1..], query, texts).await)
                 }
                 path => files::get(path),
             }
@@ -99,15 +94,37 @@ fn stream(feed: &Arc<Feed>, line: Arc<Line>) -> Answer {
 /// JSON, or why there is none.
 type Told = Result<Bytes, (StatusCode, String)>;
 
-async fn ask(feed: &Arc<Feed>, what: &'static str, query: &str, texts: Texts) -> Told {
-    let parameters = parameters(query);
-    let asked = feed.ask(|client| async move {
-        trouble::answer(&client, what, &parameters, (texts, ASK_TTL)).await
-    });
-    match asked.await {
+async fn ask(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Told {
+    match find(feed, what, query, texts).await {
         Ok(told) => Ok(told.to_string().into()),
         Err(error @ Error::Config { .. }) => Err((StatusCode::BAD_REQUEST, error.to_string())),
         Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
+    }
+}
+
+async fn find(
+    feed: &Arc<Feed>,
+    what: &str,
+    query: &str,
+    texts: Texts,
+) -> Result<Value, Error> {
+    match what {
+        "tasks" => {
+            let state = parameter(query, "state").filter(|word| !word.is_empty());
+            let state = state.map(words::state).transpose()?;
+            let list = feed.ask(async |client| client.tasks(state, LISTED, ASK_TTL).await).await?;
+            let tasks: Vec<_> = list.tasks.iter().map(|task| told(task, texts)).collect();
+            Ok(json!({ "tasks": tasks, "total": list.total }))
+        }
+        "why" => {
+            let task = parameter(query, "task").and_then(task_id);
+            let task =
+                task.ok_or_else(|| Error::config("task", "give the id of a task, a UUID"))?;
+            let mut told = feed.ask(async |client| client.explain(task, ASK_TTL).await).await?;
+            trouble::hide(&mut told, texts);
+            Ok(json::explanation(&told))
+        }
+        _ => { let (given, terms) = (&parameters(query), (texts, ASK_TTL)); feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await }
     }
 }
 
@@ -140,24 +157,6 @@ impl SharedTrouble {
     }
 }
 
-async fn tasks(feed: &Arc<Feed>, query: &str, texts: Texts) -> Answer {
-    let state = match parameter(query, "state") {
-        None | Some("") => None,
-        Some(word) => match words::state(word) {
-            Ok(state) => Some(state),
-            Err(error) => return bad(error.to_string()),
-        },
-    };
-    let asked = feed.ask(|client| async move { client.tasks(state, LISTED, ASK_TTL).await });
-    match asked.await {
-        Ok(list) => {
-            let tasks: Vec<_> = list.tasks.iter().map(|task| told(task, texts)).collect();
-            answer::whole(JSON, json!({ "tasks": tasks, "total": list.total }).to_string())
-        }
-        Err(error) => unanswered(&error),
-    }
-}
-
 /// A task of a list, without keys and what exceptions said where they are not told.
 fn told(task: &TaskInfo, texts: Texts) -> Value {
     let mut told = json::task(task);
@@ -168,28 +167,6 @@ fn told(task: &TaskInfo, texts: Texts) -> Value {
     told
 }
 
-async fn why(feed: &Arc<Feed>, query: &str, texts: Texts) -> Answer {
-    let Some(task) = parameter(query, "task").and_then(task_id) else {
-        return bad("task: give the id of a task, a UUID".to_owned());
-    };
-    let asked = feed.ask(|client| async move { client.explain(task, ASK_TTL).await });
-    match asked.await {
-        Ok(mut told) => {
-            trouble::hide(&mut told, texts);
-            answer::whole(JSON, json::explanation(&told).to_string())
-        }
-        Err(error) => unanswered(&error),
-    }
-}
-
-fn bad(problem: String) -> Answer {
-    answer::sentence(StatusCode::BAD_REQUEST, problem)
-}
-
-fn unanswered(error: &Error) -> Answer {
-    answer::sentence(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-}
-
 /// The value of a query parameter. It is not unescaped, since ids and names need no escapes.
 fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
     query.split('&').filter_map(|pair| pair.split_once('=')).find(|(n, _)| *n == name).map(|p| p.1)
@@ -197,27 +174,7 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
 
 /// All parameters, unescaped as forms are (WHATWG URL, section 5.1).
 pub(super) fn parameters(query: &str) -> Parameters {
-    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    pairs.map(|(name, value)| (name.to_owned(), unescape(value))).collect()
-}
-
-fn unescape(text: &str) -> String {
-    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    while let [first, after @ ..] = rest {
-        rest = after;
-        let hex = after.get(..2).filter(|_| *first == b'%');
-        let hex = hex.filter(|two| two.iter().all(u8::is_ascii_hexdigit));
-        let byte = hex.and_then(|two| u8::from_str_radix(std::str::from_utf8(two).ok()?, 16).ok());
-        bytes.push(match (byte, first) {
-            (Some(byte), _) => {
-                rest = &after[2..];
-                byte
-            }
-            (None, b'+') => b' ',
-            (None, other) => *other,
-        });
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    form_urlencoded::parse(query.as_bytes()).into_owned().collect()
 }
 
 #[cfg(test)]

@@ -53,13 +53,8 @@ pub enum Request {
     },
     /// The tasks that run on this node.
     Running(Sender<Vec<TaskId>>),
-    /// Proposes to pause or resume a function. The state shows the result.
-    PauseFunction {
-        name: String,
-        paused: bool,
-    },
-    /// Proposes a command that removes cached results. The state shows the result.
-    ClearCache(Box<Command>),
+    /// Proposes a command, such as one that pauses a function or removes cached results. The state shows the result.
+    Propose(Box<Command>),
     /// Proposes the next revision of the requests for nodes. The state shows the result.
     RequestNodes(NodeRequests),
     /// The schedule of this name; all for an empty one.
@@ -146,12 +141,7 @@ impl TaskLoop {
                     self.engine.propose(Command::RequestNodes(next));
                 }
             }
-            Request::PauseFunction { name, paused } => {
-                if scheduler.leads() {
-                    self.engine.propose(Command::PauseFunction { name, paused });
-                }
-            }
-            Request::ClearCache(command) => {
+            Request::Propose(command) => {
                 if scheduler.leads() {
                     self.engine.propose(*command);
                 }

@@ -5,27 +5,18 @@
 //! be omitted. Messages of libraries are logged only if a rule names the library.
 
 use hustings_core::error::{Error, Result};
+use tracing::level_filters::LevelFilter;
 
-/// The highest level of detail to log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verbosity {
-    Off,
-    Error,
-    Warn,
-    Info,
-    Debug,
-    Trace,
-}
-
-const NAMES: [(&str, Verbosity); 8] = [
-    ("off", Verbosity::Off),
-    ("error", Verbosity::Error),
-    ("warning", Verbosity::Warn),
-    ("warn", Verbosity::Warn),
-    ("info", Verbosity::Info),
-    ("debug", Verbosity::Debug),
-    ("trace", Verbosity::Trace),
-    ("all", Verbosity::Trace),
+/// The highest level of detail to log, by its name.
+const NAMES: [(&str, LevelFilter); 8] = [
+    ("off", LevelFilter::OFF),
+    ("error", LevelFilter::ERROR),
+    ("warning", LevelFilter::WARN),
+    ("warn", LevelFilter::WARN),
+    ("info", LevelFilter::INFO),
+    ("debug", LevelFilter::DEBUG),
+    ("trace", LevelFilter::TRACE),
+    ("all", LevelFilter::TRACE),
 ];
 /// Maximum number of rules in one text.
 pub(crate) const MAX_RULES: usize = 64;
@@ -47,13 +38,13 @@ const LOGGERS: &[(&str, &str)] = &[
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     /// Sorted by length, the longest first.
-    rules: Vec<(String, Verbosity)>,
+    rules: Vec<(String, LevelFilter)>,
 }
 
 impl Default for Filter {
     /// Logs INFO and above of this product.
     fn default() -> Self {
-        Filter { rules: vec![(ROOT.to_owned(), Verbosity::Info)] }
+        Filter { rules: vec![(ROOT.to_owned(), LevelFilter::INFO)] }
     }
 }
 
@@ -80,7 +71,7 @@ impl Filter {
     }
 
     /// The verbosity for `target`, which is a module path.
-    pub(crate) fn verbosity(&self, target: &str) -> Verbosity {
+    pub(crate) fn verbosity(&self, target: &str) -> LevelFilter {
         let logger = logger_of(target);
         let fits = |rule: &str| match logger.strip_prefix(rule) {
             Some(rest) => rest.is_empty() || rest.starts_with('.'),
@@ -89,12 +80,12 @@ impl Filter {
         // Loggers of libraries are below `hustings` by name, but its rule does not apply to them.
         let foreign = is_foreign(target);
         let mut rules = self.rules.iter().filter(|(rule, _)| !(foreign && rule == ROOT));
-        rules.find(|(rule, _)| fits(rule)).map_or(Verbosity::Off, |(_, verbosity)| *verbosity)
+        rules.find(|(rule, _)| fits(rule)).map_or(LevelFilter::OFF, |(_, verbosity)| *verbosity)
     }
 
     /// The highest verbosity of all rules. Events above it need no further check.
-    pub fn most(&self) -> Verbosity {
-        self.rules.iter().map(|(_, verbosity)| *verbosity).max().unwrap_or(Verbosity::Off)
+    pub fn most(&self) -> LevelFilter {
+        self.rules.iter().map(|(_, verbosity)| *verbosity).max().unwrap_or(LevelFilter::OFF)
     }
 }
 
@@ -114,7 +105,7 @@ fn is_foreign(target: &str) -> bool {
     !target.starts_with(ROOT)
 }
 
-fn verbosity(word: &str) -> Result<Verbosity> {
+fn verbosity(word: &str) -> Result<LevelFilter> {
     let lower = word.to_lowercase();
     NAMES.iter().find(|(name, _)| *name == lower).map(|(_, verbosity)| *verbosity).ok_or_else(|| {
         let shown: String = word.escape_default().take(40).collect();
@@ -136,16 +127,16 @@ mod tests {
             Filter::parse("warn, node.transport=debug,hustings::node::transport::links=off");
         let filter = filter.unwrap();
         for (target, expected) in [
-            ("hustings", Verbosity::Warn),
-            ("hustings::core", Verbosity::Warn),
-            ("hustings::node::transport::server", Verbosity::Debug),
-            ("hustings::node::transporter", Verbosity::Warn),
-            ("hustings::node::transport::links", Verbosity::Off),
-            ("openraft::core", Verbosity::Off),
+            ("hustings", LevelFilter::WARN),
+            ("hustings::core", LevelFilter::WARN),
+            ("hustings::node::transport::server", LevelFilter::DEBUG),
+            ("hustings::node::transporter", LevelFilter::WARN),
+            ("hustings::node::transport::links", LevelFilter::OFF),
+            ("openraft::core", LevelFilter::OFF),
         ] {
             assert_eq!(filter.verbosity(target), expected, "{target}");
         }
-        assert_eq!(filter.most(), Verbosity::Debug);
+        assert_eq!(filter.most(), LevelFilter::DEBUG);
     }
 
     #[test]
@@ -153,17 +144,17 @@ mod tests {
         assert_eq!(logger_of("hustings_node::net::access"), "hustings.node.rpc.access");
         assert_eq!(logger_of("hustings_node::membership"), "hustings.node.membership");
         let filter = Filter::parse("node.rpc=debug").unwrap();
-        assert_eq!(filter.verbosity("hustings_node::net::acceptor"), Verbosity::Debug);
-        assert_eq!(filter.verbosity(module_path!()), Verbosity::Info);
+        assert_eq!(filter.verbosity("hustings_node::net::acceptor"), LevelFilter::DEBUG);
+        assert_eq!(filter.verbosity(module_path!()), LevelFilter::INFO);
     }
 
     #[test]
     fn libraries_are_heard_where_they_are_named() {
         let filter = Filter::parse("off,openraft=Info").unwrap();
-        assert_eq!(filter.verbosity("openraft::core::raft_core"), Verbosity::Info);
-        assert_eq!(filter.verbosity("tonic"), Verbosity::Off);
-        assert_eq!(filter.verbosity("hustings::node"), Verbosity::Off);
-        assert_eq!(Filter::parse("").unwrap().verbosity("hustings::node"), Verbosity::Info);
+        assert_eq!(filter.verbosity("openraft::core::raft_core"), LevelFilter::INFO);
+        assert_eq!(filter.verbosity("tonic"), LevelFilter::OFF);
+        assert_eq!(filter.verbosity("hustings::node"), LevelFilter::OFF);
+        assert_eq!(Filter::parse("").unwrap().verbosity("hustings::node"), LevelFilter::INFO);
         assert_eq!(Filter::parse(" , ").unwrap(), Filter::default());
     }
 

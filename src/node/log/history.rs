@@ -6,13 +6,14 @@
 use super::names;
 use super::retention::{Outline, Retention, Row};
 use crate::clock::Clock;
+use crate::platform::lock;
 use crate::platform::random::random_u64;
 use hustings_core::ids::NodeId;
 use hustings_core::proto as pb;
 use hustings_core::record::{Cause, Fields, Record, RecordKind};
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// Maximum number of records in one read.
@@ -139,7 +140,7 @@ impl History {
     pub(crate) fn adopt(&self, mut row: pb::Record) {
         cut(&mut row.detail);
         cut(&mut row.node_name);
-        let is_stop = row.kind == RecordKind::NodeStopped.as_str();
+        let is_stop = row.kind == RecordKind::NodeStopped.into_str();
         let kind = if is_stop { RecordKind::NodeStopped } else { RecordKind::Fault };
         let (node, fields) = (NodeId(row.node), Fields::of(&row));
         let record = Record { fields, ..Record::new(kind).subject(node).detail(row.detail) };
@@ -186,14 +187,14 @@ impl History {
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
         // No code panics while it holds the lock, and the records would be valid anyway.
-        self.shared.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.kept)
     }
 }
 
 impl Row for Arc<Stamped> {
     fn outline(&self) -> Outline<'_> {
         let Record { kind, term, subject, rank, value, .. } = self.record;
-        let (kind, node, subject) = (kind.as_str(), self.node.0, subject.0);
+        let (kind, node, subject) = (kind.into_str(), self.node.0, subject.0);
         Outline { kind, at_us: self.at_us, node, term, subject, rank, value }
     }
 
@@ -224,7 +225,7 @@ fn log(node: &str, record: &Record) {
     let Record { kind, term, subject, task, detail, .. } = record;
     let task = task.map(tracing::field::display);
     let node = if *kind == K::Fault && subject.0 == 0 { "network" } else { node };
-    let (kind, name) = (kind.as_str(), || (subject.0 != 0).then(|| names::name_of(*subject)));
+    let (kind, name) = (kind.into_str(), || (subject.0 != 0).then(|| names::name_of(*subject)));
     match record.kind {
         K::RunnerReady
         | K::Scored
@@ -246,10 +247,7 @@ fn log(node: &str, record: &Record) {
 
 /// Cuts `text` to at most [`MAX_DETAIL`] bytes, between two characters.
 fn cut(text: &mut String) {
-    if text.len() > MAX_DETAIL {
-        let end = (0..=MAX_DETAIL).rev().find(|&i| text.is_char_boundary(i)).unwrap_or(0);
-        text.truncate(end);
-    }
+    text.truncate(text.floor_char_boundary(MAX_DETAIL));
 }
 
 #[cfg(test)]
@@ -350,9 +348,8 @@ mod tests {
     #[test]
     fn a_clock_set_back_does_not_reorder() {
         let times = Mutex::new(vec![5, 3, 9]);
-        let history = History::with_clock(NodeId(1), "n1", 10, move || {
-            times.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or(0)
-        });
+        let history =
+            History::with_clock(NodeId(1), "n1", 10, move || lock(&times).pop().unwrap_or(0));
         let at: Vec<u64> = (0..3)
             .map(|_| history.push(row(0.0)))
             .map(|seq| history.after(seq - 1, 1).0[0].at_us)

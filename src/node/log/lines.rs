@@ -7,10 +7,11 @@
 //! There is one logbook for the whole process, as there is one `logging`. It accepts no lines until it has a reader.
 
 use crate::clock::Clock;
+use crate::platform::lock;
 use hustings_core::ids::TaskId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of waiting lines.
@@ -183,7 +184,7 @@ impl Logbook {
     /// Like [`Logbook::close`], but also wakes the reader, which gets the remaining lines.
     pub fn close_and_wake(&self) {
         self.close();
-        let _queue = self.lock();
+        let _queue = lock(&self.queue);
         self.filled.notify_all();
     }
 
@@ -198,7 +199,7 @@ impl Logbook {
             return;
         }
         let (cost, of_task) = (line.cost(), line.said_by.is_some());
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         let full = queue.page.lines.len() >= MAX_LINES || queue.bytes + cost > MAX_BYTES;
         let tasks_full = queue.tasks.0 >= MAX_LINES / TASKS_SHARE
             || queue.tasks.1 + cost > MAX_BYTES / TASKS_SHARE;
@@ -222,7 +223,7 @@ impl Logbook {
         if !self.is_open() {
             return;
         }
-        let mut repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut repeats = lock(&self.repeats);
         if let Some(repeat) = repeats.get_mut(&alike).filter(|r| !r.is_over(line.at_us)) {
             repeat.more += 1;
             repeat.last = line;
@@ -240,7 +241,7 @@ impl Logbook {
     /// true if others are left.
     fn sum_up(&self) -> bool {
         let (now_us, is_end) = (Clock::wall_us(), !self.is_open());
-        let mut repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut repeats = lock(&self.repeats);
         let all = std::mem::take(&mut *repeats);
         let (over, left) = all.into_iter().partition(|(_, r)| is_end || r.is_over(now_us));
         *repeats = left;
@@ -248,7 +249,7 @@ impl Logbook {
         drop(repeats);
         let over: BTreeMap<u64, Repeat> = over;
         let lines = over.into_values().filter_map(|repeat| repeat.sum_up(now_us));
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         queue.page.lines.extend(lines);
         is_left
     }
@@ -262,7 +263,7 @@ impl Logbook {
     pub fn read(&self) -> Option<Page> {
         loop {
             let may_repeat = self.sum_up();
-            let mut queue = self.lock();
+            let mut queue = lock(&self.queue);
             queue.waiting = true;
             let silent = |queue: &mut Queue| queue.page == Page::default() && self.is_open();
             let mut queue = match may_repeat {
@@ -280,15 +281,11 @@ impl Logbook {
             if page != Page::default() {
                 return Some(page);
             }
-            let is_told = self.repeats.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+            let is_told = lock(&self.repeats).is_empty();
             if !self.is_open() && is_told {
                 return None;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

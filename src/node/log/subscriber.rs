@@ -1,7 +1,7 @@
 //! Writes `tracing` events of this product and of libraries to the logbook. They are filtered first. Writing never
 //! waits and never needs the Python interpreter. Spans are ignored.
 
-use super::filter::{Filter, Verbosity, logger_of};
+use super::filter::{Filter, logger_of};
 use crate::log::lines::{LOGBOOK, Line, level, one_line};
 use std::fmt::{self, Write};
 use tracing::field::{Field, Visit};
@@ -27,7 +27,7 @@ pub fn install(filter: Filter) {
 
 impl Writer {
     fn wants(&self, event: &Metadata<'_>) -> bool {
-        event.is_event() && verbosity(event.level()) <= self.filter.verbosity(event.target())
+        event.is_event() && *event.level() <= self.filter.verbosity(event.target())
     }
 }
 
@@ -42,14 +42,7 @@ impl Subscriber for Writer {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(match self.filter.most() {
-            Verbosity::Off => LevelFilter::OFF,
-            Verbosity::Error => LevelFilter::ERROR,
-            Verbosity::Warn => LevelFilter::WARN,
-            Verbosity::Info => LevelFilter::INFO,
-            Verbosity::Debug => LevelFilter::DEBUG,
-            Verbosity::Trace => LevelFilter::TRACE,
-        })
+        Some(self.filter.most())
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -79,16 +72,6 @@ impl Subscriber for Writer {
     fn exit(&self, _: &Id) {}
 }
 
-fn verbosity(level: &Level) -> Verbosity {
-    match *level {
-        Level::ERROR => Verbosity::Error,
-        Level::WARN => Verbosity::Warn,
-        Level::INFO => Verbosity::Info,
-        Level::DEBUG => Verbosity::Debug,
-        Level::TRACE => Verbosity::Trace,
-    }
-}
-
 fn number(of: &Level) -> u8 {
     match *of {
         Level::ERROR => level::ERROR,
@@ -114,11 +97,7 @@ impl Text {
 
     fn finish(mut self) -> String {
         self.message.push_str(&self.fields);
-        let mut end = self.message.len().min(MAX_TEXT);
-        while !self.message.is_char_boundary(end) {
-            end -= 1;
-        }
-        self.message.truncate(end);
+        self.message.truncate(self.message.floor_char_boundary(MAX_TEXT));
         one_line(self.message)
     }
 }

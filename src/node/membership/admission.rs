@@ -214,7 +214,7 @@ impl AdmissionCalls {
                 return status;
             }
             let reason = Reason::Recovered { recovery, outline, address: address.to_owned() };
-            self.lifecycle.restart.set(Restart::Rejoin(reason));
+            let _ = self.lifecycle.restart.set(Restart::Rejoin(reason));
             Status::unavailable("the cluster was recovered")
         })
     }
@@ -231,7 +231,7 @@ impl AdmissionCalls {
             me.name
         );
         match twin {
-            Twin::Stop => self.lifecycle.fatal.set(Error::Diverged { problem }),
+            Twin::Stop => drop(self.lifecycle.fatal.set(Error::Diverged { problem })),
             Twin::Warn => tracing::warn!("{problem}"),
         }
     }

@@ -28,7 +28,7 @@ pub(super) fn recovery_in(status: &Status) -> Option<(Recovery, LogOutline, usiz
     let encoded = status.metadata().get_bin(RECOVERY)?.to_bytes().ok()?;
     let pb::RecoveryNotice { recovery, outline, voters } = Message::decode(encoded).ok()?;
     let outline = outline.map(LogOutline::from_proto).unwrap_or_default();
-    Some((Recovery::from_proto(&recovery?).ok()?, outline, voters as usize))
+    Some((Recovery::from_proto(recovery?).ok()?, outline, voters as usize))
 }
 
 /// The envelope of a call to `node`; 0 means any node at the address.

@@ -2,13 +2,14 @@
 
 use crate::clock::Clock;
 use crate::membership::admission::Refused;
+use crate::platform::lock;
 use crate::raft::Consensus;
 use hustings_core::config::Config;
 use hustings_core::election::founding::{Founding, Introduction, Next, cluster_of, patience};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
 use hustings_core::state::command::Member;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -28,7 +29,7 @@ pub struct FoundingState {
 impl FoundingState {
     pub fn lock(&self) -> MutexGuard<'_, Founding> {
         // Plain values are valid even after a panic.
-        self.founding.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.founding)
     }
 
     /// Stores this node's score.

@@ -233,11 +233,11 @@ impl Joiner {
         match founder.found().await {
             Ok(Founded::Join) => return true,
             Ok(Founded::StartOver) => {
-                self.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone))
+                drop(self.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone)))
             }
             Err(error) => {
                 self.view.set_refusal(error.clone());
-                self.lifecycle.fatal.set(error);
+                let _ = self.lifecycle.fatal.set(error);
             }
         }
         false
@@ -348,10 +348,9 @@ impl Joiner {
                     Asked::Replaced => {
                         refusals.since.get_or_insert(self.clock.now());
                         if refusals.are_final(self, &contacts) {
-                            return self
-                                .lifecycle
-                                .restart
-                                .set(Restart::Rejoin(Reason::ClusterGone));
+                            let _ =
+                                self.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone));
+                            return;
                         }
                     }
                     Asked::Refused(error) => {
@@ -360,7 +359,7 @@ impl Joiner {
                         if !(introduced && self.view.has_log())
                             && refusals.are_final(self, &contacts)
                         {
-                            return self.lifecycle.fatal.set(error);
+                            return drop(self.lifecycle.fatal.set(error));
                         }
                     }
                 }

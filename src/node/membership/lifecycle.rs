@@ -1,12 +1,12 @@
 //! The phases in which a node leaves its cluster, stops, or restarts within its process.
 
-use crate::platform::latch::Latch;
 use hustings_core::error::Error;
 use hustings_core::ids::LogIndex;
 use hustings_core::state::notes::Recovery;
 use hustings_core::state::outline::LogOutline;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::Notify;
+use tokio::sync::SetOnce;
 
 #[derive(Debug, Default)]
 pub struct Lifecycle {
@@ -21,9 +21,9 @@ pub struct Lifecycle {
     /// Notified when the grace period of a stop must end now.
     pub hurry: Notify,
     /// Set if this node can never become a member; it then stops.
-    pub(crate) fatal: Latch<Error>,
+    pub(crate) fatal: SetOnce<Error>,
     /// Set if this node cannot go on in its present cluster, or under its present id.
-    pub(crate) restart: Latch<Restart>,
+    pub(crate) restart: SetOnce<Restart>,
 }
 
 /// How a node goes on after a restart within its process.

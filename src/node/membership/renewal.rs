@@ -76,7 +76,7 @@ impl Renewal {
             let end = date(UnixTime::since_unix_epoch(Duration::from_secs(material.expires_s)));
             if left.is_zero() && !self.admission.view.member().voter {
                 let problem = format!("the certificate of this worker expired on {end}{why}");
-                return self.lifecycle.fatal.set(Error::Auth { problem });
+                return drop(self.lifecycle.fatal.set(Error::Auth { problem }));
             }
             if left.is_zero() {
                 if !std::mem::replace(&mut was_expired, true) {

@@ -62,9 +62,9 @@ impl Seats {
             leads_alone: consensus.voters().len() == 1 && self.leader.leads(),
         };
         if listed.must_yield(&consensus.state().lock()) {
-            return lifecycle
-                .restart
-                .set(Restart::Rejoin(Reason::ListedElsewhere { name, address }));
+            let _ =
+                lifecycle.restart.set(Restart::Rejoin(Reason::ListedElsewhere { name, address }));
+            return;
         }
         // `hustings status` asks the witnesses too, and so shows both clusters.
         founding.lock().add_witness(address.clone());

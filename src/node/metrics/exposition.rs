@@ -15,7 +15,8 @@ const MAX_LABEL: usize = crate::net::wire::MAX_NAME;
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The type of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Kind {
     /// Can increase and decrease.
     Gauge,
@@ -36,11 +37,7 @@ pub(crate) struct Exposition {
 impl Exposition {
     /// Starts a metric family; its samples follow. Each family may be started only once.
     pub(crate) fn family(&mut self, name: &'static str, kind: Kind, help: &str) -> &mut Self {
-        let word = match kind {
-            Kind::Gauge => "gauge",
-            Kind::Counter => "counter",
-            Kind::Histogram => "histogram",
-        };
+        let word: &str = kind.into();
         self.family = name;
         // Writing to a string cannot fail.
         let _ = write!(self.text, "# HELP {PREFIX}{name} {help}\n# TYPE {PREFIX}{name} {word}\n");
@@ -52,9 +49,23 @@ impl Exposition {
         self.line("", labels, None, value)
     }
 
-    /// Adds a family with one sample and no labels.
-    pub(crate) fn single(&mut self, name: &'static str, kind: Kind, help: &str, value: f64) {
-        self.family(name, kind, help).sample(&[], value);
+    /// Adds a family without labels, and its sample if it has one.
+    pub(crate) fn single(
+        &mut self,
+        name: &'static str,
+        kind: Kind,
+        help: &str,
+        value: impl Into<Option<f64>>,
+    ) {
+        self.family(name, kind, help);
+        value.into().map(|value| self.sample(&[], value));
+    }
+
+    /// Adds a sample for each value of one label.
+    pub(crate) fn counts(&mut self, label: &str, values: &[&str], counts: &[u64]) {
+        for (value, count) in values.iter().zip(counts) {
+            self.sample(&[(label, value)], *count as f64);
+        }
     }
 
     /// Adds a histogram to the present family.

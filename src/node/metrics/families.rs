@@ -27,11 +27,11 @@ pub(super) fn write(
     if let Some(counts) = &gathered.spans {
         let help = "Spans of traced tasks: sent to a collector, without room, not taken by it.";
         text.family("spans_total", Kind::Counter, help);
-        for (fate, count) in
-            [("sent", counts.sent), ("dropped", counts.dropped), ("failed", counts.failed)]
-        {
-            text.sample(&[("fate", fate)], count as f64);
-        }
+        text.counts(
+            "fate",
+            &["sent", "dropped", "failed"],
+            &[counts.sent, counts.dropped, counts.failed],
+        );
     }
     let help = "Lines of the log that found no room since this process started.";
     text.single("log_dropped_total", Kind::Counter, help, gathered.log_dropped as f64);
@@ -52,15 +52,14 @@ fn node(text: &mut Exposition, gathered: &Gathered) {
     ];
     text.family("node_info", Kind::Gauge, "Who this node is; always 1.").sample(&labels, 1.0);
     let help = "When this node's certificate expires, in seconds since 1970; with TLS only.";
-    text.family("certificate_expiry_timestamp_seconds", Kind::Gauge, help);
-    if let Some(certificate) = &gathered.certificate {
-        text.sample(&[], certificate.expires_s as f64);
-    }
+    let value = gathered.certificate.as_ref().map(|certificate| certificate.expires_s as f64);
+    text.single("certificate_expiry_timestamp_seconds", Kind::Gauge, help, value);
     let help = "The time for which this node's certificate was issued; with TLS only.";
-    text.family("certificate_lifetime_seconds", Kind::Gauge, help);
-    if let Some(certificate) = &gathered.certificate {
-        text.sample(&[], certificate.me.terms.lifetime().as_secs_f64());
-    }
+    let value = gathered
+        .certificate
+        .as_ref()
+        .map(|certificate| certificate.me.terms.lifetime().as_secs_f64());
+    text.single("certificate_lifetime_seconds", Kind::Gauge, help, value);
 }
 
 fn leadership(
@@ -89,9 +88,7 @@ fn leadership(
     let help =
         "Elections this node began, by how they ended; called_off: its poll found no majority.";
     text.family("elections_total", Kind::Counter, help);
-    for (outcome, count) in elections::OUTCOMES.iter().zip(elections.ended) {
-        text.sample(&[("outcome", outcome)], count as f64);
-    }
+    text.counts("outcome", &elections::OUTCOMES, &elections.ended);
     let help = "From this node's suspicion to the next leader.";
     text.family("election_duration_seconds", Kind::Histogram, help)
         .histogram(&[], &elections.durations);
@@ -141,14 +138,10 @@ fn tasks(text: &mut Exposition, tally: &TaskTally) {
         .histogram(&[], &tally.payloads);
     let help = "Attempts by what made them necessary; counted by who leads.";
     text.family("task_attempts_total", Kind::Counter, help);
-    for (reason, count) in REASONS.iter().zip(tally.attempts) {
-        text.sample(&[("reason", reason)], count as f64);
-    }
+    text.counts("reason", &REASONS, &tally.attempts);
     let help = "What came twice and counted once, by where; counted by who leads.";
     text.family("tasks_duplicate_total", Kind::Counter, help);
-    for (place, count) in PLACES.iter().zip(tally.duplicates) {
-        text.sample(&[("where", place)], count as f64);
-    }
+    text.counts("where", &PLACES, &tally.duplicates);
 }
 
 fn runners(text: &mut Exposition, gathered: &Gathered) {
@@ -177,10 +170,8 @@ fn values(text: &mut Exposition, gathered: &Gathered) {
         ),
     ];
     for (name, help, value) in families {
-        text.family(name, Kind::Gauge, &format!("{help}; told by the leader only."));
-        if let Some(value) = value {
-            text.sample(&[], value as f64);
-        }
+        let value = value.map(|value| value as f64);
+        text.single(name, Kind::Gauge, &format!("{help}; told by the leader only."), value);
     }
 }
 
@@ -193,10 +184,7 @@ fn disk(text: &mut Exposition, gathered: &Gathered) {
         ("disk_hung", "1 while its disk hangs", storage.map(|s| flag(s.health().is_hung()))),
     ];
     for (name, help, value) in families {
-        text.family(name, Kind::Gauge, &format!("{help}; with a data directory only."));
-        if let Some(value) = value {
-            text.sample(&[], value);
-        }
+        text.single(name, Kind::Gauge, &format!("{help}; with a data directory only."), value);
     }
 }
 
@@ -221,10 +209,8 @@ fn leader_metrics(text: &mut Exposition, leader_metrics: Option<&LeaderMetrics>)
         text.sample(&[("task", function), ("labels", labels)], *tasks as f64);
     }
     let help = "How long the oldest task without a node waits; told by the leader only.";
-    text.family("queue_oldest_age_seconds", Kind::Gauge, help);
-    if let Some(seen) = leader_metrics {
-        text.sample(&[], seen.oldest_s);
-    }
+    let value = leader_metrics.map(|seen| seen.oldest_s);
+    text.single("queue_oldest_age_seconds", Kind::Gauge, help, value);
     let help = "Keys of limits whose tasks wait, by what for; told by the leader only.";
     text.family("limited_keys", Kind::Gauge, help);
     if let Some(seen) = leader_metrics {
@@ -246,10 +232,8 @@ fn leader_metrics(text: &mut Exposition, leader_metrics: Option<&LeaderMetrics>)
         text.sample(&[("member", &one.node_name), ("task", &one.function_name)], 1.0);
     }
     let help = "Tasks that wait for other tasks; told by the leader only.";
-    text.family("tasks_blocked", Kind::Gauge, help);
-    if let Some(seen) = leader_metrics {
-        text.sample(&[], seen.blocked as f64);
-    }
+    let value = leader_metrics.map(|seen| seen.blocked as f64);
+    text.single("tasks_blocked", Kind::Gauge, help, value);
     schedules(text, leader_metrics.map_or(&[][..], |seen| &seen.schedules));
     let help =
         "Tasks moved to idle nodes, and requests that came to nothing, since this node leads.";

@@ -17,10 +17,11 @@ pub(crate) use exposition::CONTENT_TYPE;
 pub(crate) use gather::Sources;
 
 use crate::clock::Clock;
+use crate::platform::lock;
 use elections::{ElectionTally, NonVoterMetrics};
 use hustings_core::MonotonicTime;
 use hustings_core::error::Result;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Time between reads of the history; short enough that no record is dropped unread.
@@ -73,7 +74,7 @@ impl Metrics {
     }
 
     fn read_on(&self) -> MutexGuard<'_, Counted> {
-        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = lock(&self.counted);
         counted.elections.read_on(&self.sources.history);
         let now = self.clock.now();
         let since_s = now.since(counted.read_at).as_secs_f64();

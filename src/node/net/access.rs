@@ -1,12 +1,13 @@
 //! Access control: a table says which role may make which call, and a layer checks it before any service. Calls that
 //! are not in the table are refused.
 
+use crate::platform::lock;
 use crate::tls::{Identity, Role};
 use futures::future::{Either, Ready, ready};
 use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use tokio::task::futures::TaskLocalFuture;
 use tonic::Status;
@@ -208,9 +209,9 @@ fn check<B>(
     if granted(them.role, rpc, passed_on) && !pretends {
         return Ok(());
     }
-    let (role, name) = (them.role.as_str(), &them.name);
+    let (role, name) = (them.role.into_str(), &them.name);
     let needed = Role::ALL.into_iter().filter(|role| granted(*role, rpc, false));
-    let needed: Vec<&str> = needed.map(Role::as_str).collect();
+    let needed: Vec<&str> = needed.map(Role::into).collect();
     let rpc = rpc.rsplit('/').next().unwrap_or_default().escape_default();
     let who = match needed.is_empty() {
         true => "nobody may".to_owned(),
@@ -275,7 +276,7 @@ impl PeerIdentities {
     /// Refuses a certificate that does not belong to `node`.
     pub(crate) fn check(&self, node: NodeId, by_log: Option<&str>) -> Result<(), Status> {
         let Caller::Known(them) = caller() else { return Ok(()) };
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.0);
         match by_log.or(known.get(&node).map(String::as_str)) {
             Some(name) if name != them.name => {
                 let refusal = impostor(&them.name, name);

@@ -18,7 +18,7 @@ use hustings_core::round_trips::{Limit, RoundTrips};
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::ClientConfig;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
@@ -130,7 +130,7 @@ impl Dialler {
 
     /// The round trip to `address` (`host:port`), measured by its connections.
     pub fn round_trip(&self, address: &str) -> Option<Duration> {
-        self.trips.lock().unwrap_or_else(PoisonError::into_inner).to(address)
+        lock(&self.trips).to(address)
     }
 
     /// A channel that connects on first use.

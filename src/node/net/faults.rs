@@ -6,12 +6,13 @@
 //! In a simulation, one table serves all links. Otherwise each node has its own table with the directions that it sends
 //! or receives in: it delays and drops what it sends, and ignores messages from nodes that are cut off.
 
+use crate::platform::lock;
 use crate::platform::random::{random_range, random_u64};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of faulty directions. Half of it is enough to cut a cluster of 100 nodes in two.
@@ -62,6 +63,7 @@ pub enum Passage {
 /// The faults by direction: (sender, receiver).
 #[derive(Debug, Default)]
 pub struct FaultTable {
+    /// A map of plain values is valid even after a panic.
     rules: Mutex<BTreeMap<(NodeId, NodeId), LinkFault>>,
     /// Number of rules. Without rules, a message costs only one atomic read.
     count: AtomicUsize,
@@ -71,7 +73,7 @@ impl FaultTable {
     /// Replaces the fault of the direction `from` to `to`. The default fault removes the rule.
     pub fn set(&self, from: NodeId, to: NodeId, fault: LinkFault) -> Result<()> {
         fault.check()?;
-        let mut rules = self.rules();
+        let mut rules = lock(&self.rules);
         if fault == LinkFault::default() {
             rules.remove(&(from, to));
         } else if rules.len() < MAX_RULES || rules.contains_key(&(from, to)) {
@@ -106,19 +108,19 @@ impl FaultTable {
 
     /// Removes all faults.
     pub fn heal(&self) {
-        let mut rules = self.rules();
+        let mut rules = lock(&self.rules);
         rules.clear();
         self.count.store(0, Ordering::Release);
     }
 
     /// The present fault of the direction `from` to `to`.
     pub fn fault(&self, from: NodeId, to: NodeId) -> LinkFault {
-        self.rules().get(&(from, to)).copied().unwrap_or_default()
+        lock(&self.rules).get(&(from, to)).copied().unwrap_or_default()
     }
 
     /// All faults, for display.
     pub fn faults(&self) -> Vec<(NodeId, NodeId, LinkFault)> {
-        self.rules().iter().map(|((from, to), fault)| (*from, *to, *fault)).collect()
+        lock(&self.rules).iter().map(|((from, to), fault)| (*from, *to, *fault)).collect()
     }
 
     /// Decides what happens to the next message from `from` to `to`.
@@ -135,11 +137,6 @@ impl FaultTable {
             most => Duration::from_micros(random_range(0..=most)),
         };
         Passage::After(fault.delay + jitter)
-    }
-
-    // A map of plain values is valid even after a panic.
-    fn rules(&self) -> MutexGuard<'_, BTreeMap<(NodeId, NodeId), LinkFault>> {
-        self.rules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::net::raft_transport::{
     AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
     Target,
 };
+use crate::platform::lock;
 use crate::proto;
 use crate::proto::peer_service_client::PeerServiceClient;
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::ErrorKind;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -31,6 +32,8 @@ use tonic::{Code, Request, Status};
 const STREAM_WINDOW: u32 = 4 << 20;
 /// Maximum number of channels. Beyond it, the first one in the map is closed; it reopens when it is needed.
 const MAX_CHANNELS: usize = 256;
+
+type Peer = PeerServiceClient<Channel>;
 
 /// Calls the `PeerService` of other nodes.
 pub struct GrpcRaftTransport {
@@ -69,16 +72,12 @@ impl GrpcRaftTransport {
 
     /// The known incarnations of other nodes.
     pub fn lives(&self) -> MutexGuard<'_, Incarnations> {
-        self.lives.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.lives)
     }
 
     /// Closes the connections to all nodes for which `kept` returns false.
     pub fn retain(&self, kept: impl Fn(NodeId) -> bool) {
-        self.lock().retain(|(target, _), _| kept(target.node));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Target, Lane), Channel>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.channels).retain(|(target, _), _| kept(target.node));
     }
 
     fn envelope(&self, to: &Target) -> proto::Envelope {
@@ -93,8 +92,8 @@ impl GrpcRaftTransport {
         }
     }
 
-    fn client(&self, to: &Target, lane: Lane) -> Result<PeerServiceClient<Channel>, PeerError> {
-        let mut channels = self.lock();
+    fn client(&self, to: &Target, lane: Lane) -> Result<Peer, PeerError> {
+        let mut channels = lock(&self.channels);
         let key = (to.clone(), lane);
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
@@ -126,7 +125,7 @@ impl GrpcRaftTransport {
         to: &Target,
         message: M,
         ttl: Duration,
-        call: impl FnOnce(PeerServiceClient<Channel>, Request<M>) -> F + Send + 'static,
+        call: impl FnOnce(Peer, Request<M>) -> F + Send + 'static,
         read: impl FnOnce(A) -> Option<T> + Send + 'static,
     ) -> Reply<T>
     where
@@ -191,9 +190,7 @@ impl RaftTransport for GrpcRaftTransport {
     ) -> Reply<proto::VoteResponse> {
         let (envelope, vote) = (Some(self.envelope(to)), Some(request));
         let message = proto::RequestVoteRequest { envelope, vote };
-        let call = |mut client: PeerServiceClient<Channel>, request| async move {
-            client.request_vote(request).await
-        };
+        let call = |mut client: Peer, request| async move { client.request_vote(request).await };
         self.unary(to, message, ttl, call, |answer: proto::RequestVoteResponse| answer.vote)
     }
 
@@ -204,9 +201,7 @@ impl RaftTransport for GrpcRaftTransport {
         ttl: Duration,
     ) -> Reply<(Term, PreVoteResponse)> {
         let message = wire_raft::poll_request(self.envelope(to), &question);
-        let call = |mut client: PeerServiceClient<Channel>, request| async move {
-            client.poll(request).await
-        };
+        let call = |mut client: Peer, request| async move { client.poll(request).await };
         self.unary(to, message, ttl, call, |answer| Some(wire_raft::poll_answer(&answer)))
     }
 
@@ -274,17 +269,13 @@ impl RaftTransport for GrpcRaftTransport {
     ) -> Reply<proto::LeaderTransferResult> {
         let (envelope, transfer) = (Some(self.envelope(to)), Some(transfer));
         let message = proto::TransferLeaderRequest { envelope, transfer };
-        let call = |mut client: PeerServiceClient<Channel>, request| async move {
-            client.transfer_leader(request).await
-        };
+        let call = |mut client: Peer, request| async move { client.transfer_leader(request).await };
         self.unary(to, message, ttl, call, |answer: proto::TransferLeaderResponse| answer.result)
     }
 
     fn heartbeat(&self, to: &Target, heartbeat: Heartbeat, ttl: Duration) -> Reply<HeartbeatReply> {
         let message = wire_raft::heartbeat_request(self.envelope(to), &heartbeat);
-        let call = |mut client: PeerServiceClient<Channel>, request| async move {
-            client.heartbeat(request).await
-        };
+        let call = |mut client: Peer, request| async move { client.heartbeat(request).await };
         self.unary(to, message, ttl, call, |answer| Some(wire_raft::heartbeat_reply(&answer)))
     }
 

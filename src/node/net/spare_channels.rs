@@ -2,8 +2,9 @@
 //! transfers never share a connection at the same time.
 
 use super::blob_connection::BlobConnection;
+use crate::platform::lock;
 use crate::platform::spawn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -33,7 +34,7 @@ struct Spare {
 impl SpareChannels {
     // Each value changes in one step, so it is valid even after a panic.
     fn lock(&self) -> MutexGuard<'_, Spares> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Takes an idle connection to `address`.

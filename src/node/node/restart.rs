@@ -307,7 +307,7 @@ async fn find_end(parts: &Parts) -> End {
         biased;
         error = storage => End::Fail(error),
         end = raft => end,
-        restart = lifecycle.restart.wait() => End::Restart(restart),
-        error = lifecycle.fatal.wait() => End::Fail(error),
+        restart = lifecycle.restart.wait() => End::Restart(restart.clone()),
+        error = lifecycle.fatal.wait() => End::Fail(error.clone()),
     }
 }

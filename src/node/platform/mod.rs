@@ -11,7 +11,6 @@ pub(crate) mod boot_time;
 pub(crate) mod files;
 pub(crate) mod forks;
 pub(crate) mod freeze;
-pub(crate) mod latch;
 pub(crate) mod limits;
 pub mod measurements;
 pub mod own_process;

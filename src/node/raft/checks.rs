@@ -65,7 +65,7 @@ impl Consensus {
                 .map(|first| Inconsistency::Forked { leader, first }),
         };
         if let Some(found) = found.filter(|_| is_current()) {
-            self.inconsistency.set(found);
+            let _ = self.inconsistency.set(found);
         }
         // After a rollback, a term can have had another leader. openraft would answer with that vote, and the sender
         // would stop leading without giving way to an election.
@@ -79,6 +79,6 @@ impl Consensus {
 
     /// Waits until this voter finds that its log does not fit its cluster's. It takes no entries from then on.
     pub async fn inconsistency(&self) -> Inconsistency {
-        self.inconsistency.wait().await
+        *self.inconsistency.wait().await
     }
 }

@@ -1,7 +1,9 @@
 //! The election loop: wakes the core's elector in time and performs its decisions.
 
+// Sets of ids are valid even after a panic.
 use super::Consensus;
 use crate::net::raft_transport::{Dialled, Heartbeat, PeerError, Target};
+use crate::platform::lock;
 use crate::platform::spawn;
 use crate::storage::raft_types::TypeConfig;
 use futures::StreamExt;
@@ -17,7 +19,7 @@ use hustings_core::round_trips::Limit;
 use openraft::errors::Fatal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -57,11 +59,6 @@ impl InFlight {
             tether.abort();
         }
     }
-}
-
-// Sets of ids are valid even after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Consensus {

@@ -9,12 +9,13 @@
 //! openraft takes every answer as a sign that the voter still follows this leader, which is not true for these answers.
 //! They must not confirm a read, so they end before the first read of a term.
 
+use crate::platform::lock;
 use crate::storage::log_store::LogStore;
 use crate::storage::raft_types::{LogId, TypeConfig};
 use hustings_core::ids::{NodeId, Term};
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 /// Maximum number of voters to remember; more than a group has.
 const MAX_VOTERS: usize = 64;
@@ -63,7 +64,7 @@ impl Matched {
 
     // Plain values are valid even after a panic.
     fn lock(&self) -> MutexGuard<'_, Told> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

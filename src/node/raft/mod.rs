@@ -22,6 +22,7 @@ pub mod state_machine;
 mod times;
 pub(crate) mod view;
 
+use crate::platform::lock;
 use crate::platform::spawn;
 pub(crate) use crate::storage::raft_types::Voter;
 pub use checks::Inconsistency;
@@ -32,7 +33,6 @@ use view::VoterSet;
 
 use crate::clock::Clock;
 use crate::net::raft_transport::RaftTransport;
-use crate::platform::latch::Latch;
 use crate::platform::random::random_u64;
 use crate::platform::watch;
 use crate::storage::Stores;
@@ -64,11 +64,12 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use times::Times;
 use tokio::sync::Notify;
+use tokio::sync::SetOnce;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
 
@@ -132,7 +133,7 @@ pub struct Consensus {
     in_flight: InFlight,
     matched: Arc<Matched>,
     answers: Arc<Mutex<Answers>>,
-    inconsistency: Latch<Inconsistency>,
+    inconsistency: SetOnce<Inconsistency>,
     /// The disk hangs or is full, so the score is 0.
     is_unfit: AtomicBool,
     is_hung: AtomicBool,
@@ -244,7 +245,7 @@ impl Consensus {
             in_flight: InFlight::default(),
             matched,
             answers,
-            inconsistency: Latch::default(),
+            inconsistency: SetOnce::default(),
             is_unfit: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
@@ -316,7 +317,7 @@ impl Consensus {
         if news {
             self.news.notify_one();
         }
-        *self.load.lock().unwrap_or_else(PoisonError::into_inner) = load;
+        *lock(&self.load) = load;
     }
 
     /// While the disk hangs or is full, the score is 0, so that no voter prefers this node.
@@ -397,12 +398,12 @@ impl Consensus {
     }
 
     fn tasks(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.tasks)
     }
 
     // The elector's methods do not panic in the middle of an important change.
     fn elector(&self) -> MutexGuard<'_, Elector> {
-        self.elector.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.elector)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::state_machine::State;
 use crate::platform::background::aside;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use crate::platform::lock;
+use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 use std::time::Duration;
 
 /// Time between looks at the state by those who wait for a change.
@@ -21,9 +22,7 @@ impl Replica {
             Ok(state) => state,
             // A panic inside `apply` stops Raft on this node, but readers may still use the state.
             Err(TryLockError::Poisoned(left)) => left.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                aside(|| self.0.lock().unwrap_or_else(PoisonError::into_inner))
-            }
+            Err(TryLockError::WouldBlock) => aside(|| lock(&self.0)),
         }
     }
 

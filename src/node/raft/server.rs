@@ -25,7 +25,7 @@ use openraft::raft::{
 use openraft::vote::RaftLeaderId;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Maximum size of a received snapshot in bytes.
 const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
@@ -173,7 +173,7 @@ impl Consensus {
             // A heartbeat names the last entry that this voter has confirmed to its sender.
             Err(AppendError::Conflict { .. }) => {
                 let index = position(previous.as_ref()).1;
-                self.inconsistency.set(Inconsistency::RolledBack { index });
+                let _ = self.inconsistency.set(Inconsistency::RolledBack { index });
                 return Err(stopped(format!("this voter has lost entry {index}")));
             }
             // A leader that cannot commit must lose its lease, so that clients are told.
@@ -283,7 +283,7 @@ impl Consensus {
             elector.on_table(heartbeat.term, heartbeat.table);
             elector.on_told(heartbeat.told);
         }
-        let load = *self.load.lock().unwrap_or_else(PoisonError::into_inner);
+        let load = *lock(&self.load);
         HeartbeatReply { term, score: elector.tell_score(), load, last_log: view.last_log }
     }
 

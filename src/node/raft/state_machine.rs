@@ -23,7 +23,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::cell::Cell;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -52,7 +52,7 @@ pub struct Progress {
 impl Progress {
     /// (term, index) of the last applied entry.
     pub fn applied(&self) -> (Term, LogIndex) {
-        *self.applied.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.applied)
     }
 
     /// The outline of the applied entries, and of the entries after them in `log`.
@@ -79,7 +79,7 @@ impl Progress {
     }
 
     fn advance(&self, to: (Term, LogIndex)) {
-        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut applied = lock(&self.applied);
         let new_term = applied.0 != to.0;
         *applied = to;
         if new_term {

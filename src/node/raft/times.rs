@@ -1,9 +1,11 @@
 //! Measures commits and round trips between voters for metrics: once per entry and heartbeat, not per task.
 
+// Each count changes in one step, so the values are valid even after a panic.
 use super::Consensus;
 use crate::histogram::{Histogram, SHORT_SECONDS};
+use crate::platform::lock;
 use hustings_core::MonotonicTime;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// Measurements since this node started.
 pub(super) struct Times {
@@ -16,11 +18,6 @@ impl Default for Times {
         let empty = || Mutex::new(Histogram::new(SHORT_SECONDS));
         Times { round_trips: empty(), commits: empty() }
     }
-}
-
-// Each count changes in one step, so the values are valid even after a panic.
-fn lock(histogram: &Mutex<Histogram>) -> MutexGuard<'_, Histogram> {
-    histogram.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Consensus {

@@ -17,8 +17,8 @@ use openraft::alias::StoredMembershipOf;
 use openraft::metrics::RaftDataMetrics;
 use openraft::{ReadPolicy, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, PoisonError};
 
 /// The Raft group as this node sees it at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -175,7 +175,7 @@ impl Consensus {
 
     fn voter_set(&self) -> VoterSet {
         let configuration = self.server.value().membership_config.clone();
-        let mut known = self.voter_set.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.voter_set);
         if !Arc::ptr_eq(&known.configuration, &configuration) {
             let group = configuration.nodes().map(|(id, voter)| (NodeId(*id), &*voter.address));
             lock(&self.addresses).follow_log(group);

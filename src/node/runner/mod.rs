@@ -29,6 +29,7 @@ mod turns;
 mod values;
 
 use crate::clock::Clock;
+use crate::platform::lock;
 use crate::platform::{process_tree, runners};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
@@ -40,7 +41,7 @@ pub use reader::report;
 use slot::Host;
 use std::ffi::OsString;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 use streams::{StreamLimits, Streams};
@@ -309,7 +310,7 @@ impl Drop for Pool {
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, PoolState> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.roster)
     }
 
     /// Lets the roster decide under the lock, then performs the actions without it.

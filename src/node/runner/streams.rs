@@ -11,12 +11,13 @@
 
 use super::frame::{self, Frame};
 use super::subprocess::Runner;
+use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::Codec;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -132,10 +133,6 @@ impl Streams {
         Streams { limits, open: Mutex::default(), opened: Notify::new() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<FencingToken, Stream>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the requested items. Waits at most `patience` for the first one.
     pub async fn pull(&self, pull: Pull, patience: Duration) -> Result<Pulled, PullRefused> {
         let mut seen = false;
@@ -164,14 +161,14 @@ impl Streams {
 
     /// The process of a generator that waits for its reader.
     pub(crate) fn process_of(&self, token: FencingToken) -> Option<u32> {
-        self.lock()
+        lock(&self.open)
             .get(&token)
             .filter(|stream| stream.waiting)
             .map(|stream| stream.runner.process())
     }
 
     fn look(&self, pull: &Pull) -> Result<Look, PullRefused> {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         match open.get_mut(&pull.token).filter(|stream| stream.task == pull.task) {
             None => Ok(Look::Absent),
             Some(stream) => stream.look(pull),
@@ -187,7 +184,7 @@ impl Streams {
         next: u64,
         runner: &Arc<Runner>,
     ) {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         if let Some(stream) = open.get_mut(&token) {
             // Otherwise a newer Taken frame is already on its way to the runner.
             stream.waiting = stream.reader.is_none() || stream.first == next;
@@ -211,7 +208,7 @@ impl Streams {
     }
 
     fn add(&self, token: FencingToken, index: u64, body: &[u8]) -> Result<(), String> {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         let Some(stream) = open.get_mut(&token).filter(|stream| stream.reader.is_some()) else {
             return Err("it yielded before it had a reader".to_owned());
         };
@@ -231,7 +228,7 @@ impl Streams {
     }
 
     fn close(&self, token: FencingToken) {
-        if let Some(stream) = self.lock().remove(&token) {
+        if let Some(stream) = lock(&self.open).remove(&token) {
             stream.news.notify_one();
         }
     }

@@ -4,13 +4,14 @@
 
 use super::PoolOptions;
 use super::frame::{self, Frame};
+use crate::platform::lock;
 use crate::platform::runners::{self, Channel, Pipes, Signal};
 use crate::platform::{process_tree, shared_memory};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::net::Shutdown;
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{io, thread};
 
 /// Stack size of this module's threads.
@@ -77,7 +78,7 @@ impl Runner {
     /// Sends whole frames in the order of the calls. Never blocks: if the socket is full, a temporary thread sends the
     /// rest.
     pub(super) fn send(self: &Arc<Self>, bytes: &[u8]) {
-        let mut unsent = self.unsent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unsent = lock(&self.unsent);
         if let Some(rest) = unsent.as_mut() {
             return rest.extend_from_slice(bytes);
         }
@@ -99,19 +100,19 @@ impl Runner {
 
     /// Keeps frames in the order of the calls, whichever thread flushes first. Returns true if they are the first.
     pub(super) fn queue(&self, frames: &[u8]) -> bool {
-        let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queued = lock(&self.queued);
         queued.extend_from_slice(frames);
         queued.len() == frames.len()
     }
 
     pub(super) fn flush(self: &Arc<Self>) {
-        let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queued = lock(&self.queued);
         self.send(&std::mem::take(&mut *queued));
     }
 
     /// Sends a frame, and blocks while the socket is full. For the runner's own reader thread.
     pub(super) fn send_blocking(&self, frame: &Frame<'_>) {
-        let mut unsent = self.unsent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unsent = lock(&self.unsent);
         let is_sending = unsent.is_some();
         // Pieces and places are far below the limit.
         let _ = frame::encode(frame, frame::TO_RUNNER_LIMIT, unsent.get_or_insert_default());
@@ -125,7 +126,7 @@ impl Runner {
     fn send_rest(&self) {
         loop {
             let bytes = {
-                let mut unsent = self.unsent.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut unsent = lock(&self.unsent);
                 match unsent.as_mut() {
                     Some(rest) if !rest.is_empty() => std::mem::take(rest),
                     _ => {
@@ -151,7 +152,7 @@ impl Runner {
 
     /// Kills the runner and all programs that its tasks have started. Does nothing if it is reaped.
     pub(super) fn kill(&self) {
-        let alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
+        let alive = lock(&self.alive);
         if *alive {
             // The runner is stopped first, so that it does not react to the end of its programs.
             runners::signal(self.pid, Signal::Stop);
@@ -162,7 +163,7 @@ impl Runner {
 
     /// Asks the runner to end its attempt, with a signal that `hustings._runner` handles.
     pub(super) fn ask(&self) {
-        let alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
+        let alive = lock(&self.alive);
         if *alive {
             runners::signal(self.pid, Signal::Cancel);
         }
@@ -186,7 +187,7 @@ impl Runner {
     pub(super) fn reap(&self, mut child: Child) -> String {
         runners::wait_unreaped(&child);
         {
-            let mut alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut alive = lock(&self.alive);
             self.kill_group();
             *alive = false;
         }

@@ -9,6 +9,7 @@ use super::frame::RunResult;
 use super::pool_state::RunnerId;
 use super::reader::report;
 use super::slot::Job;
+use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::messages::{Assignment, Progress};
 use hustings_core::state::command::Function;
@@ -217,8 +218,4 @@ impl ThreadSlot {
         lock(&self.mailbox).is_closed = true;
         self.wake.notify_one();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

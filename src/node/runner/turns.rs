@@ -1,6 +1,7 @@
 //! Limits how many runners start at once in this process. Starting an interpreter takes a core for a tenth of a second.
 //! If all nodes of a process started theirs together, heartbeats would be late and leaders would be suspected.
 
+use crate::platform::lock;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -40,5 +41,5 @@ impl Drop for Turn {
 }
 
 fn starting() -> MutexGuard<'static, usize> {
-    STARTING.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&STARTING)
 }

@@ -1,5 +1,6 @@
 //! Serves `blob.proto`.
 
+use super::Reply;
 use crate::blobs::Values;
 use crate::content::region::Region;
 use crate::driver::leadership::LeaderTracker;
@@ -134,10 +135,7 @@ async fn take(room: &Arc<Semaphore>, blob: BlobRef) -> Option<OwnedSemaphorePerm
 
 #[tonic::async_trait]
 impl BlobService for Blobs {
-    async fn put(
-        &self,
-        request: Request<Streaming<pb::PutRequest>>,
-    ) -> Result<Response<pb::PutResponse>, Status> {
+    async fn put(&self, request: Request<Streaming<pb::PutRequest>>) -> Reply<pb::PutResponse> {
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap_or_default();
         let head = first.head.ok_or_else(|| Status::invalid_argument("head: missing"))?;
@@ -165,7 +163,7 @@ impl BlobService for Blobs {
     async fn share(
         &self,
         request: Request<Streaming<pb::ShareRequest>>,
-    ) -> Result<Response<BoxStream<pb::ShareResponse>>, Status> {
+    ) -> Reply<BoxStream<pb::ShareResponse>> {
         let blobs = self.clone();
         let responses = request.into_inner().then(move |request| {
             let blobs = blobs.clone();
@@ -176,10 +174,7 @@ impl BlobService for Blobs {
 
     type GetStream = BoxStream<pb::GetResponse>;
 
-    async fn get(
-        &self,
-        request: Request<pb::GetRequest>,
-    ) -> Result<Response<BoxStream<pb::GetResponse>>, Status> {
+    async fn get(&self, request: Request<pb::GetRequest>) -> Reply<BoxStream<pb::GetResponse>> {
         let request = request.into_inner();
         let (blob, values) = (
             self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?,
@@ -209,10 +204,7 @@ impl BlobService for Blobs {
         Ok(Response::new(Box::pin(answers)))
     }
 
-    async fn uncache(
-        &self,
-        request: Request<pb::UncacheRequest>,
-    ) -> Result<Response<pb::UncacheResponse>, Status> {
+    async fn uncache(&self, request: Request<pb::UncacheRequest>) -> Reply<pb::UncacheResponse> {
         let blobs = request.get_ref().blobs.iter().map(blob_in).collect::<Result<Vec<_>, _>>()?;
         self.check_cluster(&request.get_ref().cluster_id)?;
         let propose = |some: &[BlobRef]| self.values.propose(ValueCommand::Uncache(some.to_vec()));
@@ -232,7 +224,7 @@ impl BlobService for Blobs {
     async fn check_copies(
         &self,
         request: Request<pb::CheckCopiesRequest>,
-    ) -> Result<Response<pb::CheckCopiesResponse>, Status> {
+    ) -> Reply<pb::CheckCopiesResponse> {
         let pb::CheckCopiesRequest { cluster_id, index, to_node } = request.into_inner();
         self.check_node(to_node)?;
         self.check_cluster(&cluster_id)?;

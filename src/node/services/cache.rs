@@ -1,6 +1,6 @@
 //! Lists and clears the results of cached calls, on the leader.
 
-use crate::driver::{DriverHandle, Input, Request};
+use crate::driver::{DriverHandle, Request};
 use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
@@ -9,16 +9,12 @@ use hustings_core::scheduler::LogClock;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Command;
 use hustings_core::task::{digest, digest_bytes};
-use std::time::Duration;
 use tonic::Status;
 
 /// Entries in one answer.
 const PER_ANSWER: usize = 2_000;
 /// Entries that one command removes.
 const PER_COMMAND: usize = 4_096;
-/// Longest wait until the change is committed.
-const WRITTEN: Duration = Duration::from_secs(5);
-
 pub fn list(
     state: &ClusterState,
     clock: &LogClock,
@@ -52,15 +48,12 @@ pub(super) async fn clear(
             true => Command::EvictCached(slice.to_vec()),
             false => Command::ClearCache { name: name.clone() },
         };
-        driver.tell(Input::Request(Request::ClearCache(Box::new(command))));
         // Running tasks may store results again meanwhile.
         let is_cleared = |state: &State| {
             let mut left = slice.iter().filter_map(|key| state.cache().get(*key));
             left.all(|entry| entry.stored_ms > began_ms)
         };
-        if !state.wait(WRITTEN, is_cleared).await {
-            return Err(Status::unavailable("no majority has stored the change yet"));
-        }
+        super::commit(state, driver, Request::Propose(command.into()), is_cleared).await?;
     }
     Ok(keys.len() as u64)
 }

@@ -4,6 +4,7 @@ use super::client_streams::ClientStreams;
 use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
+use super::{Answers, Reply};
 use super::{backup, failed, journal, leading, pausing, schedules, stream_service, unavailable};
 use crate::blobs::Values;
 use crate::driver::leadership::LeaderTracker;
@@ -25,14 +26,13 @@ use crate::raft::planned::REQUEST_TIMEOUT;
 use crate::runner::Pool;
 use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use hustings_core::config::Config;
 use hustings_core::election::handover::HandoverReason;
 use hustings_core::election::recovery::Standing;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Position;
 use hustings_core::record::RecordKind;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -40,10 +40,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
-
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
-type Reply<T> = Result<Response<T>, Status>;
 
 /// The client for calls that are forwarded.
 type Leader = ClientServiceClient<Channel>;

@@ -1,10 +1,12 @@
 //! Gives certificates to new nodes that have a token. This needs its own listener, since they have no certificate yet.
 //! The listener serves only this call and limits the attempts per second.
 
+use super::Reply;
 use crate::clock::Clock;
 use crate::membership::ClusterView;
 use crate::net::acceptor::{Acceptor, TlsSource};
 use crate::net::listen::bind;
+use crate::platform::lock;
 use crate::proto as pb;
 use crate::proto::enrolment_service_server::{EnrolmentService, EnrolmentServiceServer};
 use crate::tls::authority::Authority;
@@ -12,7 +14,7 @@ use crate::tls::{Role, Tls, tokens};
 use hustings_core::MonotonicTime;
 use hustings_core::error::{Error, Result};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tonic::transport::Server;
@@ -98,10 +100,7 @@ struct Enroller {
 
 #[tonic::async_trait]
 impl EnrolmentService for Enroller {
-    async fn enrol(
-        &self,
-        request: Request<pb::EnrolRequest>,
-    ) -> std::result::Result<Response<pb::EnrolResponse>, Status> {
+    async fn enrol(&self, request: Request<pb::EnrolRequest>) -> Reply<pb::EnrolResponse> {
         if !self.tries.take() {
             let text = format!("more than {TRIES} tries in a row; try again in a few seconds");
             return Err(Status::resource_exhausted(text));
@@ -155,12 +154,12 @@ impl Tries {
     }
 
     fn give_back(&self) {
-        let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left = lock(&self.left);
         left.0 = (left.0 + 1).min(TRIES);
     }
 
     fn take_at(&self, now: MonotonicTime) -> bool {
-        let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left = lock(&self.left);
         let grown = now.since(left.1).as_millis() / ONE_MORE.as_millis();
         if grown > 0 {
             let grown = u32::try_from(grown).unwrap_or(TRIES);

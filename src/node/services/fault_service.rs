@@ -58,7 +58,7 @@ impl FaultService {
             rows.clear();
         }
         if !request.note.is_empty() {
-            let fields = Fields::from_text(RecordKind::Fault.as_str(), &request.note);
+            let fields = Fields::from_text(RecordKind::Fault.into_str(), &request.note);
             rows.push(Record { fields, ..Record::new(RecordKind::Fault).detail(request.note) });
         }
         request.records.into_iter().for_each(|row| self.history.adopt(row));

@@ -1,6 +1,7 @@
 //! Forwards a client's calls to the leader if this node does not lead.
 
 use super::client_streams::StreamPermit;
+use super::{Answers, Reply};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle};
 use crate::net::access::FORWARDED;
@@ -16,7 +17,6 @@ use futures::{Stream, StreamExt};
 use hustings_core::feature::FIRST_LEVEL;
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -189,9 +189,9 @@ impl Forwarder {
         way: Way,
         message: M,
         call: impl FnOnce(ClientServiceClient<Channel>, Request<M>) -> F,
-    ) -> Result<Response<T>, Status>
+    ) -> Reply<T>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Reply<T>>,
     {
         if !self.injector.speak(way.node).await {
             return Err(unreachable(&way).await);
@@ -220,7 +220,7 @@ impl Forwarder {
         way: Way,
         requests: Streaming<pb::SubmitRequest>,
         permit: StreamPermit,
-    ) -> Result<Response<Answers<pb::SubmitResponse>>, Status> {
+    ) -> Reply<Answers<pb::SubmitResponse>> {
         if self.injector.is_cut(way.node) {
             return Err(unreachable(&way).await);
         }
@@ -236,7 +236,7 @@ impl Forwarder {
         way: Way,
         requests: Streaming<pb::OutcomesRequest>,
         permit: StreamPermit,
-    ) -> Result<Response<Answers<pb::OutcomesResponse>>, Status> {
+    ) -> Reply<Answers<pb::OutcomesResponse>> {
         if self.injector.is_cut(way.node) {
             return Err(unreachable(&way).await);
         }
@@ -275,8 +275,6 @@ async fn unreachable(way: &Way) -> Status {
     tokio::time::sleep(CONNECT).await;
     Status::unavailable(format!("the leader, {}, does not answer", way.node))
 }
-
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The client's messages until the stream ends or fails.
 fn until_broken<T: Send + 'static>(requests: Streaming<T>) -> impl Stream<Item = T> + Send + Unpin {

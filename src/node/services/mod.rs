@@ -21,10 +21,32 @@ pub mod server;
 pub mod status;
 mod stream_service;
 
+use crate::driver::{DriverHandle, Input, Request};
 use crate::raft::Consensus;
+use crate::raft::Replica;
 use hustings_core::error::Error;
+use hustings_core::state::ClusterState;
 use std::sync::Arc;
-use tonic::Status;
+use std::time::Duration;
+use tonic::{Response, Status};
+
+type Reply<T> = Result<Response<T>, Status>;
+type Answers<T> = futures::stream::BoxStream<'static, Result<T, Status>>;
+
+/// Longest wait until a change is committed.
+const WRITTEN: Duration = Duration::from_secs(5);
+
+/// Has the task loop propose a change, and returns once the state shows it.
+async fn commit(
+    state: &Replica,
+    driver: &DriverHandle,
+    request: Request,
+    is_written: impl Fn(&ClusterState) -> bool,
+) -> Result<(), Status> {
+    driver.tell(Input::Request(request));
+    let late = || Status::unavailable("no majority has stored the change yet");
+    state.wait(WRITTEN, is_written).await.then_some(()).ok_or_else(late)
+}
 
 /// The status for an error after which the caller should try again, here or elsewhere.
 fn unavailable(error: Error) -> Status {

@@ -6,11 +6,10 @@ use crate::proto as pb;
 use crate::raft::{Replica, State};
 use hustings_core::config::did_you_mean;
 use hustings_core::feature::Feature;
+use hustings_core::state::command::Command;
 use std::time::Duration;
 use tonic::Status;
 
-/// Longest wait until the change is committed.
-const WRITTEN: Duration = Duration::from_secs(5);
 /// A cluster that was just founded reaches its feature level within this time.
 const RAISED: Duration = Duration::from_secs(2);
 /// Maximum number of paused functions.
@@ -32,12 +31,9 @@ pub(super) async fn change(
     let is_known = is_known || aside(has_tasks);
     drop(live);
     check(&state.lock(), (&name, is_known), paused).map_err(Status::failed_precondition)?;
-    driver
-        .tell(crate::driver::Input::Request(Request::PauseFunction { name: name.clone(), paused }));
-    match state.wait(WRITTEN, |state: &State| state.paused().contains(&name) == paused).await {
-        true => Ok(()),
-        false => Err(Status::unavailable("no majority has stored the change yet")),
-    }
+    let command = Command::PauseFunction { name: name.clone(), paused };
+    let is_written = |state: &State| state.paused().contains(&name) == paused;
+    super::commit(state, driver, Request::Propose(command.into()), is_written).await
 }
 
 fn check(state: &State, (name, is_known): (&str, bool), paused: bool) -> Result<(), String> {

@@ -1,6 +1,7 @@
 //! Serves `peer.proto`: checks the envelope and passes the message on.
 
 use super::unavailable;
+use super::{Answers, Reply};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle, upstream};
 use crate::log::names;
@@ -21,8 +22,8 @@ use crate::proto as pb;
 use crate::proto::peer_service_server::PeerService;
 use crate::raft::{Consensus, State};
 use crate::tls::authority::Authority;
+use futures::StreamExt;
 use futures::future::ready;
-use futures::{Stream, StreamExt};
 use hustings_core::config::Config;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
@@ -30,7 +31,6 @@ use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::messages::{Event, ToLeader};
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -39,8 +39,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Longest wait until an admission is committed; shorter than the newcomer's wait for the answer.
 const ADMITTED: Duration = Duration::from_millis(700);
-
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service for other nodes.
 pub struct Peer {
@@ -79,7 +77,7 @@ impl Peer {
         &self,
         envelope: Option<pb::Envelope>,
         work: impl Future<Output = Result<T, Status>>,
-    ) -> Result<Response<T>, Status> {
+    ) -> Reply<T> {
         let checked = self.envelopes.check_member(envelope.as_ref());
         self.exchange(envelope, checked, work).await
     }
@@ -89,7 +87,7 @@ impl Peer {
         &self,
         envelope: Option<pb::Envelope>,
         work: impl Future<Output = Result<T, Status>>,
-    ) -> Result<Response<T>, Status> {
+    ) -> Reply<T> {
         let checked = self.envelopes.check_anybody(envelope.as_ref());
         self.exchange(envelope, checked, work).await
     }
@@ -100,7 +98,7 @@ impl Peer {
         envelope: Option<pb::Envelope>,
         checked: Result<(), Status>,
         work: impl Future<Output = Result<T, Status>>,
-    ) -> Result<Response<T>, Status> {
+    ) -> Reply<T> {
         let from = sender(envelope.as_ref());
         self.injector.hear(from).await;
         let answer = match checked {
@@ -139,7 +137,7 @@ impl PeerService for Peer {
     async fn request_vote(
         &self,
         request: Request<pb::RequestVoteRequest>,
-    ) -> Result<Response<pb::RequestVoteResponse>, Status> {
+    ) -> Reply<pb::RequestVoteResponse> {
         let request = request.into_inner();
         let work = async {
             let vote = request.vote.unwrap_or_default();
@@ -150,10 +148,7 @@ impl PeerService for Peer {
         self.serve(request.envelope, work).await
     }
 
-    async fn poll(
-        &self,
-        request: Request<pb::PollRequest>,
-    ) -> Result<Response<pb::PollResponse>, Status> {
+    async fn poll(&self, request: Request<pb::PollRequest>) -> Reply<pb::PollResponse> {
         let request = request.into_inner();
         let question = wire_raft::poll_question(&request);
         let work = async {
@@ -169,7 +164,7 @@ impl PeerService for Peer {
     async fn append(
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
-    ) -> Result<Response<Answers<pb::AppendResponse>>, Status> {
+    ) -> Reply<Answers<pb::AppendResponse>> {
         let (first, from, requests) =
             self.open(request.into_inner(), |first| first.envelope.clone()).await?;
         let lane = if first.heartbeat { Lane::Heartbeat } else { Lane::Replication };
@@ -187,7 +182,7 @@ impl PeerService for Peer {
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::InstallSnapshotRequest>>,
-    ) -> Result<Response<pb::InstallSnapshotResponse>, Status> {
+    ) -> Reply<pb::InstallSnapshotResponse> {
         let (first, _, requests) =
             self.open(request.into_inner(), |first| first.envelope.clone()).await?;
         let data = requests.map(|request| request.map(|request| request.data).map_err(broken));
@@ -202,7 +197,7 @@ impl PeerService for Peer {
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
-    ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
+    ) -> Reply<pb::TransferLeaderResponse> {
         let request = request.into_inner();
         let work = async {
             let transfer = request.transfer.unwrap_or_default();
@@ -215,7 +210,7 @@ impl PeerService for Peer {
     async fn heartbeat(
         &self,
         request: Request<pb::HeartbeatRequest>,
-    ) -> Result<Response<pb::HeartbeatResponse>, Status> {
+    ) -> Reply<pb::HeartbeatResponse> {
         let request = request.into_inner();
         let heartbeat = wire_raft::heartbeat(&request);
         let work =
@@ -228,7 +223,7 @@ impl PeerService for Peer {
     async fn tether(
         &self,
         request: Request<pb::TetherRequest>,
-    ) -> Result<Response<Answers<pb::TetherResponse>>, Status> {
+    ) -> Reply<Answers<pb::TetherResponse>> {
         let envelope = request.into_inner().envelope;
         self.injector.hear(sender(envelope.as_ref())).await;
         self.envelopes.check_member(envelope.as_ref())?;
@@ -236,10 +231,7 @@ impl PeerService for Peer {
         Ok(Response::new(self.consensus()?.on_tether()))
     }
 
-    async fn meet(
-        &self,
-        request: Request<pb::MeetRequest>,
-    ) -> Result<Response<pb::MeetResponse>, Status> {
+    async fn meet(&self, request: Request<pb::MeetRequest>) -> Reply<pb::MeetResponse> {
         let mut request = request.into_inner();
         let envelope = request.envelope.take();
         let cluster = envelope.as_ref().and_then(|e| ClusterId::from_bytes(&e.cluster_id));
@@ -253,28 +245,19 @@ impl PeerService for Peer {
         self.welcome(envelope, async { self.on_meet(request, cluster) }).await
     }
 
-    async fn join(
-        &self,
-        request: Request<pb::JoinRequest>,
-    ) -> Result<Response<pb::JoinResponse>, Status> {
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Reply<pb::JoinResponse> {
         let mut request = request.into_inner();
         let envelope = request.envelope.take();
         self.welcome(envelope, self.on_join(request)).await
     }
 
-    async fn leave(
-        &self,
-        request: Request<pb::LeaveRequest>,
-    ) -> Result<Response<pb::LeaveResponse>, Status> {
+    async fn leave(&self, request: Request<pb::LeaveRequest>) -> Reply<pb::LeaveResponse> {
         let node = self.envelopes.check_sender(request.get_ref().envelope.as_ref())?;
         self.seats.history.push(Record::new(RecordKind::PeerStopping).subject(node));
         Ok(Response::new(pb::LeaveResponse {}))
     }
 
-    async fn renew(
-        &self,
-        request: Request<pb::RenewRequest>,
-    ) -> Result<Response<pb::RenewResponse>, Status> {
+    async fn renew(&self, request: Request<pb::RenewRequest>) -> Reply<pb::RenewResponse> {
         let (Some(authority), access::Caller::Known(them)) = (&self.authority, access::caller())
         else {
             return Err(Status::failed_precondition("this node has no authority (--ca)"));
@@ -294,7 +277,7 @@ impl PeerService for Peer {
     async fn assign_task(
         &self,
         request: Request<Streaming<pb::AssignTaskRequest>>,
-    ) -> Result<Response<Answers<pb::AssignTaskResponse>>, Status> {
+    ) -> Reply<Answers<pb::AssignTaskResponse>> {
         let (hello, leader, requests) =
             self.open(request.into_inner(), |hello| hello.envelope.clone()).await?;
         let back = Endpoint::from_shared(format!("http://{}", hello.leader_address))
@@ -316,7 +299,7 @@ impl PeerService for Peer {
     async fn work_request(
         &self,
         request: Request<pb::WorkRequestRequest>,
-    ) -> Result<Response<pb::WorkRequestResponse>, Status> {
+    ) -> Reply<pb::WorkRequestResponse> {
         let request = request.into_inner();
         let thief = sender(request.envelope.as_ref());
         let work = async {

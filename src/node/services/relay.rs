@@ -1,5 +1,6 @@
 //! Serves `relay.proto`: connects a tunnel to this node's own services, or to a member. It leads nowhere else.
 
+use super::Reply;
 use super::forward::Members;
 use crate::driver::leadership::LeaderTracker;
 use crate::membership::envelope::EnvelopeCheck;
@@ -65,10 +66,7 @@ async fn head_of(requests: &mut Streaming<pb::TunnelRequest>) -> Result<pb::Tunn
 impl RelayService for Relay {
     type TunnelStream = Answers;
 
-    async fn tunnel(
-        &self,
-        request: Request<Streaming<pb::TunnelRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    async fn tunnel(&self, request: Request<Streaming<pb::TunnelRequest>>) -> Reply<Answers> {
         let mut requests = request.into_inner();
         let head = head_of(&mut requests).await?;
         let pipe = match NodeId(head.to_node) {
@@ -83,10 +81,7 @@ impl RelayService for Relay {
 
     type ListenStream = Requests;
 
-    async fn listen(
-        &self,
-        request: Request<pb::ListenRequest>,
-    ) -> Result<Response<Requests>, Status> {
+    async fn listen(&self, request: Request<pb::ListenRequest>) -> Reply<Requests> {
         let envelope = request.into_inner().envelope;
         let node = self.envelopes.check_sender(envelope.as_ref())?;
         self.dialler.callbacks.listen(node).map(Response::new)
@@ -94,10 +89,7 @@ impl RelayService for Relay {
 
     type AcceptStream = Answers;
 
-    async fn accept(
-        &self,
-        request: Request<Streaming<pb::TunnelRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    async fn accept(&self, request: Request<Streaming<pb::TunnelRequest>>) -> Reply<Answers> {
         let mut requests = request.into_inner();
         let pipe = self.dialler.callbacks.accept(head_of(&mut requests).await?.connection);
         let pipe = pipe.ok_or_else(|| Status::not_found("nobody waits for this connection"))?;

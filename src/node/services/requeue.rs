@@ -1,17 +1,13 @@
 //! Ends an attempt on request, so that its task starts again without cost. On the leader.
 
 use super::schedules::await_feature;
-use crate::driver::{DriverHandle, Input, Request};
+use crate::driver::{DriverHandle, Request};
 use crate::net::wire;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
 use hustings_core::feature::Feature;
 use hustings_core::state::history::StepKind;
-use std::time::Duration;
 use tonic::Status;
-
-/// Longest wait until the change is committed.
-const WRITTEN: Duration = Duration::from_secs(5);
 
 /// Returns once the end of the attempt is committed.
 pub(super) async fn requeue(
@@ -30,10 +26,7 @@ pub(super) async fn requeue(
     let is_over = |state: &State| {
         state.live().get(&task).is_none_or(|live| live.attempt != attempt || live.holder.is_none())
     };
-    driver.tell(Input::Request(Request::Requeue { task, attempt }));
-    if !state.wait(WRITTEN, is_over).await {
-        return Err(Status::unavailable("no majority has stored the change yet"));
-    }
+    super::commit(state, driver, Request::Requeue { task, attempt }, is_over).await?;
     let state = state.lock();
     let story = state
         .live()

@@ -184,7 +184,7 @@ impl StatusService {
         let lifecycle = self.lifecycle.clone();
         spawn(async move {
             tokio::time::sleep(ANSWER_FIRST).await;
-            lifecycle.restart.set(Restart::Alone);
+            let _ = lifecycle.restart.set(Restart::Alone);
         });
         Ok(())
     }
@@ -266,7 +266,7 @@ pub(crate) fn record_out(row: &Stamped) -> pb::Record {
         at_us: row.at_us,
         node: row.node.0,
         node_name: row.node_name.to_string(),
-        kind: record.kind.as_str().to_owned(),
+        kind: record.kind.into_str().to_owned(),
         term: record.term,
         subject: record.subject.0,
         score: record.score,

@@ -156,7 +156,7 @@ fn check(path: &Path) -> Result<Summary> {
     let (Some(Record::Head(head)), Some(Record::End(counts))) = (first, last) else {
         return Err(reader.damaged("the order of its records"));
     };
-    let head = Recovery::from_proto(&head).map_err(|_| reader.damaged("its head"))?;
+    let head = Recovery::from_proto(head).map_err(|_| reader.damaged("its head"))?;
     Ok(Summary { head, counts })
 }
 

@@ -5,12 +5,13 @@ use super::disk::{Disk, Open, Pace, UNFINISHED};
 use super::space::RESERVE_BYTES;
 use super::{Owner, Storage, failed};
 use crate::content::collector::{CollectError, Collector, PIECE};
+use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{BlobId, BlobRef};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 /// Prefix of the blobs' file names.
@@ -137,7 +138,7 @@ impl Storage {
         if let Some(error) = self.health.failure() {
             return Err(error.clone());
         }
-        let owner = self.owner.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let owner = lock(&self.owner).clone();
         owner.ok_or(Error::Stopped { what: "storage".into() })
     }
 

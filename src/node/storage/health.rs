@@ -3,7 +3,6 @@
 //! An error is final: after a failed sync the disk's content is unknown, so nothing is tried again.
 
 use super::disk::Disk;
-use crate::platform::latch::Latch;
 use crate::platform::lock;
 use hustings_core::error::Error;
 use std::collections::BTreeSet;
@@ -11,11 +10,12 @@ use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::SetOnce;
 
 /// Shared by all writers to one data directory.
 #[derive(Debug, Default)]
 pub struct Health {
-    failure: Latch<Error>,
+    failure: SetOnce<Error>,
     /// Number of operations so far, and the numbers of those that have not returned.
     begun: AtomicU64,
     open: Mutex<BTreeSet<u64>>,
@@ -28,7 +28,7 @@ pub(super) struct Operation<'a>(&'a Health, u64);
 impl Health {
     /// Stores an error; only the first one is kept.
     pub fn fail(&self, error: Error) {
-        self.failure.set(error);
+        let _ = self.failure.set(error);
     }
 
     pub fn failure(&self) -> Option<&Error> {
@@ -41,7 +41,7 @@ impl Health {
     }
 
     pub async fn wait(&self) -> Error {
-        self.failure.wait().await
+        self.failure.wait().await.clone()
     }
 
     pub(super) fn begin(&self) -> Operation<'_> {

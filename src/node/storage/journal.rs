@@ -12,6 +12,7 @@ use super::Owner;
 use super::disk::Pace;
 use super::engine::{Change, Engine};
 use super::health::Health;
+use crate::platform::lock;
 use crate::platform::spawn;
 use crate::storage::log_store::size_of_entry;
 use crate::storage::raft_types::{Entry, LogId, TypeConfig, Vote};
@@ -19,7 +20,7 @@ use hustings_core::error::{Error, Result};
 use openraft::storage::IOFlushed;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -127,7 +128,7 @@ impl Journal {
     pub(crate) fn halt(&self) {
         self.halted.store(true, Ordering::Release);
         let _ = self.queue.send(Job::Wake);
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = lock(&self.thread).take();
         if let Some(thread) = thread {
             // An error means that the thread panicked, so it has ended too.
             let _ = thread.join();

@@ -2,6 +2,7 @@
 
 use super::raft_types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, batch_of, position};
 use crate::platform::background::let_go;
+use crate::platform::lock;
 use crate::storage::spill::{LOG_IN_MEMORY, Spill};
 use crate::storage::{Journal, Recovered};
 use hustings_core::state::outline::LogOutline;
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Maximum bytes of entries in one append, unless a single entry is larger.
 pub(crate) const MAX_APPEND_BYTES: u64 = 1 << 20;
@@ -89,6 +90,7 @@ fn check_levels(entries: &[Entry]) -> io::Result<()> {
 /// The log; clones share it. Snapshots bound its size, since the entries that they cover are purged.
 #[derive(Clone, Debug, Default)]
 pub struct LogStore {
+    /// Every change is complete before anything can panic.
     inner: Arc<Mutex<Inner>>,
     journal: Option<Journal>,
     spill: Spill,
@@ -105,12 +107,12 @@ impl LogStore {
 
     /// Size of all entries in bytes.
     pub fn bytes(&self) -> u64 {
-        self.lock().bytes
+        lock(&self.inner).bytes
     }
 
     /// The last entry to purge so that at most `kept` bytes remain; `None` if the log is small enough.
     pub(crate) fn purge_point(&self, kept: u64) -> Option<u64> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         let mut bytes = inner.bytes;
         let mut point = None;
         for (index, entry) in &inner.entries {
@@ -125,45 +127,45 @@ impl LogStore {
 
     /// The entry at `index`, if the log still has it.
     pub fn entry(&self, index: u64) -> Option<Entry> {
-        self.lock().entries.get(&index).cloned()
+        lock(&self.inner).entries.get(&index).cloned()
     }
 
     /// Index and term of the last `count` entries, the last one first.
     pub fn tail(&self, count: usize) -> Vec<(u64, u64)> {
         let place = |entry: &Entry| (entry.log_id.index(), position(Some(&entry.log_id)).0);
-        self.lock().entries.values().rev().take(count).map(place).collect()
+        lock(&self.inner).entries.values().rev().take(count).map(place).collect()
     }
 
     /// Adds the entries that follow the end of `outline`.
     pub(crate) fn extend_outline(&self, outline: &mut LogOutline) {
-        for (_, entry) in self.lock().entries.range(outline.next_index()..) {
+        for (_, entry) in lock(&self.inner).entries.range(outline.next_index()..) {
             outline.push(position(Some(&entry.log_id)), batch_of(entry));
         }
     }
 
     /// True if the log contains the entry with this id.
     pub fn holds(&self, id: &LogId) -> bool {
-        self.lock().entries.get(&id.index()).is_some_and(|entry| entry.log_id == *id)
+        lock(&self.inner).entries.get(&id.index()).is_some_and(|entry| entry.log_id == *id)
     }
 
     pub fn vote(&self) -> Option<Vote> {
-        self.lock().vote
+        lock(&self.inner).vote
     }
 
     /// The last entry, or the last purged one.
     pub fn last(&self) -> Option<LogId> {
-        self.lock().last()
+        lock(&self.inner).last()
     }
 
     /// The last entry that is known to be committed.
     pub fn committed(&self) -> Option<LogId> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         inner.committed.max(inner.purged)
     }
 
     /// Adds a vote and entries to a log in memory that no Raft uses. `covered` is the end of its snapshot.
     pub(super) fn continue_with(&self, covered: Option<LogId>, vote: Vote, entries: Vec<Entry>) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if covered > inner.last() {
             *inner = Inner { committed: covered, purged: covered, ..Inner::default() };
         }
@@ -173,12 +175,12 @@ impl LogStore {
 
     /// Loses the vote, like a disk that did not flush. Only for simulations that test for this bug.
     pub fn forget_vote(&self) {
-        self.lock().vote = None;
+        lock(&self.inner).vote = None;
     }
 
     /// Keeps a damaged last entry, like a log without checksums. Only for simulations that test for this bug.
     pub fn tear_tail(&self) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let last = inner.entries.last_entry();
         if let Some(EntryPayload::Normal(encoded)) = last.map(|entry| &mut entry.into_mut().payload)
             && let Ok(mut batch) = encoded.decode()
@@ -187,11 +189,6 @@ impl LogStore {
             *encoded = EncodedBatch::from(&batch);
         }
     }
-
-    // Every change is complete before anything can panic.
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -199,11 +196,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        Ok(self.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(lock(&self.inner).entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.lock().vote)
+        Ok(lock(&self.inner).vote)
     }
 
     async fn limited_get_log_entries(
@@ -211,7 +208,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         let mut bytes = 0;
         let mut entries = Vec::new();
         // Later entries alone would be sent as if they followed the entry before `start`.
@@ -233,7 +230,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         Ok(LogState { last_purged_log_id: inner.purged, last_log_id: inner.last() })
     }
 
@@ -245,12 +242,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if let Some(journal) = &self.journal {
             journal.save_vote(*vote).await?;
         }
-        self.lock().vote = Some(*vote);
+        lock(&self.inner).vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        self.lock().committed = committed;
+        lock(&self.inner).committed = committed;
         match (&self.journal, committed) {
             (Some(journal), Some(committed)) => journal.save_committed(committed),
             _ => Ok(()),
@@ -258,7 +255,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.lock().committed)
+        Ok(lock(&self.inner).committed)
     }
 
     async fn append<I>(
@@ -273,7 +270,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let entries: Vec<Entry> = entries.into_iter().collect();
         check_levels(&entries)?;
         {
-            let mut inner = self.lock();
+            let mut inner = lock(&self.inner);
             inner.check_order(&entries)?;
             for entry in &entries {
                 let kept = spill_entry(entry.clone(), inner.bytes, &self.spill);
@@ -292,7 +289,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let first_gone = last.map_or(0, |id| id.index() + 1);
         {
-            let mut inner = self.lock();
+            let mut inner = lock(&self.inner);
             let gone = inner.entries.split_off(&first_gone);
             inner.forget(&gone);
         }
@@ -304,7 +301,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, last: LogId) -> Result<(), io::Error> {
         let gone = {
-            let mut inner = self.lock();
+            let mut inner = lock(&self.inner);
             inner.purged = Some(last);
             let kept = inner.entries.split_off(&(last.index() + 1));
             let gone = std::mem::replace(&mut inner.entries, kept);
@@ -319,7 +316,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 #[cfg(test)]
 impl LogStore {
     pub(crate) fn fill(&self, entries: Vec<Entry>) {
-        entries.into_iter().for_each(|entry| self.lock().insert(entry));
+        entries.into_iter().for_each(|entry| lock(&self.inner).insert(entry));
     }
 }
 
@@ -358,7 +355,7 @@ mod tests {
         for index in 0..4 {
             let id = LogId::new(leader.to_committed(), index);
             let batch = Batch { at_ms: 0, commands: vec![command.clone(); 1 + index as usize % 2] };
-            log.lock().insert(Entry::new_normal(id, EncodedBatch::from(&batch)));
+            lock(&log.inner).insert(Entry::new_normal(id, EncodedBatch::from(&batch)));
         }
         let mut counts = Vec::new();
         let mut next = 0;

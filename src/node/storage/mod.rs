@@ -64,7 +64,7 @@ use identity::{FORMAT, IDENTITY};
 use snapshot_store::SNAPSHOT;
 use spill::Spill;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use watched::Watched;
@@ -212,7 +212,7 @@ impl Storage {
         if identity.cluster == Some(cluster) {
             return Ok(());
         }
-        let owner = self.owner.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let owner = lock(&self.owner).clone();
         let (None, Some(owner)) = (self.health.failure(), owner) else { return Ok(()) };
         let joined = Identity { cluster: Some(cluster), ..*identity };
         joined.write(owner.disk.as_ref()).map_err(|error| {
@@ -228,7 +228,7 @@ impl Storage {
     /// number is high enough to pass as the latest incarnation.
     pub(crate) fn take_back_start(&self) {
         let mut identity = self.lock_identity();
-        let owner = self.owner.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let owner = lock(&self.owner).clone();
         let (None, Some(owner)) = (self.health.failure(), owner) else { return };
         let before = Identity { incarnation: self.started_before, ..*identity };
         // If the disk fails here too, nothing more can be done; the node stops anyway.
@@ -245,7 +245,7 @@ impl Storage {
     pub async fn close(&self) {
         // The callers of the failed changes have received the error already.
         let _ = self.journal.close().await;
-        let owner = self.owner.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let owner = lock(&self.owner).take();
         self.halt();
         if let Some(owner) = owner
             && let Ok(owner) = tokio::time::timeout(LAST_WRITES, when_alone(owner)).await
@@ -259,12 +259,12 @@ impl Storage {
     /// Releases the directory at once, like a crash; waiting changes are lost. Blocks for one sync at most.
     pub fn halt(&self) {
         self.journal.halt();
-        self.owner.lock().unwrap_or_else(PoisonError::into_inner).take();
+        lock(&self.owner).take();
     }
 
     // The value is always replaced as a whole, so it is valid even after a panic.
     fn lock_identity(&self) -> MutexGuard<'_, Identity> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.identity)
     }
 }
 

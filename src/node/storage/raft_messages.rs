@@ -34,6 +34,19 @@ pub(crate) trait ToProto {
     fn to_proto(&self) -> Self::Message;
 }
 
+macro_rules! to_proto {
+    ($own:ty = $message:ty, |$it:ident| $write:expr) => {
+        impl ToProto for $own {
+            type Message = $message;
+
+            fn to_proto(&self) -> $message {
+                let $it = self;
+                $write
+            }
+        }
+    };
+}
+
 /// A type of openraft whose message may be malformed.
 pub(crate) trait FromProto: ToProto + Sized {
     fn from_proto(message: Self::Message) -> Result<Self, Malformed>;
@@ -43,26 +56,19 @@ fn needed<T>(field: Option<T>, name: &str) -> Result<T, Malformed> {
     field.ok_or_else(|| Malformed(format!("{name} is missing")))
 }
 
-impl ToProto for LogId {
-    type Message = pb::LogId;
-
-    fn to_proto(&self) -> pb::LogId {
-        pb::LogId { term: self.committed_leader_id().term, index: self.index() }
-    }
-}
+to_proto!(LogId = pb::LogId, |it| pb::LogId {
+    term: it.committed_leader_id().term,
+    index: it.index()
+});
 
 pub(crate) fn log_id_in(id: pb::LogId) -> LogId {
     LogId::new_term_index(id.term, id.index)
 }
 
-impl ToProto for Vote {
-    type Message = pb::Vote;
-
-    fn to_proto(&self) -> pb::Vote {
-        let leader = self.leader_id();
-        pb::Vote { term: leader.term, node: leader.voted_for, granted: self.is_committed() }
-    }
-}
+to_proto!(Vote = pb::Vote, |it| {
+    let leader = it.leader_id();
+    pb::Vote { term: leader.term, node: leader.voted_for, granted: it.is_committed() }
+});
 
 pub(crate) fn vote_in(vote: pb::Vote) -> Vote {
     match vote.granted {
@@ -71,22 +77,18 @@ pub(crate) fn vote_in(vote: pb::Vote) -> Vote {
     }
 }
 
-impl ToProto for Membership<u64, Voter> {
-    type Message = pb::Membership;
-
-    fn to_proto(&self) -> pb::Membership {
-        let sets = self.get_joint_config().iter();
-        let voter = |(node, voter): (&u64, &Voter)| pb::Voter {
-            node: *node,
-            address: voter.address.clone(),
-            name: voter.name.clone(),
-        };
-        pb::Membership {
-            voters: sets.map(|set| pb::VoterSet { nodes: set.iter().copied().collect() }).collect(),
-            nodes: self.nodes().map(voter).collect(),
-        }
+to_proto!(Membership<u64, Voter> = pb::Membership, |it| {
+    let sets = it.get_joint_config().iter();
+    let voter = |(node, voter): (&u64, &Voter)| pb::Voter {
+        node: *node,
+        address: voter.address.clone(),
+        name: voter.name.clone(),
+    };
+    pb::Membership {
+        voters: sets.map(|set| pb::VoterSet { nodes: set.iter().copied().collect() }).collect(),
+        nodes: it.nodes().map(voter).collect(),
     }
-}
+});
 
 impl FromProto for Membership<u64, Voter> {
     fn from_proto(membership: pb::Membership) -> Result<Self, Malformed> {
@@ -102,20 +104,16 @@ impl FromProto for Membership<u64, Voter> {
     }
 }
 
-impl ToProto for Entry {
-    type Message = pb::LogEntry;
-
-    fn to_proto(&self) -> pb::LogEntry {
-        use pb::log_entry::Payload as P;
-        let (level, payload) = match &self.payload {
-            EntryPayload::Blank => (0, P::Blank(true)),
-            EntryPayload::Normal(batch) => (batch.level, P::Batch(batch.bytes.clone())),
-            EntryPayload::Membership(membership) => (0, P::Membership(membership.to_proto())),
-        };
-        let pb::LogId { term, index } = self.log_id.to_proto();
-        pb::LogEntry { term, index, level, payload: Some(payload) }
-    }
-}
+to_proto!(Entry = pb::LogEntry, |it| {
+    use pb::log_entry::Payload as P;
+    let (level, payload) = match &it.payload {
+        EntryPayload::Blank => (0, P::Blank(true)),
+        EntryPayload::Normal(batch) => (batch.level, P::Batch(batch.bytes.clone())),
+        EntryPayload::Membership(membership) => (0, P::Membership(membership.to_proto())),
+    };
+    let pb::LogId { term, index } = it.log_id.to_proto();
+    pb::LogEntry { term, index, level, payload: Some(payload) }
+});
 
 /// Converts a message to a log entry. An entry of unknown kind becomes a batch with a feature level that no store
 /// accepts. If the entry were dropped, the leader would only send it again.
@@ -134,17 +132,11 @@ pub(crate) fn entry(message: pb::LogEntry) -> Result<Entry, Malformed> {
     Ok(Entry { log_id: LogId::new_term_index(message.term, message.index), payload })
 }
 
-impl ToProto for SnapshotMeta {
-    type Message = pb::SnapshotMeta;
-
-    fn to_proto(&self) -> pb::SnapshotMeta {
-        pb::SnapshotMeta {
-            last: self.last_log_id.map(|id| id.to_proto()),
-            membership: Some(self.last_membership.membership().to_proto()),
-            membership_set: self.last_membership.log_id().map(|id| id.to_proto()),
-        }
-    }
-}
+to_proto!(SnapshotMeta = pb::SnapshotMeta, |it| pb::SnapshotMeta {
+    last: it.last_log_id.map(|id| id.to_proto()),
+    membership: Some(it.last_membership.membership().to_proto()),
+    membership_set: it.last_membership.log_id().map(|id| id.to_proto()),
+});
 
 impl FromProto for SnapshotMeta {
     fn from_proto(meta: pb::SnapshotMeta) -> Result<Self, Malformed> {
@@ -157,17 +149,11 @@ impl FromProto for SnapshotMeta {
     }
 }
 
-impl ToProto for VoteRequest<TypeConfig> {
-    type Message = pb::VoteRequest;
-
-    fn to_proto(&self) -> pb::VoteRequest {
-        pb::VoteRequest {
-            vote: Some(self.vote.to_proto()),
-            last_log: self.last_log_id.map(|id| id.to_proto()),
-            leadership_transfer: self.leadership_transfer_from.is_some(),
-        }
-    }
-}
+to_proto!(VoteRequest<TypeConfig> = pb::VoteRequest, |it| pb::VoteRequest {
+    vote: Some(it.vote.to_proto()),
+    last_log: it.last_log_id.map(|id| id.to_proto()),
+    leadership_transfer: it.leadership_transfer_from.is_some(),
+});
 
 impl FromProto for VoteRequest<TypeConfig> {
     fn from_proto(request: pb::VoteRequest) -> Result<Self, Malformed> {
@@ -180,17 +166,11 @@ impl FromProto for VoteRequest<TypeConfig> {
     }
 }
 
-impl ToProto for VoteResponse<TypeConfig> {
-    type Message = pb::VoteResponse;
-
-    fn to_proto(&self) -> pb::VoteResponse {
-        pb::VoteResponse {
-            vote: Some(self.vote.to_proto()),
-            granted: self.vote_granted,
-            last_log: self.last_log_id.map(|id| id.to_proto()),
-        }
-    }
-}
+to_proto!(VoteResponse<TypeConfig> = pb::VoteResponse, |it| pb::VoteResponse {
+    vote: Some(it.vote.to_proto()),
+    granted: it.vote_granted,
+    last_log: it.last_log_id.map(|id| id.to_proto()),
+});
 
 impl FromProto for VoteResponse<TypeConfig> {
     fn from_proto(response: pb::VoteResponse) -> Result<Self, Malformed> {
@@ -202,19 +182,13 @@ impl FromProto for VoteResponse<TypeConfig> {
     }
 }
 
-impl ToProto for AppendEntriesRequest<TypeConfig> {
-    type Message = pb::AppendEntries;
-
-    fn to_proto(&self) -> pb::AppendEntries {
-        pb::AppendEntries {
-            vote: Some(self.vote.to_proto()),
-            previous: self.prev_log_id.map(|id| id.to_proto()),
-            committed: self.leader_commit.map(|id| id.to_proto()),
-            entries: self.entries.iter().map(ToProto::to_proto).collect(),
-            outline: None,
-        }
-    }
-}
+to_proto!(AppendEntriesRequest<TypeConfig> = pb::AppendEntries, |it| pb::AppendEntries {
+    vote: Some(it.vote.to_proto()),
+    previous: it.prev_log_id.map(|id| id.to_proto()),
+    committed: it.leader_commit.map(|id| id.to_proto()),
+    entries: it.entries.iter().map(ToProto::to_proto).collect(),
+    outline: None,
+});
 
 impl FromProto for AppendEntriesRequest<TypeConfig> {
     fn from_proto(request: pb::AppendEntries) -> Result<Self, Malformed> {
@@ -251,17 +225,11 @@ pub(crate) fn append_answer(result: &pb::AppendResult) -> AppendResult<TypeConfi
     }
 }
 
-impl ToProto for TransferLeaderRequest<TypeConfig> {
-    type Message = pb::LeaderTransfer;
-
-    fn to_proto(&self) -> pb::LeaderTransfer {
-        pb::LeaderTransfer {
-            from: Some(self.from_leader().to_proto()),
-            to_node: *self.to_node_id(),
-            last_log: self.last_log_id().map(ToProto::to_proto),
-        }
-    }
-}
+to_proto!(TransferLeaderRequest<TypeConfig> = pb::LeaderTransfer, |it| pb::LeaderTransfer {
+    from: Some(it.from_leader().to_proto()),
+    to_node: *it.to_node_id(),
+    last_log: it.last_log_id().map(ToProto::to_proto),
+});
 
 impl FromProto for TransferLeaderRequest<TypeConfig> {
     fn from_proto(request: pb::LeaderTransfer) -> Result<Self, Malformed> {

@@ -9,12 +9,13 @@ use super::Owner;
 use super::disk::{Disk, DiskFile, Open, Pace, UNFINISHED};
 use super::health::Health;
 use super::raft_messages::{FromProto, ToProto};
+use crate::platform::lock;
 use crate::storage::raft_types::{SnapshotMeta, position};
 use hustings_core::error::{Error, Result};
 use hustings_core::proto::{self as pb, Message};
 use std::io::{self, BufWriter, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// Prefix of the snapshots' file names.
@@ -95,7 +96,7 @@ struct Unnamed {
 
 impl Unnamed {
     fn take(&self) -> Option<String> {
-        self.name.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.name).take()
     }
 }
 

@@ -293,21 +293,10 @@ fn host_name(host: &str) -> Result<SanType> {
     Ok(SanType::DnsName(ia5(host)?))
 }
 
-/// Encodes bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    hex::encode(bytes)
 }
 
-/// Decodes hexadecimal digits.
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes();
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let plain = digits.len().is_multiple_of(2) && digits.iter().all(u8::is_ascii_hexdigit);
-    plain.then(|| digits.chunks(2).map(pair).collect::<Option<Vec<u8>>>()).flatten()
+    hex::decode(text).ok()
 }

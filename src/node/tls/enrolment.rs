@@ -3,7 +3,7 @@
 
 use super::material::{Tls, now, provider};
 use super::tokens::Token;
-use super::verify::{Nodes, below_tls13};
+use super::verify::{Nodes, signature_checks};
 use super::{authority, files};
 use hustings_core::error::{Error, Result};
 use rcgen::{KeyPair, PublicKeyData};
@@ -93,26 +93,5 @@ impl ServerCertVerifier for ByFingerprint {
         nodes.verify_server_cert(end_entity, &[], server_name, ocsp_response, now())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        Err(below_tls13())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        let algorithms = provider().signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, &algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    signature_checks!();
 }

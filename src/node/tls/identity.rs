@@ -9,7 +9,8 @@ const SCHEME: &str = "hustings://";
 pub(crate) const MAX_NAME: usize = 64;
 
 /// The role of a certificate; `net/access.rs` defines the permissions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Role {
     /// A node: elections, the log, assignments.
     Peer,
@@ -28,18 +29,8 @@ impl Role {
         matches!(self, Role::Peer | Role::Worker)
     }
 
-    /// The name of the role in a certificate.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Role::Peer => "peer",
-            Role::Worker => "worker",
-            Role::Client => "client",
-            Role::Admin => "admin",
-        }
-    }
-
     pub fn parse(text: &str) -> Option<Role> {
-        Role::ALL.into_iter().find(|role| role.as_str() == text)
+        Role::ALL.into_iter().find(|role| role.into_str() == text)
     }
 }
 
@@ -58,7 +49,7 @@ pub struct Identity {
 impl Identity {
     /// The URI for the certificate.
     pub fn uri(&self) -> String {
-        format!("{SCHEME}{}/{}/{}", self.cluster, self.role.as_str(), self.name)
+        format!("{SCHEME}{}/{}/{}", self.cluster, self.role.into_str(), self.name)
     }
 
     /// Parses a URI; `None` if it is not one of this product.
@@ -83,7 +74,7 @@ impl Identity {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:?} of cluster {}", self.role.as_str(), self.name, self.cluster)
+        write!(f, "{} {:?} of cluster {}", self.role.into_str(), self.name, self.cluster)
     }
 }
 

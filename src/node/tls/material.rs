@@ -6,6 +6,7 @@ use super::identity::Identity;
 use super::terms::{Terms, now_s};
 use super::verify::{Callers, Nodes, date};
 use crate::clock::Clock;
+use crate::platform::lock;
 use hustings_core::error::{Error, Result};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::client::Resumption;
@@ -16,7 +17,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, WantsVerifier};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Shortest time between checks for changed files.
@@ -116,14 +117,14 @@ impl Tls {
             files::write(&at, &before)?;
             return Err(error);
         }
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner).looked_us = 0;
+        lock(&self.loaded).looked_us = 0;
         Ok(())
     }
 
     /// The present configuration. If changed files are invalid, the old configuration stays and a warning is logged
     /// once.
     pub fn current(&self) -> Arc<Material> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = lock(&self.loaded);
         let now = Clock::wall_us();
         // `abs_diff`, so that a wall clock that was set back does not delay the next check.
         if now.abs_diff(loaded.looked_us) < LOOK_EVERY.as_micros() as u64 {

@@ -11,13 +11,43 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
-    PeerMisbehaved, RootCertStore, SignatureScheme,
+    RootCertStore, SignatureScheme,
 };
 use std::sync::Arc;
 
 fn refuse() -> Error {
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
 }
+
+/// The methods that all verifiers share.
+macro_rules! signature_checks {
+    () => {
+        /// Only TLS 1.3 is offered, so a signature of TLS 1.2 is an error of the other end.
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            Err(rustls::PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            let algorithms = provider().signature_verification_algorithms;
+            rustls::crypto::verify_tls13_signature(message, certificate, signature, &algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            provider().signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+pub(super) use signature_checks;
 
 /// Checks the certificates of callers.
 #[derive(Debug)]
@@ -44,32 +74,7 @@ impl ClientCertVerifier for Callers {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(below_tls13())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
-    }
-}
-
-/// Only TLS 1.3 is offered, so a signature of TLS 1.2 is an error of the other end.
-pub(super) fn below_tls13() -> Error {
-    Error::PeerMisbehaved(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)
+    signature_checks!();
 }
 
 /// The end of the error if a worker answers instead of any node that may vote.
@@ -92,7 +97,7 @@ impl Expected {
             return Ok(());
         }
         let meant = self.name.as_ref().map_or(A_VOTER.to_owned(), |name| format!("node {name:?}"));
-        Err(format!("{} {:?} answers there, not {meant}", them.role.as_str(), them.name))
+        Err(format!("{} {:?} answers there, not {meant}", them.role.into_str(), them.name))
     }
 }
 
@@ -128,28 +133,7 @@ impl ServerCertVerifier for Nodes {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(below_tls13())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = provider().signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, &algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    signature_checks!();
 }
 
 /// The end of a connection that an error message is for.

@@ -20,7 +20,7 @@
 mod decoding;
 mod encoding;
 
-use super::errors;
+use super::errors::raise;
 use encoding::{Encoder, Refused};
 use hustings_core::error::Error;
 use pyo3::buffer::PyBuffer;
@@ -114,7 +114,7 @@ fn finish<'py>(
         Ok(()) => encoder.finish(py),
         Err(Refused::TooLarge(size)) => {
             let (what, setting) = (name.to_owned(), "limits.blob_bytes");
-            Err(errors::raise(py, Error::PayloadTooLarge { what, size, limit, setting }))
+            Err(raise(Error::PayloadTooLarge { what, size, limit, setting }))
         }
         Err(Refused::Value { path, why }) => {
             let path: String = path.into_iter().rev().collect();

@@ -10,12 +10,13 @@ pub use inspection::{Crash, Fault};
 use crate::world::STRETCH;
 use hustings_core::error::{Error, Result};
 use hustings_core::rng::SeededRng;
+use hustings_node::platform::lock;
 use hustings_node::storage::disk::{Disk, DiskFile, Open, Pace};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use unsynced::{Content, Pending};
 
@@ -144,7 +145,7 @@ impl SimulatedDisk {
 
     // Every change is complete before anything can panic, so a poisoned lock is harmless.
     fn lock_inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 }
 

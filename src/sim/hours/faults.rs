@@ -1,7 +1,7 @@
 //! Faults: machines are killed, frozen and cut off, leaders change for no reason, and now and then everything is down.
 
 use super::HoursSim;
-use super::agenda::Action;
+use super::actions::Action;
 use super::machines::id_of;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Leaders, their leases, and how their proposals enter the log.
 
-use super::agenda::{Action, Input};
+use super::actions::{Action, Input};
 use super::machines::{id_of, machine_of};
 use super::{Broken, HoursSim};
 use crate::bugs::distort;

@@ -1,13 +1,12 @@
 //! Machines: their processes, which may be frozen, their timers, and their attempts.
 
-use super::agenda::{Action, Input};
+use super::actions::{Action, Input};
 use super::strict_workflows;
 use super::time_left::MAX_CLOCK_ERROR_MS;
 use super::workflows::{self, Replay};
 use super::{Broken, EPOCH_MS, HoursSim, workload};
-use bytes::Bytes;
+pub(super) use crate::agenda::{id_of, machine_of};
 use hustings_core::MonotonicTime;
-use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::{Assignment, Event};
 use hustings_core::state::command::{Codec, Failure, Member, Payload, Report};
@@ -29,14 +28,6 @@ pub(crate) struct Machine {
     pub(crate) wakes: Option<MonotonicTime>,
     /// What came while it was frozen.
     pub held: Vec<Input>,
-}
-
-pub(crate) fn id_of(machine: usize) -> NodeId {
-    NodeId(machine as u64 + 1)
-}
-
-pub(crate) fn machine_of(node: NodeId) -> usize {
-    (node.0 as usize).wrapping_sub(1)
 }
 
 impl HoursSim {
@@ -220,9 +211,7 @@ impl HoursSim {
             0..6 => Report::Failure(Failure {
                 type_name: "ValueError".to_owned(),
                 message: token.0.to_string(),
-                traceback: String::new(),
-                pickled: Bytes::new(),
-                retry: Default::default(),
+                ..Failure::default()
             }),
             6..9 => Report::Crashed("simulated".to_owned()),
             _ => Report::Value(Payload::inline(Codec::Json, token.0.to_string().into())),

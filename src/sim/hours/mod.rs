@@ -11,7 +11,7 @@
 //!   faults (kills, freezes, partitions) ───▶ machines    └── snapshots, entries ──▶ next leader
 //! ```
 
-mod agenda;
+mod actions;
 mod faults;
 mod leaders;
 mod limits;
@@ -25,11 +25,12 @@ mod time_left;
 mod workflows;
 mod workload;
 
+use crate::agenda::Agenda;
 use crate::bugs::Bug;
 use crate::invariants::g17_schedules::{Flaw, Runs, Schedules};
 use crate::invariants::g18_inputs::Inputs;
 use crate::invariants::g20_journals::Journals;
-use agenda::{Action, Agenda};
+use actions::Action;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
 use hustings_core::engine::{EngineOptions, Intervals};
@@ -43,6 +44,7 @@ use machines::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use strum::VariantArray;
 use sweeps::Sweeps;
 use time_left::TimeLeft;
 use workload::Workload;
@@ -69,7 +71,10 @@ pub struct HoursSpec {
 }
 
 /// What was broken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Broken {
     CreatedTwice,
     Forgotten,
@@ -88,34 +93,6 @@ pub enum Broken {
     AgainstJournal,
     /// A cached call was computed twice, or got the result of another one.
     AgainstCache,
-}
-
-impl Broken {
-    pub const ALL: [Broken; 9] = [
-        Broken::CreatedTwice,
-        Broken::Forgotten,
-        Broken::AgainstRule,
-        Broken::BeforeInputs,
-        Broken::Lost,
-        Broken::Differing,
-        Broken::OverLimit,
-        Broken::AgainstJournal,
-        Broken::AgainstCache,
-    ];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Broken::CreatedTwice => "created_twice",
-            Broken::Forgotten => "forgotten",
-            Broken::AgainstRule => "against_rule",
-            Broken::BeforeInputs => "before_inputs",
-            Broken::Lost => "lost",
-            Broken::Differing => "differing",
-            Broken::OverLimit => "over_limit",
-            Broken::AgainstJournal => "against_journal",
-            Broken::AgainstCache => "against_cache",
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -156,7 +133,7 @@ pub(super) struct HoursSim {
     bug: Option<Bug>,
     cluster: TestCluster,
     end: MonotonicTime,
-    agenda: Agenda,
+    agenda: Agenda<Action>,
     rng: SeededRng,
     machines: Vec<Machine>,
     /// The first so many machines vote.
@@ -212,7 +189,7 @@ impl HoursSim {
             bug: spec.bug,
             cluster: TestCluster::new(START, options),
             end: START.after(HOUR.mul_f64(spec.hours)),
-            agenda: Agenda::default(),
+            agenda: Agenda::new(),
             rng: SeededRng::seeded(spec.seed),
             machines: (0..voters + 2).map(|_| Machine::default()).collect(),
             voters,

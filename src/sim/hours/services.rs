@@ -5,7 +5,7 @@
 //! - The events of an account get their places in the order of their acceptance.
 //! - A call does not start while the one that it replaced runs on a node that answers.
 
-use super::agenda::Input;
+use super::actions::Input;
 use super::machines::{SLOTS, id_of};
 use super::{Broken, HoursSim};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Workflows. Each attempt replays [`SCRIPT`], as a runner does. Some find code that does not fit, and some are
 //! cancelled during their step.
 
-use super::agenda::{Action, Input};
+use super::actions::{Action, Input};
 use super::workflows::{AGAIN, NEXT, child_of, suspended, value};
 use super::{Broken, HoursSim};
 use crate::invariants::g20_journals::Journals;

@@ -1,10 +1,9 @@
 //! Tasks with a journal. Each attempt replays [`SCRIPT`], as a runner does, and writes through the leader.
 
-use super::agenda::{Action, Input};
+use super::actions::{Action, Input};
 use super::machines::id_of;
 use super::workload::function;
 use super::{Broken, HoursSim};
-use bytes::Bytes;
 use hustings_core::ids::{FencingToken, SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient};
 use hustings_core::state::command::{Codec, Command, Failure, Payload, Report, TaskSpec};
@@ -187,13 +186,7 @@ pub(super) fn value(token: FencingToken) -> Payload {
 }
 
 pub(super) fn suspended() -> Report {
-    Report::Failure(Failure {
-        type_name: String::new(),
-        message: String::new(),
-        traceback: String::new(),
-        pickled: Bytes::new(),
-        retry: Retry::Suspended,
-    })
+    Report::Failure(Failure { retry: Retry::Suspended, ..Failure::default() })
 }
 
 pub(super) fn child_of(parent: TaskId, number: u128) -> TaskSpec {

@@ -1,6 +1,6 @@
 //! The workload: schedules of every kind, workflows, and graphs of tasks that wait for each other.
 
-use super::agenda::{Action, Input};
+use super::actions::{Action, Input};
 use super::machines::id_of;
 use super::strict_workflows;
 use super::{Broken, EPOCH_MS, HoursSim, sweeps, workflows};
@@ -9,7 +9,7 @@ use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
 use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec};
-use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
+use hustings_core::state::schedules::{CatchUp, Overlap, Schedule};
 use hustings_core::task::{CachedCall, Input as Awaited, Limit};
 use hustings_core::task::{DedupKey, OnDuplicate};
 use hustings_node::clock::START;
@@ -90,21 +90,9 @@ pub(super) fn function() -> Arc<Function> {
     Arc::new(Function::new("work".to_owned(), source))
 }
 
-fn schedule((name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
-    let task = TaskSpec::new(TaskId(1), SessionId::default(), function().to_ref());
-    let pace = match pace {
-        Ok(seconds) => Pace::Every(seconds * 1_000),
-        Err(pattern) => Pace::Cron { pattern: (*pattern).to_owned(), timezone: String::new() },
-    };
-    Schedule {
-        name: (*name).to_owned(),
-        task: Arc::new(TaskSpec { payload: name.as_bytes().into(), ..task }),
-        pace,
-        catch_up: *catch_up,
-        overlap: *overlap,
-        declared_ms: 0,
-        module: String::new(),
-    }
+fn schedule(&(name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
+    let pace = pace.map(|seconds| seconds * 1_000);
+    crate::timetable::schedule_of(function().to_ref(), &(name, pace, catch_up, overlap))
 }
 
 impl HoursSim {

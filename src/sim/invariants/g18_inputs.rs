@@ -4,16 +4,10 @@
 use super::{Fact, LogEntry, Promise, TaskFact};
 use hustings_core::ids::{LogIndex, TaskId};
 use hustings_core::messages::Change;
-use hustings_core::state::command::{Command, Outcome};
+use hustings_core::state::command::Command;
+use hustings_core::state::retention::End;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    Succeeded,
-    Failed,
-    Cancelled,
-}
 
 /// The tasks in the log, what they wait for, and how they ended.
 #[derive(Default)]
@@ -23,14 +17,6 @@ pub(crate) struct Inputs {
     followers: BTreeMap<TaskId, Vec<TaskId>>,
     entered: BTreeSet<TaskId>,
     ended: BTreeMap<TaskId, End>,
-}
-
-fn end_of(outcome: &Outcome) -> End {
-    match outcome {
-        Outcome::Value(_) => End::Succeeded,
-        Outcome::Cancelled => End::Cancelled,
-        _ => End::Failed,
-    }
 }
 
 impl Inputs {
@@ -76,7 +62,7 @@ impl Inputs {
                 }
                 Change::Assigned { spec, .. } => flaws.extend(self.start(spec.id)),
                 Change::Finished { finished, .. } => {
-                    let (task, end) = (finished.task, end_of(&finished.outcome));
+                    let (task, end) = (finished.task, End::of(&finished.outcome));
                     if self.ended.insert(task, end).is_some() {
                         flaws.push(format!("{task} ends twice"));
                     }

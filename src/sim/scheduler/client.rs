@@ -1,7 +1,7 @@
 //! The only client of the simulation. It submits tasks, follows them after a change of leader, acknowledges outcomes,
 //! and measures how long tasks take.
 
-use super::agenda::Action;
+use super::actions::Action;
 use super::ideal::lower_bound;
 use super::spec::SchedulerSpec;
 use super::workload::Job;

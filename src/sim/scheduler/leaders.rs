@@ -1,6 +1,6 @@
 //! The leaders of the scenario, and their log, which commits after a delay.
 
-use super::agenda::Action;
+use super::actions::Action;
 use super::figures::Calls;
 use super::meter::Phase;
 use super::{FAILOVER, Machine, SchedulerSim, draw, id_of};

@@ -1,6 +1,6 @@
 //! The machines of the scenario: their attempts in virtual time, their timers, and their deaths.
 
-use super::agenda::Action;
+use super::actions::Action;
 use super::meter::Phase;
 use super::spec::SchedulerSpec;
 use super::workload::STRAGGLER;

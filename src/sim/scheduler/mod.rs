@@ -4,7 +4,7 @@
 //! random delay, and a new leader starts when the scenario says so. Thousands of machines and runs are therefore cheap.
 //! Decisions take no virtual time; messages and entries do.
 
-mod agenda;
+mod actions;
 mod client;
 mod figures;
 pub(crate) mod ideal;
@@ -20,17 +20,18 @@ pub(crate) use meter::Unmeasured;
 pub use meter::{Meter, Phase};
 pub use spec::{Churn, SchedulerSpec};
 
+use crate::agenda::{Agenda, id_of, machine_of};
 use crate::diary::{Diary, TaskRow};
 use crate::loads::exponential;
 use crate::total_queue::Verdict;
 use crate::world::Row;
-use agenda::{Action, Agenda};
+use actions::Action;
 use client::Client;
 use figures::Tally;
 use hustings_core::MonotonicTime;
 use hustings_core::engine::EngineOptions;
 use hustings_core::error::Result;
-use hustings_core::ids::{NodeId, Term};
+use hustings_core::ids::Term;
 use hustings_core::messages::Event;
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::Report;
@@ -69,7 +70,7 @@ pub struct SchedulerRun {
 pub(super) struct SchedulerSim<'a> {
     spec: &'a SchedulerSpec,
     cluster: TestCluster,
-    agenda: Agenda,
+    agenda: Agenda<Action>,
     /// Random delays of messages and entries.
     wires: SeededRng,
     /// Random deaths of machines.
@@ -102,21 +103,13 @@ pub fn run_measured(spec: &SchedulerSpec, meter: &mut dyn Meter) -> Result<Sched
     Ok(sim.close())
 }
 
-pub(super) fn id_of(machine: usize) -> NodeId {
-    NodeId(machine as u64 + 1)
-}
-
-pub(super) fn machine_of(node: NodeId) -> usize {
-    (node.0 as usize).wrapping_sub(1)
-}
-
 impl<'a> SchedulerSim<'a> {
     fn open(spec: &'a SchedulerSpec, meter: &'a mut dyn Meter) -> Self {
         let places = spec.places();
         let seeded = |salt: u64| SeededRng::seeded(spec.seed ^ (salt << 48));
         let mut sim = SchedulerSim {
             cluster: TestCluster::new(START, EngineOptions::new(Arc::new(spec.config.clone()))),
-            agenda: Agenda::default(),
+            agenda: Agenda::new(),
             wires: seeded(1),
             fates: seeded(2),
             leader: spec.first_leader(),
@@ -155,7 +148,7 @@ impl<'a> SchedulerSim<'a> {
         let last = self.client.last_arrival();
         let limit = START.after(OPENING + last + (bound * PATIENCE.0).max(PATIENCE.1));
         while !self.client.is_done() && self.spec.interrupt.check().is_ok() {
-            let Some((at, what)) = self.agenda.next().filter(|(at, _)| *at <= limit) else {
+            let Some((at, what)) = self.agenda.next_before(limit) else {
                 return;
             };
             self.cluster.now = at;

@@ -4,6 +4,7 @@ use super::workload::{Knowledge, Sizes, Workload};
 use super::*;
 use hustings_core::config::Placement;
 use hustings_core::load::Position;
+use strum::VariantArray;
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -41,8 +42,9 @@ fn the_same_seed_gives_the_same_run_and_another_seed_another_one() {
 
 #[test]
 fn every_workload_comes_out_whole() {
-    for (name, sizes) in Sizes::ALL {
-        for (_, knowledge) in Knowledge::ALL {
+    for sizes in Sizes::VARIANTS {
+        let name = sizes.into_str();
+        for knowledge in Knowledge::VARIANTS {
             let mut spec = spec(1);
             (spec.workload.sizes, spec.workload.knowledge) = (*sizes, *knowledge);
             let ran = check(&spec);
@@ -81,12 +83,12 @@ fn nobody_out_of_reach_is_given_work_and_nobody_steals_from_afar() {
     limited.config.steal.reach = 2.0;
     let ran = check(&limited);
     let leader = limited.first_leader() as f64;
-    for row in ran.rows.iter().filter(|row| row.record.kind.as_str() == "stolen") {
+    for row in ran.rows.iter().filter(|row| row.record.kind.into_str() == "stolen") {
         let thief = machine_of(row.record.subject) as f64;
         let victim: f64 = row.record.fields.name[1..].parse::<f64>().unwrap() - 1.0;
         assert!((thief - victim).abs() <= 2.0, "{thief} stole from {victim}");
     }
-    let far = ran.rows.iter().filter(|row| row.record.kind.as_str() == "stolen");
+    let far = ran.rows.iter().filter(|row| row.record.kind.into_str() == "stolen");
     assert!(far.filter(|r| (machine_of(r.record.subject) as f64 - leader).abs() > 2.0).count() > 0);
 }
 

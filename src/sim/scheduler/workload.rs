@@ -4,6 +4,7 @@ use crate::loads::{exponential, unit};
 use hustings_core::error::{Error, Result};
 use hustings_core::rng::SeededRng;
 use std::time::Duration;
+use strum::VariantArray;
 
 /// Tasks in one run.
 pub(crate) const MAX_TASKS: usize = 2_000_000;
@@ -15,7 +16,8 @@ const PARETO_SHAPE: f64 = 1.5;
 const LONG: (f64, f64) = (20.0, 0.1);
 
 /// Distribution of the durations. All have the same mean.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Sizes {
     Constant,
     /// From half to one and a half of the mean.
@@ -28,14 +30,6 @@ pub enum Sizes {
 }
 
 impl Sizes {
-    pub const ALL: &'static [(&'static str, Sizes)] = &[
-        ("constant", Sizes::Constant),
-        ("uniform", Sizes::Uniform),
-        ("exponential", Sizes::Exponential),
-        ("pareto", Sizes::Pareto),
-        ("bimodal", Sizes::Bimodal),
-    ];
-
     fn draw(self, chance: &mut SeededRng, mean: Duration) -> Duration {
         let factor = match self {
             Sizes::Constant => 1.0,
@@ -55,7 +49,8 @@ impl Sizes {
 }
 
 /// What a function name says about the duration of its tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Knowledge {
     /// Nothing: there is only one function.
     Nothing,
@@ -63,14 +58,6 @@ pub enum Knowledge {
     Names,
     /// As `Names`, and a few tasks of each function have run before.
     Lessons,
-}
-
-impl Knowledge {
-    pub const ALL: &'static [(&'static str, Knowledge)] = &[
-        ("nothing", Knowledge::Nothing),
-        ("names", Knowledge::Names),
-        ("lessons", Knowledge::Lessons),
-    ];
 }
 
 /// Parameters of the tasks.
@@ -196,7 +183,8 @@ mod tests {
 
     #[test]
     fn every_distribution_has_the_mean_it_was_asked_for() {
-        for (name, sizes) in Sizes::ALL {
+        for sizes in Sizes::VARIANTS {
+            let name = sizes.into_str();
             let workload = Workload { tasks: 200_000, sizes: *sizes, ..Workload::default() };
             let (jobs, taught) = workload.draw(7, 4.0);
             let mean = jobs.iter().map(|j| j.takes.as_secs_f64()).sum::<f64>() / jobs.len() as f64;

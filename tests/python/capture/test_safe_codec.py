@@ -20,8 +20,7 @@ from typing import Any
 import numpy
 import pyarrow as pa
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 import hustings as hs
 import sample_tasks

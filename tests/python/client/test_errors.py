@@ -72,6 +72,8 @@ def test_refusals_and_losses_have_classes_of_their_own() -> None:
 def test_every_error_is_at_the_one_door() -> None:
     import hustings.errors
 
-    assert set(hs._ERRORS) == set(hustings.errors.__all__)
+    classes = [name for name in hs.__all__ if isinstance(getattr(hs, name), type)]
+    errors = {name for name in classes if issubclass(getattr(hs, name), BaseException)}
+    assert errors == set(hustings.errors.__all__)
     for name in hs.__all__:
         assert getattr(hs, name) is not None

@@ -15,9 +15,11 @@ import pytest
 import hustings as hs
 from harness import eventually
 from hustings.integrations.dashboard.controls import Controls
-from hustings.integrations.dashboard.feed import KEPT_ROWS, KEPT_TERM_ROWS, KeptRows
+from hustings.integrations.dashboard.feed import KeptRows
 from hustings.integrations.dashboard.server import MAX_BODY_BYTES, LivePage
 from processes import free_ports
+
+KEPT_ROWS, KEPT_TERM_ROWS = 2_000, 4_000
 
 
 @pytest.fixture(scope="module")

@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from browser_tabs import Told, make_status
-from browser_tabs import browser as browser
+from browser_tabs import Told, browser as browser, make_status
 from hustings.history.events import EventLog
 from rows import Rows
 

@@ -13,8 +13,7 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from browser_tabs import MARKUP, Tab, Told, make_status
-from browser_tabs import browser as browser
+from browser_tabs import MARKUP, Tab, Told, browser as browser, make_status
 from harness import eventually
 from hustings.integrations import notebook as watch
 from hustings.integrations.dashboard.feed import Feed

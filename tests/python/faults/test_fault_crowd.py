@@ -77,7 +77,7 @@ def test_a_client_that_reads_nothing_costs_nobody_else_anything(
     tmp_path: Path, record_property: Any
 ) -> None:
     with (
-        # The freed pages that mimalloc keeps vary by more than a copy of all results, and would hide one.
+        # The freed pages that mimalloc keeps vary by more than a copy of all results.
         voters(tmp_path, slots=2, environment={"HUSTINGS_MALLOC": "system"}) as group,
         hs.Cluster.connect(*group.places, timeout=60) as client,
     ):

@@ -9,8 +9,7 @@ from typing import Any
 
 import grpc
 import pytest
-from grpc_health.v1 import health_pb2 as health
-from grpc_health.v1 import health_pb2_grpc as health_grpc
+from grpc_health.v1 import health_pb2 as health, health_pb2_grpc as health_grpc
 from grpc_reflection.v1alpha import reflection_pb2 as messages
 
 import hustings as hs

@@ -52,7 +52,7 @@ async fn every_role_may_call_what_the_table_grants_and_nothing_else() {
     for role in Role::ALL {
         // A peer may pass on the calls of admins only if it votes.
         let name =
-            if role == Role::Peer { "a".to_owned() } else { format!("as-{}", role.as_str()) };
+            if role == Role::Peer { "a".to_owned() } else { format!("as-{}", role.into_str()) };
         let folder = issue(&ca, &place, role, &name);
         let channel = channel(&folder, node.address());
         for row in TABLE {

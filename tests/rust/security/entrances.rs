@@ -91,7 +91,7 @@ async fn reflection_tells_admins_of_every_service_and_nobody_else() {
     let ca = authority(&place);
     let node = super::alone(&issue(&ca, &place, Role::Peer, "a"), "a").await;
     let ask = async |role: Role, message: MessageRequest| {
-        let channel = channel(&issue(&ca, &place, role, role.as_str()), node.address());
+        let channel = channel(&issue(&ca, &place, role, role.into_str()), node.address());
         let request =
             ServerReflectionRequest { host: String::new(), message_request: Some(message) };
         let asked = tokio_stream::iter([request]);

@@ -19,7 +19,7 @@ async fn no_key_of_a_worker_performs_the_call_of_an_admin() {
     let ca = authority(&place);
     let node = alone(&issue(&ca, &place, Role::Peer, "a"), "a").await;
     for role in [Role::Peer, Role::Worker] {
-        let channel = channel(&issue(&ca, &place, role, role.as_str()), node.address());
+        let channel = channel(&issue(&ca, &place, role, role.into_str()), node.address());
         for rpc in ["Handover", "RemoveMember", "MoveMember", "PauseFunction"] {
             let refused = call(&channel, &format!("hustings.v1.ClientService/{rpc}"), true).await;
             assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied, "{role:?} {rpc}");

@@ -13,8 +13,9 @@ from .. import launch, up
 from ..arguments import (
     Run,
     Usage,
+    add_list,
+    add_time,
     add_tls,
-    seconds,
 )
 
 
@@ -22,17 +23,14 @@ def add_connect(
     parser: ArgumentParser, cluster_help: str = "instead: a cluster of SSH or Slurm"
 ) -> None:
     """Where the cluster is."""
-    parser.add_argument(
+    add_list(
+        parser,
         "--connect",
-        action="append",
-        default=[],
-        metavar="HOST:PORT",
-        help="any node (default: HUSTINGS_CONNECT, else the nodes of `hustings up`)",
+        "HOST:PORT",
+        "any node (default: HUSTINGS_CONNECT, else the nodes of `hustings up`)",
     )
     parser.add_argument("--cluster", metavar="NAME", help=cluster_help)
-    parser.add_argument(
-        "--timeout", type=seconds, default=10.0, metavar="TIME", help="for an answer (default 10s)"
-    )
+    add_time(parser, "--timeout", "for an answer (default 10s)", 10.0)
     add_tls(parser)
 
 

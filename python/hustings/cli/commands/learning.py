@@ -6,20 +6,21 @@ from argparse import ArgumentParser, Namespace
 
 from ..arguments import (
     Run,
+    add_flag,
+    add_list,
+    add_time,
     duration,
     hours,
     port,
 )
 
 
-def _add_demo(p: ArgumentParser) -> Run:
+def define_demo(p: ArgumentParser) -> Run:
     p.add_argument(
         "folder", nargs="?", help="a folder with .py files (default: the standard library)"
     )
     p.add_argument("--out", default=".", metavar="DIR", help="where the picture and the CSV go")
-    p.add_argument(
-        "--kill-entry", action="store_true", help="also kill the node the client first spoke to"
-    )
+    add_flag(p, "--kill-entry", "also kill the node the client first spoke to")
     p.add_argument("--profile", default="ci", help="timing: ci (default), lan, lan_fast, wan")
     return _demo
 
@@ -36,7 +37,7 @@ def _demo(arguments: Namespace) -> int:
     )
 
 
-def _add_class(p: ArgumentParser) -> Run:
+def define_class(p: ArgumentParser) -> Run:
     p.add_argument("n", type=int, nargs="?", default=5, metavar="N", help="how many (default 5)")
     p.add_argument(
         "--http", type=port, default=7480, metavar="PORT", help="where the page is (default 7480)"
@@ -53,12 +54,10 @@ def _class(arguments: Namespace) -> int:
     )
 
 
-def _add_sim(parser: ArgumentParser) -> Run:
+def define_sim(parser: ArgumentParser) -> Run:
     parser.add_argument("--nodes", type=int, default=5, help="voters, 1 to 9 (default 5)")
     parser.add_argument("--seed", type=int, default=0, help="the same seed, the same run")
-    parser.add_argument(
-        "--seconds", type=duration, default=60.0, metavar="TIME", help="virtual time (default 60s)"
-    )
+    add_time(parser, "--seconds", "virtual time (default 60s)", 60.0, read=duration)
     parser.add_argument(
         "--hours",
         type=hours,
@@ -66,20 +65,17 @@ def _add_sim(parser: ArgumentParser) -> Run:
         help="instead: schedules and waiting tasks for N virtual hours of faults, on all cores",
     )
     parser.add_argument("--profile", help="lan (default), lan_fast, wan, ci, raft, classic")
-    parser.add_argument(
+    add_list(
+        parser,
         "--at",
-        action="append",
-        default=[],
-        metavar="T:ACTION[:NODE...]",
-        help='e.g. --at 5:kill:leader --at "8:partition:n1,n2:n3,n4,n5" --at 12:heal',
+        "T:ACTION[:NODE...]",
+        'e.g. --at 5:kill:leader --at "8:partition:n1,n2:n3,n4,n5" --at 12:heal',
     )
     parser.add_argument("--tasks", type=float, default=0.0, metavar="N", help="tasks a second (0)")
     parser.add_argument("--workers", type=int, default=0, help="nodes that only work (0)")
-    parser.add_argument("--failing-disks", action="store_true", help="simulate disks that can fail")
-    parser.add_argument("--mtbf", type=duration, metavar="TIME", help="mean time between failures")
-    parser.add_argument(
-        "--mttr", type=duration, metavar="TIME", default=5.0, help="and to repair (default 5s)"
-    )
+    add_flag(parser, "--failing-disks", "simulate disks that can fail")
+    add_time(parser, "--mtbf", "mean time between failures", read=duration)
+    add_time(parser, "--mttr", "and to repair (default 5s)", 5.0, read=duration)
     parser.add_argument("--kinds", default="kill", help="what fails: kill,freeze,partition")
     parser.add_argument("--plot", metavar="FILE", help="draws the elections into this file")
     parser.add_argument(
@@ -94,25 +90,25 @@ def _sim(arguments: Namespace) -> int:
     return sim.run(arguments)
 
 
-def _add_bench(parser: ArgumentParser) -> Run:
+def define_bench(parser: ArgumentParser) -> Run:
     parser.add_argument("--nodes", type=int, default=3, metavar="N", help="voters (default 3)")
     parser.add_argument(
         "--workers", type=int, default=0, metavar="N", help="more nodes (default 0)"
     )
     parser.add_argument("--slots", type=int, help="callbacks at once on a node (default: by cores)")
-    parser.add_argument("--disk", action="store_true", help="keep state on disk, in a new folder")
+    add_flag(parser, "--disk", "keep state on disk, in a new folder")
     parser.add_argument("--data-dir", metavar="DIR", help="keep state there: the disk to measure")
     parser.add_argument(
         "--run-in", choices=["process", "thread"], default="process", help="where tasks run"
     )
     parser.add_argument("--tasks", type=int, default=50_000, metavar="N", help="a round (50000)")
     parser.add_argument("--rounds", type=int, default=5, metavar="N", help="of each (default 5)")
-    parser.add_argument(
+    add_time(
+        parser,
         "--seconds",
-        type=duration,
-        default=3.0,
-        metavar="TIME",
-        help="at each rate, where latency is measured (default 3s)",
+        "at each rate, where latency is measured (default 3s)",
+        3.0,
+        read=duration,
     )
     parser.add_argument(
         "--sections",
@@ -128,6 +124,3 @@ def run_bench(arguments: Namespace) -> int:
     from .. import bench
 
     return bench.run(arguments)
-
-
-COMMANDS = {"demo": _add_demo, "class": _add_class, "sim": _add_sim, "bench": _add_bench}

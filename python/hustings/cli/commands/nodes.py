@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from argparse import ArgumentParser, Namespace
-from typing import Any
 
 from .. import terminal
 from ..arguments import (
@@ -13,29 +12,28 @@ from ..arguments import (
     OK,
     Run,
     Usage,
+    add_flag,
+    add_list,
+    add_time,
     add_tls,
     port,
-    seconds,
 )
 
 MAX_UP = 64
 """Nodes that one ``hustings up`` starts."""
 
 
-def _add_up(p: ArgumentParser) -> Run:
+def define_up(p: ArgumentParser) -> Run:
     p.add_argument(
         "n", type=int, nargs="?", metavar="N", help="how many (default 5; Slurm: at least 3)"
     )
-    p.add_argument(
+    add_list(
+        p,
         "--tasks",
-        action="append",
-        default=[],
-        metavar="MODULE",
-        help="import it first, here and in runners, and register the tasks it leads to",
+        "MODULE",
+        "import it first, here and in runners, and register the tasks it leads to",
     )
-    p.add_argument(
-        "--allow-pickle", action="store_true", help="accept pickled functions and arguments"
-    )
+    add_flag(p, "--allow-pickle", "accept pickled functions and arguments")
     add_threads(p)
     p.add_argument(
         "--data-dir", metavar="DIR", help="keep log and state below it (default: in memory only)"
@@ -46,13 +44,7 @@ def _add_up(p: ArgumentParser) -> Run:
     p.add_argument("--metrics", type=port, metavar="PORT", help="the first port for Prometheus")
     p.add_argument("--http", type=port, metavar="PORT", help="the first port of the live pages")
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
-    p.add_argument(
-        "--timeout",
-        type=seconds,
-        default=30.0,
-        metavar="TIME",
-        help="until a leader must be there (default 30s)",
-    )
+    add_time(p, "--timeout", "until a leader must be there (default 30s)", 30.0)
     add_launchers(p)
     return _up
 
@@ -98,11 +90,9 @@ def _up(arguments: Namespace) -> int:
     return OK
 
 
-def _add_down(p: ArgumentParser) -> Run:
+def define_down(p: ArgumentParser) -> Run:
     p.add_argument("name", nargs="?", metavar="NAME", help="only this cluster of SSH or Slurm")
-    p.add_argument(
-        "--grace", type=seconds, default=10.0, metavar="TIME", help="before SIGKILL (default 10s)"
-    )
+    add_time(p, "--grace", "before SIGKILL (default 10s)", 10.0)
     return _down
 
 
@@ -121,7 +111,7 @@ def _down(arguments: Namespace) -> int:
     return FAILED if "still running" in here.values() or left_of(launched) else OK
 
 
-def _add_fetch(p: ArgumentParser) -> Run:
+def define_fetch(p: ArgumentParser) -> Run:
     p.add_argument(
         "name", nargs="?", metavar="NAME", help="or id (default: the last one started here)"
     )
@@ -133,27 +123,22 @@ def _fetch(arguments: Namespace) -> int:
     from .. import launch
 
     paths = launch.fetch(arguments.name, arguments.into)
-    if arguments.json:
-        print(json.dumps(paths))
-    else:
-        terminal.show("\n".join(paths) or "tasks have written no files")
-    return OK
+    return terminal.answer(arguments, paths, "\n".join(paths) or "tasks have written no files")
 
 
-def _add_node(p: ArgumentParser) -> Run:
+def define_node(p: ArgumentParser) -> Run:
     p.add_argument("--name", help="unique in the cluster (default: host and process id)")
     add_places(p)
     p.add_argument(
         "--voters", type=int, metavar="N", help="found a cluster of N voters, all in --join"
     )
     p.add_argument("--join", metavar="A,B,C", help="founders, or any nodes of a cluster to join")
-    p.add_argument("--voter", action="store_true", help="ask to become a voter after joining")
-    p.add_argument(
+    add_flag(p, "--voter", "ask to become a voter after joining")
+    add_list(
+        p,
         "--tasks",
-        action="append",
-        default=[],
-        metavar="MODULE",
-        help="import it first, here and in runners, and register the tasks it leads to",
+        "MODULE",
+        "import it first, here and in runners, and register the tasks it leads to",
     )
     p.add_argument(
         "--initializer", metavar="MODULE:FUNCTION", help="call it in each runner before any task"
@@ -161,46 +146,19 @@ def _add_node(p: ArgumentParser) -> Run:
     p.add_argument(
         "--slots", type=int, help="tasks at once; 0: none (default: the cores it may use)"
     )
-    p.add_argument(
-        "--exit-when-idle",
-        type=seconds,
-        metavar="TIME",
-        help="a worker stops after so long without a task",
-    )
+    add_time(p, "--exit-when-idle", "a worker stops after so long without a task")
     p.add_argument("--position", default="0,0", metavar="X,Y", help="where the node stands")
-    p.add_argument(
-        "--label",
-        action="append",
-        default=[],
-        metavar="NAME=VALUE",
-        help="what tasks may ask for by labels=",
-    )
-    p.add_argument(
-        "--resource",
-        action="append",
-        default=[],
-        metavar="NAME=AMOUNT",
-        help="what tasks may ask for by resources=, besides slots",
-    )
-    p.add_argument(
-        "--allow-pickle", action="store_true", help="accept pickled functions and arguments"
-    )
+    add_list(p, "--label", "NAME=VALUE", "what tasks may ask for by labels=")
+    add_list(p, "--resource", "NAME=AMOUNT", "what tasks may ask for by resources=, besides slots")
+    add_flag(p, "--allow-pickle", "accept pickled functions and arguments")
     add_threads(p)
-    p.add_argument(
-        "--allow-faults", action="store_true", help="take fault calls: cut links, wrong clocks"
-    )
+    add_flag(p, "--allow-faults", "take fault calls: cut links, wrong clocks")
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
     p.add_argument("--config", metavar="FILE", help="knobs as TOML")
     p.add_argument(
         "--data-dir", metavar="DIR", help="keep log and state there (default: in memory only)"
     )
-    p.add_argument(
-        "--grace",
-        type=seconds,
-        default=30.0,
-        metavar="TIME",
-        help="for running tasks at SIGTERM (default 30s)",
-    )
+    add_time(p, "--grace", "for running tasks at SIGTERM (default 30s)", 30.0)
     add_certificate(p)
     return _node
 
@@ -217,38 +175,34 @@ def add_launchers(parser: ArgumentParser) -> None:
     both.add_argument("--name", help="for `down`, --cluster and attach() (default: default)")
     both.add_argument("--slots", type=int, help="tasks at once on each node (default: its cores)")
     both.add_argument("--voters", type=int, metavar="N", help="how many nodes vote")
-    many: dict[str, Any] = {"action": "append", "default": []}
-    both.add_argument("--env", **many, metavar="NAME[=VALUE]", help="a variable for the nodes")
-    both.add_argument("--setup", **many, metavar="COMMAND", help="run first: 'module load gcc'")
+
+    add_list(both, "--env", "NAME[=VALUE]", "a variable for the nodes")
+    add_list(both, "--setup", "COMMAND", "run first: 'module load gcc'")
     both.add_argument("--folder", metavar="DIR", help="for data and logs (default: below home)")
     ssh = parser.add_argument_group("by SSH")
     ssh.add_argument("--ssh", metavar="A,B,C", help="start a node on each of these hosts")
-    ssh.add_argument("--package", **many, metavar="NAME", help="install it there by uv or pip")
+    add_list(ssh, "--package", "NAME", "install it there by uv or pip")
     ssh.add_argument("--requirements", metavar="FILE", help="install these there too")
-    ssh.add_argument(
-        "--host-option", **many, metavar="HOST:NAME=VALUE", help="for one host: b:slots=4"
-    )
+    add_list(ssh, "--host-option", "HOST:NAME=VALUE", "for one host: b:slots=4")
     ssh.add_argument("--python", metavar="PATH", help="the interpreter there (default: search)")
     ssh.add_argument("--wheel", metavar="FILE", help="hustings for hosts of another platform")
-    ssh.add_argument("--ssh-option", **many, metavar="WORDS", help="for ssh: --ssh-option='-p 22'")
+    add_list(ssh, "--ssh-option", "WORDS", "for ssh: --ssh-option='-p 22'")
     slurm = parser.add_argument_group("by Slurm")
-    slurm.add_argument("--slurm", action="store_true", help="run each node in a job")
+    add_flag(slurm, "--slurm", "run each node in a job")
     slurm.add_argument(
         "--max-nodes", type=int, metavar="N", help="grow to so many while tasks wait"
     )
     slurm.add_argument("--time", metavar="TIME", help="of each job: 4h or 4:00:00 (default 1h)")
-    slurm.add_argument("--sbatch", **many, metavar="WORDS", help="for sbatch: --sbatch=--mem=8G")
-    slurm.add_argument(
-        "--idle-timeout", type=seconds, metavar="TIME", help="until a spare node ends (default 5m)"
-    )
+    add_list(slurm, "--sbatch", "WORDS", "for sbatch: --sbatch=--mem=8G")
+    add_time(slurm, "--idle-timeout", "until a spare node ends (default 5m)")
 
 
 def add_threads(parser: ArgumentParser) -> None:
     """Whether tasks may run inside a node."""
-    parser.add_argument(
+    add_flag(
+        parser,
         "--allow-threads",
-        action="store_true",
-        help='run tasks with run_in="thread" in threads of the node itself, not in processes',
+        'run tasks with run_in="thread" in threads of the node itself, not in processes',
     )
 
 
@@ -265,26 +219,22 @@ def add_places(p: ArgumentParser) -> None:
         "--advertise-clients", metavar="HOST:PORT", help="where clients reach it, if elsewhere"
     )
     p.add_argument("--metrics", metavar="HOST:PORT", help="serve /metrics for Prometheus there")
-    p.add_argument(
+    add_flag(
+        p,
         "--metrics-open",
-        action="store_true",
-        help="let other machines read the metrics: in plain text, without a password",
+        "let other machines read the metrics: in plain text, without a password",
     )
     p.add_argument("--http", metavar="HOST:PORT", help="serve the live page there, read-only")
-    p.add_argument(
-        "--http-open",
-        action="store_true",
-        help="let other machines see the page: in plain text, without a password",
-    )
+    add_flag(p, "--http-open", "let other machines see the page: in plain text, without a password")
     p.add_argument(
         "--http-tls",
         metavar="FOLDER",
         help="inside TLS: the certificate of a client, with which the page asks its cluster",
     )
-    p.add_argument(
+    add_flag(
+        p,
         "--http-failures",
-        action="store_true",
-        help="show messages, tracebacks and output of failed tasks also on a page that is open to "
+        "show messages, tracebacks and output of failed tasks also on a page that is open to "
         "other machines, or of a cluster with TLS",
     )
     p.add_argument(
@@ -316,6 +266,3 @@ def add_certificate(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--ca", metavar="FOLDER", help="the authority's folder: renew the certificates of members"
     )
-
-
-COMMANDS = {"up": _add_up, "down": _add_down, "fetch": _add_fetch, "node": _add_node}

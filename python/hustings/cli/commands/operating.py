@@ -11,24 +11,19 @@ from ...cluster import Cluster
 from .. import certificates, recovery, terminal
 from ..arguments import (
     Run,
+    add_list,
+    add_time,
     days,
     duration,
     place,
-    seconds,
 )
 from ..terminal import escape
 from .connection import add_connect, connect, connected
 
 
-def _add_remove(parser: ArgumentParser) -> Run:
+def define_remove(parser: ArgumentParser) -> Run:
     parser.add_argument("node", help="its name, id or address")
-    parser.add_argument(
-        "--grace",
-        type=seconds,
-        default=10.0,
-        metavar="TIME",
-        help="for its running tasks (default 10s)",
-    )
+    add_time(parser, "--grace", "for its running tasks (default 10s)", 10.0)
     return connected(parser, remove)
 
 
@@ -36,19 +31,12 @@ def remove(cluster: Cluster, arguments: Namespace) -> int:
     """Removes a member, dead or alive."""
     cluster.remove_node(arguments.node, grace=arguments.grace, timeout=arguments.timeout)
     told = f"removed; {cluster.quorum}"
-    print(json.dumps({"removed": arguments.node}) if arguments.json else told)
-    return 0
+    return terminal.answer(arguments, {"removed": arguments.node}, told)
 
 
-def _add_drain(parser: ArgumentParser) -> Run:
+def define_drain(parser: ArgumentParser) -> Run:
     parser.add_argument("node", help="its name, id or address")
-    parser.add_argument(
-        "--grace",
-        type=seconds,
-        default=30.0,
-        metavar="TIME",
-        help="for its running tasks (default 30s)",
-    )
+    add_time(parser, "--grace", "for its running tasks (default 30s)", 30.0)
     return connected(parser, drain)
 
 
@@ -56,11 +44,10 @@ def drain(cluster: Cluster, arguments: Namespace) -> int:
     """Has a node hand back what it has not begun, and waits for the rest."""
     handed = cluster.drain(arguments.node, arguments.grace)
     told = f"drained; {handed} tasks handed back; it takes no more until: hustings undrain"
-    print(json.dumps({"node": arguments.node, "handed_back": handed}) if arguments.json else told)
-    return 0
+    return terminal.answer(arguments, {"node": arguments.node, "handed_back": handed}, told)
 
 
-def _add_undrain(parser: ArgumentParser) -> Run:
+def define_undrain(parser: ArgumentParser) -> Run:
     parser.add_argument("node", help="its name, id or address")
     return connected(parser, undrain)
 
@@ -69,11 +56,10 @@ def undrain(cluster: Cluster, arguments: Namespace) -> int:
     """Has a drained node take work again."""
     cluster.undrain(arguments.node, arguments.timeout)
     told = "it takes work again"
-    print(json.dumps({"node": arguments.node, "draining": False}) if arguments.json else told)
-    return 0
+    return terminal.answer(arguments, {"node": arguments.node, "draining": False}, told)
 
 
-def _add_handover(parser: ArgumentParser) -> Run:
+def define_handover(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "node", nargs="?", help="its name, id or address (default: the best of the others)"
     )
@@ -94,13 +80,11 @@ def hand_over(cluster: Cluster, arguments: Namespace) -> int:
     return 0
 
 
-def _add_force_new_cluster(p: ArgumentParser) -> Run:
+def define_force_new_cluster(p: ArgumentParser) -> Run:
     p.add_argument(
         "data_dir", nargs="?", metavar="DIR", help="instead: the data directory of a stopped voter"
     )
-    p.add_argument(
-        "--lost", action="append", default=[], metavar="A,B", help="voters that will not return"
-    )
+    add_list(p, "--lost", "A,B", "voters that will not return")
     add_connect(p, "instead: a cluster of SSH or Slurm; with DIR: the id of the cluster to end")
     return _force
 
@@ -112,18 +96,18 @@ def _force(arguments: Namespace) -> int:
         return recovery.force_running(cluster, arguments)
 
 
-def _add_backup(p: ArgumentParser) -> Run:
+def define_backup(p: ArgumentParser) -> Run:
     p.add_argument("file", metavar="FILE", help="it is replaced once the backup is complete")
     return connected(p, recovery.backup)
 
 
-def _add_restore(p: ArgumentParser) -> Run:
+def define_restore(p: ArgumentParser) -> Run:
     p.add_argument("file", metavar="FILE", help="from `hustings backup`")
     p.add_argument("--data-dir", required=True, metavar="DIR", help="a new or empty folder")
     return recovery.restore
 
 
-def _add_certs(parser: ArgumentParser) -> Run:
+def define_certs(parser: ArgumentParser) -> Run:
     commands = parser.add_subparsers(dest="what", metavar="WHAT", required=True)
     p = _certs_command(commands, "init", "make the authority of a new cluster in FOLDER")
     p.add_argument("folder", metavar="FOLDER")
@@ -146,9 +130,7 @@ def _add_certs(parser: ArgumentParser) -> Run:
     p.add_argument("--days", type=days, default=365, help="how long its certificate lasts")
     p = _certs_command(commands, "worker-token", "a token for any number of workers")
     _add_admission(p, "24h")
-    p.add_argument(
-        "--lasts", type=duration, default="1h", metavar="TIME", help="each certificate (default 1h)"
-    )
+    add_time(p, "--lasts", "each certificate (default 1h)", "1h", read=duration)
     _add_authority(_certs_command(commands, "tokens", "list the tokens of workers"))
     p = _certs_command(commands, "revoke", "end admission and renewal with a token of workers")
     p.add_argument("token", metavar="ID", help="from `hustings certs tokens`")
@@ -180,13 +162,7 @@ def _add_admission(parser: ArgumentParser, ttl: str) -> None:
         metavar="HOST:PORT",
         help="where a node admits: its --admit",
     )
-    parser.add_argument(
-        "--ttl",
-        type=duration,
-        default=ttl,
-        metavar="TIME",
-        help=f"how long it admits (default {ttl})",
-    )
+    add_time(parser, "--ttl", f"how long it admits (default {ttl})", ttl, read=duration)
 
 
 def _certs_command(commands: Any, name: str, summary: str) -> ArgumentParser:
@@ -202,15 +178,3 @@ def _add_issuing(parser: ArgumentParser) -> None:
         "--out", required=True, metavar="FOLDER", help="where ca.pem, cert.pem and key.pem go"
     )
     parser.add_argument("--days", type=days, default=365, help="how long it lasts (default 365)")
-
-
-COMMANDS = {
-    "drain": _add_drain,
-    "undrain": _add_undrain,
-    "remove": _add_remove,
-    "handover": _add_handover,
-    "certs": _add_certs,
-    "backup": _add_backup,
-    "restore": _add_restore,
-    "force-new-cluster": _add_force_new_cluster,
-}

@@ -14,7 +14,7 @@ from ..arguments import (
 )
 
 
-def _add_config(p: ArgumentParser) -> Run:
+def define_config(p: ArgumentParser) -> Run:
     p.add_argument("what", choices=["show"])
     p.add_argument("--profile", help="lan (default), lan_fast, wan, ci, raft, classic")
     return _config
@@ -27,7 +27,7 @@ def _config(arguments: Namespace) -> int:
     return OK
 
 
-def _add_completion(parser: ArgumentParser) -> Run:
+def define_completion(parser: ArgumentParser) -> Run:
     parser.add_argument("shell", choices=["bash", "zsh", "tcsh"])
     return _completion
 
@@ -41,6 +41,3 @@ def _completion(arguments: Namespace) -> int:
     script = str(shtab.complete(make_parser(), shell=arguments.shell))
     print(json.dumps({"shell": arguments.shell, "script": script}) if arguments.json else script)
     return OK
-
-
-COMMANDS = {"config": _add_config, "completion": _add_completion}

@@ -34,8 +34,9 @@ from ..arguments import (
     ID_HELP,
     OK,
     Run,
+    add_flag,
+    add_time,
     duration,
-    seconds,
     whole,
 )
 from ..terminal import escape
@@ -45,7 +46,7 @@ MAX_DOWNLOADED_BYTES = 64 << 10
 """Of larger arguments of a failed task only the size is shown."""
 
 
-def _add_submit(p: ArgumentParser) -> Run:
+def define_submit(p: ArgumentParser) -> Run:
     p.add_argument("task", help="the registered name, e.g. app.tasks.square")
     p.add_argument(
         "args",
@@ -61,24 +62,14 @@ def _add_submit(p: ArgumentParser) -> Run:
     p.add_argument(
         "--retries", type=int, metavar="N", help="further attempts (default: as it declares)"
     )
-    p.add_argument(
+    add_time(
+        p,
         "--task-timeout",
-        type=duration,
-        metavar="TIME",
-        help="how long one attempt may take (default: as it declares)",
+        "how long one attempt may take (default: as it declares)",
+        read=duration,
     )
-    p.add_argument(
-        "--idempotent",
-        action="store_true",
-        help="it may run twice at once: stragglers get a copy elsewhere",
-    )
-    p.add_argument(
-        "--wait",
-        type=seconds,
-        default=60.0,
-        metavar="TIME",
-        help="for the last outcomes (default 60s)",
-    )
+    add_flag(p, "--idempotent", "it may run twice at once: stragglers get a copy elsewhere")
+    add_time(p, "--wait", "for the last outcomes (default 60s)", 60.0)
     add_connect(p)
     return _submit
 
@@ -93,7 +84,7 @@ def _submit(arguments: Namespace) -> int:
         return submit.run(cluster.options(**options), arguments, args, kwargs)
 
 
-def _add_why(p: ArgumentParser) -> Run:
+def define_why(p: ArgumentParser) -> Run:
     p.add_argument("task_id", metavar="ID", help=ID_HELP)
     add_connect(p)
     return _why
@@ -132,7 +123,7 @@ def _check_selection(arguments: Namespace) -> bool:
     return any(selection.check_filter(arguments.name, arguments.key))
 
 
-def _add_tasks(parser: ArgumentParser) -> Run:
+def define_tasks(parser: ArgumentParser) -> Run:
     states = ("pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired")
     parser.add_argument("--state", choices=states, help="only those")
     _add_selection(parser, "only those")
@@ -178,14 +169,12 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     return 0
 
 
-def _add_failed(parser: ArgumentParser) -> Run:
+def define_failed(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "only those")
     parser.add_argument(
         "--limit", type=whole(1, 100_000), default=1000, metavar="N", help="look at (default 1000)"
     )
-    parser.add_argument(
-        "--allow-pickle", action="store_true", help="show pickled arguments: that runs their code"
-    )
+    add_flag(parser, "--allow-pickle", "show pickled arguments: that runs their code")
     return connected(parser, print_failed, _failed_filter)
 
 
@@ -295,9 +284,9 @@ def _check_retry(arguments: Namespace) -> None:
         raise ConfigError("retry: give IDs, --name, --key, --node or --since (see hustings failed)")
 
 
-def _add_retry(parser: ArgumentParser) -> Run:
+def define_retry(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "all")
-    parser.add_argument("--resume", action="store_true", help="continue at the step that failed")
+    add_flag(parser, "--resume", "continue at the step that failed")
     return connected(parser, retry, _check_retry)
 
 
@@ -318,7 +307,7 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
     return 1 if any(why for _, _, why in told) else 0
 
 
-def _add_signal(parser: ArgumentParser) -> Run:
+def define_signal(parser: ArgumentParser) -> Run:
     parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
     parser.add_argument("name", help="the name in the task's ctx.wait_for(name)")
     parser.add_argument("value", nargs="?", default="null", help="as JSON (default: null)")
@@ -329,11 +318,8 @@ def signal(cluster: Cluster, arguments: Namespace) -> int:
     """Sends a signal to a task."""
     (task,), name = arguments.task_ids, arguments.name
     cluster.signal(task, name, _signal_value(arguments.value), timeout=arguments.timeout)
-    if arguments.json:
-        print(json.dumps({"task_id": task, "signal": name}))
-    else:
-        print(f"{task}  has the signal {escape(name)}")
-    return 0
+    text = f"{task}  has the signal {escape(name)}"
+    return terminal.answer(arguments, {"task_id": task, "signal": name}, text)
 
 
 def _signal_value(text: str) -> Any:
@@ -345,7 +331,7 @@ def _signal_value(text: str) -> Any:
         ) from None
 
 
-def _add_requeue(parser: ArgumentParser) -> Run:
+def define_requeue(parser: ArgumentParser) -> Run:
     parser.add_argument("task_ids", nargs="+", metavar="ID", help=ID_HELP)
     return connected(parser, requeue)
 
@@ -367,10 +353,10 @@ def _check_cancel(arguments: Namespace) -> None:
         raise ConfigError("cancel: give IDs, or else --name or --key")
 
 
-def _add_cancel(parser: ArgumentParser) -> Run:
+def define_cancel(parser: ArgumentParser) -> Run:
     parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
     _add_selection(parser, "all")
-    parser.add_argument("--kill", action="store_true", help="also those that run")
+    add_flag(parser, "--kill", "also those that run")
     return connected(parser, cancel, _check_cancel)
 
 
@@ -403,16 +389,10 @@ def cancel(cluster: Cluster, arguments: Namespace) -> int:
 
 def _add_awaited_id(parser: ArgumentParser) -> None:
     parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
-    parser.add_argument(
-        "--wait",
-        type=seconds,
-        default=0.0,
-        metavar="TIME",
-        help="for its end (default: not at all)",
-    )
+    add_time(parser, "--wait", "for its end (default: not at all)", 0.0)
 
 
-def _add_output(parser: ArgumentParser) -> Run:
+def define_output(parser: ArgumentParser) -> Run:
     _add_awaited_id(parser)
     return connected(parser, print_output)
 
@@ -445,7 +425,7 @@ def print_output(cluster: Cluster, arguments: Namespace) -> int:
     return 0
 
 
-def _add_result(parser: ArgumentParser) -> Run:
+def define_result(parser: ArgumentParser) -> Run:
     _add_awaited_id(parser)
     parser.add_argument(
         "--allow-pickle",
@@ -469,11 +449,11 @@ def print_result(cluster: Cluster, arguments: Namespace) -> int:
     try:
         print(json.dumps(value, allow_nan=False))
     except (TypeError, ValueError):
-        terminal.show(json.dumps(repr(value)) if arguments.json else repr(value))
+        terminal.answer(arguments, repr(value), repr(value))
     return 0
 
 
-def _add_pause(parser: ArgumentParser) -> Run:
+def define_pause(parser: ArgumentParser) -> Run:
     parser.add_argument("name", help="the function's full name, e.g. app.tasks.square")
     return connected(parser, pause)
 
@@ -482,11 +462,10 @@ def pause(cluster: Cluster, arguments: Namespace) -> int:
     """Pauses a function."""
     cluster.pause_function(arguments.name, arguments.timeout)
     told = "paused; its running tasks finish, and the others wait"
-    print(json.dumps({"name": arguments.name, "paused": True}) if arguments.json else told)
-    return 0
+    return terminal.answer(arguments, {"name": arguments.name, "paused": True}, told)
 
 
-def _add_resume(parser: ArgumentParser) -> Run:
+def define_resume(parser: ArgumentParser) -> Run:
     parser.add_argument("name", help="the function's full name, e.g. app.tasks.square")
     return connected(parser, resume)
 
@@ -494,8 +473,7 @@ def _add_resume(parser: ArgumentParser) -> Run:
 def resume(cluster: Cluster, arguments: Namespace) -> int:
     """Resumes a function."""
     cluster.resume_function(arguments.name, arguments.timeout)
-    print(json.dumps({"name": arguments.name, "paused": False}) if arguments.json else "resumed")
-    return 0
+    return terminal.answer(arguments, {"name": arguments.name, "paused": False}, "resumed")
 
 
 def _check_schedule(arguments: Namespace) -> None:
@@ -503,7 +481,7 @@ def _check_schedule(arguments: Namespace) -> None:
         raise ConfigError(f"schedules {arguments.what}: give the schedule's name")
 
 
-def _add_schedules(parser: ArgumentParser) -> Run:
+def define_schedules(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "what",
         nargs="?",
@@ -527,15 +505,13 @@ def schedules(cluster: Cluster, arguments: Namespace) -> int:
     found = find_schedule(listed, arguments.name)
     if arguments.what == "run":
         task_id = found.run_now().task_id
-        print(json.dumps({"task_id": task_id}) if arguments.json else f"runs as task {task_id}")
-        return 0
+        return terminal.answer(arguments, {"task_id": task_id}, f"runs as task {task_id}")
     getattr(found, arguments.what)()
     done = {"pause": "paused", "resume": "resumed", "remove": "removed"}[arguments.what]
-    print(json.dumps({"name": found.name, "done": done}) if arguments.json else done)
-    return 0
+    return terminal.answer(arguments, {"name": found.name, "done": done}, done)
 
 
-def _add_cache(parser: ArgumentParser) -> Run:
+def define_cache(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "what",
         nargs="?",
@@ -551,8 +527,7 @@ def cache(cluster: Cluster, arguments: Namespace) -> int:
     """Lists the cache by function, or clears it."""
     if arguments.what == "clear":
         count = cluster.clear_cache(arguments.name, timeout=arguments.timeout)
-        print(json.dumps({"cleared": count}) if arguments.json else f"cleared {count} results")
-        return 0
+        return terminal.answer(arguments, {"cleared": count}, f"cleared {count} results")
     sizes: dict[str, list[int]] = {}
     for entry in cluster.cached(arguments.name, timeout=arguments.timeout):
         sizes.setdefault(entry.function, []).append(entry.size)
@@ -560,21 +535,3 @@ def cache(cluster: Cluster, arguments: Namespace) -> int:
     lines = [escape("{function}: {results} results, {bytes} bytes".format(**row)) for row in rows]
     print(json.dumps(rows) if arguments.json else "\n".join(lines) or "no cached results")
     return 0
-
-
-COMMANDS = {
-    "submit": _add_submit,
-    "tasks": _add_tasks,
-    "why": _add_why,
-    "result": _add_result,
-    "output": _add_output,
-    "failed": _add_failed,
-    "retry": _add_retry,
-    "requeue": _add_requeue,
-    "cancel": _add_cancel,
-    "pause": _add_pause,
-    "resume": _add_resume,
-    "signal": _add_signal,
-    "cache": _add_cache,
-    "schedules": _add_schedules,
-}

@@ -23,6 +23,8 @@ from ...history.tasks import (
 from .. import recovery, table, terminal
 from ..arguments import (
     Run,
+    add_flag,
+    add_time,
     duration,
     whole,
 )
@@ -51,16 +53,14 @@ STEADY = (
 """Kinds of events that are frequent, or that every voter writes; shown only on request."""
 
 
-def _add_events(parser: ArgumentParser) -> Run:
+def define_events(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "--kind", action="append", default=[], help="only these, e.g. became_leader (repeatable)"
     )
     parser.add_argument("--node", metavar="NAME", help="only those of that node, by name or id")
     parser.add_argument("--last", type=whole(1, 10**9), metavar="N", help="at most the last N")
-    parser.add_argument(
-        "--all", action="store_true", help="also the scores and loads, several a second"
-    )
-    parser.add_argument("--follow", action="store_true", help="go on until Ctrl-C")
+    add_flag(parser, "--all", "also the scores and loads, several a second")
+    add_flag(parser, "--follow", "go on until Ctrl-C")
     return connected(parser, print_events, lambda x: EventLog(()).filter(*x.kind))
 
 
@@ -157,7 +157,7 @@ def _line(row: dict[str, Any], log: EventLog) -> str:
     )
 
 
-def _add_status(parser: ArgumentParser) -> Run:
+def define_status(parser: ArgumentParser) -> Run:
     return connected(parser, lambda cluster, x: print_status(cluster, x.json, x.tls))
 
 
@@ -312,7 +312,7 @@ def _level(status: Mapping[str, Any]) -> str:
     return f"{level}; nodes know " + ", ".join(f"{name} {at}" for name, at in known.items())
 
 
-def _add_members(parser: ArgumentParser) -> Run:
+def define_members(parser: ArgumentParser) -> Run:
     return connected(parser, lambda cluster, x: print_members(cluster, x.json))
 
 
@@ -328,10 +328,8 @@ def print_members(cluster: Cluster, as_json: bool) -> int:
     return 0
 
 
-def _add_top(parser: ArgumentParser) -> Run:
-    parser.add_argument(
-        "--interval", type=duration, default=1.0, metavar="TIME", help="between views (default 1s)"
-    )
+def define_top(parser: ArgumentParser) -> Run:
+    add_time(parser, "--interval", "between views (default 1s)", 1.0, read=duration)
     parser.add_argument(
         "--count", type=int, metavar="N", help="so often, then end (default: until Ctrl-C)"
     )
@@ -345,6 +343,3 @@ def _top(arguments: Namespace) -> int:
     top.check(arguments.interval, arguments.count)
     with connect(arguments) as cluster:
         return top.run(cluster, arguments.interval, arguments.count, as_json=arguments.json)
-
-
-COMMANDS = {"status": _add_status, "top": _add_top, "members": _add_members, "events": _add_events}

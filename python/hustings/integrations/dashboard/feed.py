@@ -4,60 +4,18 @@ from __future__ import annotations
 
 import json
 import threading
-from collections import deque
 from typing import Any, cast
 
+from ..._core import KeptRows
 from ...errors import HustingsError
 from .controls import Controls
 from .source import DashboardSource
 
 Message = dict[str, Any]
 
-KEPT_ROWS = 2_000
-"""Rows kept for a view that opens later."""
-KEPT_TERM_ROWS = 4_000
-"""Older rows kept beyond these, of the kinds that tell who led."""
-OF_TERMS = frozenset(
-    (
-        "became_leader",
-        "followed",
-        "suspected",
-        "false_suspicion",
-        "handover_started",
-        "stepped_down",
-        "campaigned",
-        "fault",
-    )
-)
 MAX_LISTED = 100
 READ_ROWS = 4_096
 STATUS_TIMEOUT_S = 1.5
-
-
-class KeptRows:
-    """Recent rows plus older leadership rows, which a burst of steals must not evict."""
-
-    def __init__(self) -> None:
-        self._rows: deque[Message] = deque()
-        self._old: deque[Message] = deque(maxlen=KEPT_TERM_ROWS)
-        self._end = 0
-
-    def add(self, rows: list[Message]) -> None:
-        """Append ``rows``."""
-        for row in rows:
-            if len(self._rows) >= KEPT_ROWS:
-                oldest = self._rows.popleft()
-                if oldest["kind"] in OF_TERMS:
-                    self._old.append(oldest)
-            self._rows.append(row)
-            self._end += 1
-
-    def after(self, position: int | None) -> tuple[int, list[Message]]:
-        """Return the next position and the rows since ``position``, or all rows for ``None``."""
-        if position is None:
-            return self._end, [*self._old, *self._rows]
-        count = min(self._end - position, len(self._rows))
-        return self._end, [self._rows[i] for i in range(-count, 0)]
 
 
 class Feed:

@@ -9,7 +9,6 @@ import contextlib
 import json
 import secrets
 import threading
-from types import TracebackType
 
 from ... import _core
 from ...errors import ConfigError, HustingsError
@@ -57,12 +56,7 @@ class LivePage:
     def __enter__(self) -> LivePage:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def __repr__(self) -> str:

@@ -20,7 +20,7 @@ const MAX_DEPTH: usize = 32;
 /// Version 1 reports "no limit" as a number near 2^63.
 const NO_LIMIT: u64 = 1 << 60;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Cgroups {
     root: PathBuf,
     discovered_at: Duration,
@@ -68,14 +68,8 @@ struct CpuGroup {
 impl Cgroups {
     /// The groups of this process; reads the kernel files below `root`.
     pub(super) fn new(root: &Path, now: Duration) -> Self {
-        let mut groups = Cgroups {
-            root: root.to_owned(),
-            discovered_at: now,
-            cpu: Vec::new(),
-            memory: Vec::new(),
-            own: None,
-            has_memory_limit: false,
-        };
+        let mut groups =
+            Cgroups { root: root.to_owned(), discovered_at: now, ..Cgroups::default() };
         groups.discover();
         groups
     }

@@ -1,12 +1,10 @@
-//! The queue of future events. Simultaneous events keep the order in which they were added.
+//! The events of this scenario.
 
 use super::workflows::Replay;
-use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId, Term};
 use hustings_core::messages::Event;
 use hustings_core::state::command::{Command, Report};
 use hustings_core::testing::Delivery;
-use std::collections::BTreeMap;
 
 /// Something that reaches the process of a machine. While the process is frozen, it waits.
 #[derive(Debug)]
@@ -75,24 +73,4 @@ pub(crate) enum Action {
     },
     /// An operator compares the schedules with what they should be.
     Operate,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Agenda {
-    items: BTreeMap<(MonotonicTime, u64), Action>,
-    number: u64,
-}
-
-impl Agenda {
-    pub(crate) fn add(&mut self, at: MonotonicTime, what: Action) {
-        self.number += 1;
-        self.items.insert((at, self.number), what);
-    }
-
-    /// Takes the next event, if it is not after `end`.
-    pub(crate) fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, Action)> {
-        let first = self.items.first_entry().filter(|item| item.key().0 <= end)?;
-        let ((at, _), what) = first.remove_entry();
-        Some((at, what))
-    }
 }
