@@ -1,11 +1,10 @@
 # The tests that CI runs: part of the Makefile. Each test belongs either to `make test` or to `make test-slow`.
 
-.PHONY: test test-slow test-rust test-core compile-slow-tests
+.PHONY: test test-slow test-versions test-rust test-core compile-slow-tests
 
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
-# Parts of the names of slow Rust tests. Those of the simulator and in tests/rust belong in a list SLOW_IN_*.
-SLOW_UNIT_TESTS := an_outcome_outlives_thousands
+# Parts of the names of slow tests of the simulator and in tests/rust.
 SLOW_IN_VIRTUAL_TIME := instructions:: hours:: simulated_ simulation:: storage::power:: storage::rot:: \
 	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
 SLOW_IN_REAL_TIME := storage::bounds:: storage::suite::
@@ -46,7 +45,7 @@ test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least on
 	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
 	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
 	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
-	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS),$(call skip,$(SLOW_UNIT_TESTS))))
+	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS)))
 	@$(call part,Rust simulator,$(call rust,--profile dev $(SIMULATOR_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
 	@$(call part,Rust integration,$(call rust,--profile dev $(INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
 	@$(SUMMARY)
@@ -58,7 +57,6 @@ SLOW_PYTHON_PARTS = \
 # These depend on no real clock, so they can use the cores while the Python tests wait for nodes.
 idle_part = nice -n 19 $(call part,$(1),$(call rust,$(2),$(3) $(call skip,$(NEEDS_VALGRIND))))
 SLOW_RUST_PARTS = \
-	$(call idle_part,Rust core and node,--profile dev $(UNIT_TESTS),$(SLOW_UNIT_TESTS)); \
 	$(call idle_part,Rust search,$(SEARCH)); \
 	$(call idle_part,Rust simulator,$(SLOW_SIMULATOR_TESTS),$(SLOW_RUST_TESTS)); \
 	$(call idle_part,Rust integration,$(SLOW_INTEGRATION_TESTS),$(SLOW_IN_VIRTUAL_TIME))
@@ -80,6 +78,30 @@ compile-slow-tests:
 	$(COMPILE) $(SLOW_SIMULATOR_TESTS)
 	$(COMPILE) $(SEARCH)
 
+# The oldest and the newest Python, for the code that depends on the version.
+OUTER_VERSIONS = $(firstword $(VERSIONS)) $(lastword $(VERSIONS))
+VERSION_TESTS := $(patsubst %,tests/python/%,capture cache runner workflows)
+VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
+	matplotlib pandas polars psutil pyarrow scikit-learn tqdm uvloop
+
+.PRECIOUS: target/python/%/bin/pytest
+target/python/%/bin/pytest: tests/tests.mk
+	rm -rf target/python/$*
+	$(call conda_forge,$(abspath target/python/$*),python=$* pip)
+	$(@D)/python -m pip install --quiet --root-user-action ignore $(VERSION_PACKAGES)
+
+target/python/%/.built: target/python/%/bin/pytest $(VENV)/.maturin $(SOURCES) $(shell find python -name '*.py')
+	rm -rf $(@D)/wheels $(@D)/lib/python$*/site-packages/hustings*
+	$(BIN)/maturin build --profile dev --locked --auditwheel skip --interpreter $(@D)/bin/python --out $(@D)/wheels
+	$(@D)/bin/python -m pip install --quiet --root-user-action ignore $(@D)/wheels/*.whl
+	touch $@
+
+test-versions: $(OUTER_VERSIONS:%=target/python/%/.built)  ## capture, cache, runners and workflows on the oldest and the newest Python; needs micromamba
+	@rm -rf $(REPORTS)
+	@$(foreach version,$(OUTER_VERSIONS),PATH="$(abspath target/python/$(version)/bin):$$PATH" \
+	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) -m "not slow" $(VERSION_TESTS));)
+	@$(SUMMARY)
+
 test-rust:  ## the Rust tests of both targets; ONLY=storage chooses by name
 	@rm -rf $(REPORTS)
 	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS),$(ONLY)))
@@ -89,4 +111,4 @@ test-rust:  ## the Rust tests of both targets; ONLY=storage chooses by name
 	@$(SUMMARY)
 
 test-core:  ## the short tests of the core: the quick check after an edit there
-	$(CARGO) test --profile dev --locked --package hustings-core --lib -- $(ONLY) $(call skip,$(SLOW_UNIT_TESTS))
+	$(CARGO) test --profile dev --locked --package hustings-core --lib -- $(ONLY)

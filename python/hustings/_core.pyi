@@ -483,7 +483,7 @@ class Node:
 class Call:
     """What all calls of one task through one client have in common."""
 
-    def schedule(self, payload: bytes, pace: str, timeout: float = 10.0) -> None:
+    def schedule(self, payload: bytes, pace: str, timeout: float = ...) -> None:
         """Has the cluster run the task again and again. ``pace``: fields of ``Schedule`` in
         ``proto/``, as JSON. Blocks until that is committed."""
     def submit(
@@ -571,7 +571,7 @@ class Client:
         addresses: Sequence[str],
         *,
         allow_pickle: bool = False,
-        timeout: float = 10.0,
+        timeout: float = ...,
         pinned: bool = False,
         watch: bool = True,
         tls: str | os.PathLike[str] | None = None,
@@ -620,7 +620,7 @@ class Client:
         """
     def future(self, task_id: bytes) -> Future[Any]:
         """A handle on a task submitted earlier, by anybody."""
-    def explain(self, task_id: bytes, timeout: float = 5.0) -> dict[str, Any]:
+    def explain(self, task_id: bytes, timeout: float = ...) -> dict[str, Any]:
         """Why a task is where it is: ``kind``, ``sentence``, ``facts`` (a dict), ``history`` (a
         list of ``{at_ms, kind, node, node_name, attempt}``) and ``skipped``, the steps left out.
 
@@ -628,14 +628,14 @@ class Client:
         the answer.
         """
     def cancel(
-        self, task_ids: Sequence[bytes], kill: bool = False, timeout: float = 10.0
+        self, task_ids: Sequence[bytes], kill: bool = False, timeout: float = ...
     ) -> list[bytes]: ...
     def change_schedule(
-        self, what: str, name: str, task_id: bytes | None = None, timeout: float = 10.0
+        self, what: str, name: str, task_id: bytes | None = None, timeout: float = ...
     ) -> None:
         """``what``: ``"remove"``, ``"pause"`` or ``"resume"``; with a ``task_id`` it runs now,
         under that id. Blocks until that is committed."""
-    def schedules(self, timeout: float = 5.0, name: str | None = None) -> list[dict[str, Any]]:
+    def schedules(self, timeout: float = ..., name: str | None = None) -> list[dict[str, Any]]:
         """All schedules, by name, as ``{name, function, every_ms, cron, timezone, catch_up,
         overlap, declared, undeclared, paused, next_ms, last_ms, last_run, runs, skipped,
         is_ahead, call_digest}``. With ``name`` the others may be left out."""
@@ -661,7 +661,7 @@ class Client:
         """A client with the same options, which connects in the background, also after a fork."""
     def ignore_cancels(self, ignores: bool) -> None:
         """While this is set, no task is cancelled through this client or its futures."""
-    def status(self, address: str | None = None, timeout: float = 5.0) -> dict[str, Any]:
+    def status(self, address: str | None = None, timeout: float = ...) -> dict[str, Any]:
         """The view of the node at ``address``, or of the leader (or any node, if none leads).
 
         Keys: ``me`` (member), ``cluster_id``, ``role``, ``term``, ``leader_node``,
@@ -681,7 +681,7 @@ class Client:
         self,
         state: str | None = None,
         limit: int = 1000,
-        timeout: float = 5.0,
+        timeout: float = ...,
         only: tuple[str, str, str] | None = None,
         newest_first: bool = False,
     ) -> list[dict[str, Any]]:
@@ -692,25 +692,25 @@ class Client:
     def latest_tasks(self, limit: int, timeout: float) -> TaskList:
         """The tasks that were accepted last."""
     def failed(
-        self, filter: dict[str, Any], limit: int = 1000, whole: bool = False, timeout: float = 10.0
+        self, filter: dict[str, Any], limit: int = 1000, whole: bool = False, timeout: float = ...
     ) -> tuple[list[dict[str, Any]], int, int]:
         """Failed tasks, the latest first; how many fit the filter; and how many evicted ones may
         have. The filter is ``{task_ids, name, key, node, since_ms, until_ms}``, all optional.
         """
     def download(self, task_id: bytes, id: bytes, size: int) -> Any:
         """Downloads a large value of a task, as a writable buffer."""
-    def answer_view(self, what: str, parameters: dict[str, str], timeout: float = 5.0) -> str:
+    def answer_view(self, what: str, parameters: dict[str, str], timeout: float = ...) -> str:
         """What a node's page answers to its view, as JSON: ``what`` is ``"trouble"`` (parameters
         ``search``, ``name``, ``node``, ``since_ms``, ``until_ms``) or ``"task"`` (``task``)."""
     def retry(
-        self, filter: dict[str, Any], timeout: float = 30.0, resume: bool = False
+        self, filter: dict[str, Any], timeout: float = ..., resume: bool = False
     ) -> list[tuple[str | None, str | None, str]]:
         """Runs failed tasks again. Of each its id, that of the new task, and why there is none."""
     def requeue(self, task_id: bytes, timeout: float) -> bool: ...
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
     def undrain(self, address: str, timeout: float) -> None: ...
     def survey(
-        self, lost: Sequence[str] = ..., *, force: bool = False, timeout: float = 10.0
+        self, lost: Sequence[str] = ..., *, force: bool = False, timeout: float = ...
     ) -> dict[str, Any]:
         """Asks all voters why there is no leader. With ``force``, continues the cluster from its
         latest log if the ``diagnosis`` is ``"force"``."""
@@ -720,16 +720,16 @@ class Client:
     ) -> list[tuple[bytes, str, int, int, int]]: ...
     def clear_cache(self, function: str, timeout: float) -> int: ...
     def pause(self, function: str, paused: bool, timeout: float) -> None: ...
-    def restart_runners(self, address: str, timeout: float = 5.0) -> int: ...
-    def handover(self, to: str | None = None, timeout: float = 5.0) -> str: ...
-    def remove_member(self, node: str, *, check_only: bool = False, timeout: float = 10.0) -> str:
+    def restart_runners(self, address: str, timeout: float = ...) -> int: ...
+    def handover(self, to: str | None = None, timeout: float = ...) -> str: ...
+    def remove_member(self, node: str, *, check_only: bool = False, timeout: float = ...) -> str:
         """Removes a member by its id; returns what is odd about the voters that are left, or an
         empty text. ``check_only``: only says whether it would be refused.
 
         Asks again while nobody leads. Raises ``UnsafeMembershipChangeError``,
         ``MembershipChangeInProgressError``, ``NoQuorumError``, ``ConfigError``.
         """
-    def move_member(self, node: str, position: tuple[float, float], timeout: float = 10.0) -> None:
+    def move_member(self, node: str, position: tuple[float, float], timeout: float = ...) -> None:
         """Says where a member, by its id, stands from now on; returns once that is committed.
 
         Asks again while nobody leads. Raises ``NoQuorumError``, ``ConfigError``.
@@ -743,7 +743,7 @@ class Client:
         clock_rate: float | None = None,
         quiet: bool = False,
         note: str = "",
-        timeout: float = 2.0,
+        timeout: float = ...,
     ) -> None:
         """Makes and mends faults at the node at ``address``, which must be one end of each link.
 

@@ -128,13 +128,13 @@ macro_rules! oneof {
 
 /// Converts an enum to an enum of protobuf. Values whose names differ follow the semicolon.
 macro_rules! choice {
-    ($own:ident = pb::$wire:ident { $($same:ident),* $(; $name:ident as $variant:ident $of:tt)* }) => {
+    ($own:ident = pb::$wire:ident { $($same:ident),* $(; $name:ident as $it:ident $of:tt)* }) => {
         convert!($own = i32, |it| match it {
             $($own::$same => $crate::proto::$wire::$same.into(),)*
-            $($own::$variant $of => $crate::proto::$wire::$name.into(),)*
+            $($own::$it $of => $crate::proto::$wire::$name.into(),)*
         }, |number, _| match $crate::proto::$wire::try_from(number) {
             $(Ok($crate::proto::$wire::$same) => Ok($own::$same),)*
-            $(Ok($crate::proto::$wire::$name) => Ok($own::$variant $of),)*
+            $(Ok($crate::proto::$wire::$name) => Ok($own::$it $of),)*
             _ => Err($crate::convert::UNKNOWN.into()),
         });
     };
@@ -143,6 +143,7 @@ macro_rules! choice {
 convert!(bool = bool, |it| *it, |it, _| Ok(it));
 convert!(u32 = u32, |it| *it, |it, _| Ok(it));
 convert!(u64 = u64, |it| *it, |it, _| Ok(it));
+// A number that is not finite is read as 0.
 convert!(f64 = f64, |it| *it, |it, _| Ok(if it.is_finite() { it } else { 0.0 }));
 convert!(i64 = i64, |it| *it, |it, _| Ok(it));
 convert!(String = String, |it| it.clone(), |it, _| Ok(it));

@@ -12,7 +12,6 @@
 //! All times are of a clock that runs through pauses of the process and of the machine.
 
 use crate::MonotonicTime;
-use crate::convert::Convert;
 use crate::election::answers::majority_time;
 use crate::ids::{NodeId, Term};
 use std::collections::BTreeMap;

@@ -3,7 +3,6 @@
 //!
 //! Elections have their own messages in [`crate::election`], because a heartbeat must never wait behind tasks.
 
-use crate::convert::Convert;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::load::{Load, Position};
 use crate::proto as pb;

@@ -146,8 +146,8 @@ impl Client {
 #[pymethods]
 impl Client {
     #[new]
-    #[pyo3(signature = (addresses, *, allow_pickle=false, timeout=Timeout::s(10), pinned=false, watch=true,
-                        tls=None, door=None))]
+    #[pyo3(signature = (addresses, *, allow_pickle=false, timeout=Timeout::s(10), pinned=false,
+                        watch=true, tls=None, door=None))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn new(
         py: Python<'_>,
@@ -375,7 +375,8 @@ impl Client {
     }
 
     /// `only` is a function, a key and the end of an id; each may be empty.
-    #[pyo3(signature = (state=None, limit=1000, timeout=Timeout::s(5), only=None, newest_first=false))]
+    #[pyo3(signature = (state=None, limit=1000, timeout=Timeout::s(5), only=None,
+                        newest_first=false))]
     fn tasks(
         &self,
 
@@ -559,7 +560,8 @@ impl Client {
     }
 
     /// Sets or removes faults on the node at `address`, which must be one end of each link.
-    #[pyo3(signature = (address, links=vec![], *, heal=false, clock_rate=None, quiet=false, note="", timeout=Timeout::s(2)))]
+    #[pyo3(signature = (address, links=vec![], *, heal=false, clock_rate=None, quiet=false, note="",
+                        timeout=Timeout::s(2)))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn inject_faults(
         &self,

@@ -1,4 +1,4 @@
-//! Converts protobuf messages to Python dicts. Statuses and tasks take their format from `client::json`. Records are built
+//! Converts protobuf messages to Python dicts. Statuses and tasks take their format from `json`. Records are built
 //! directly, since a simulation has millions, and so are explanations, whose numbers may be infinite.
 
 use super::attempt::codec_name;

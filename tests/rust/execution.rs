@@ -60,6 +60,8 @@ impl Bench {
     ) -> Self {
         let (sender, ended) = unbounded_channel();
         let env = vec![("HUSTINGS_TEST_CHILD".to_owned(), mode.to_owned())];
+        let mut limits = hustings_core::config::Config::default().limits;
+        limits.waiting_parents = 2;
         let options = PoolOptions {
             slots,
             argv,
@@ -70,12 +72,9 @@ impl Bench {
             node: "n1".into(),
             output_limit: 4 << 10,
             stream: StreamLimits { items: 4, bytes: 1 << 10, idle: PATIENCE },
-            max_tasks: 0,
-            memory: 0,
+            limits,
             gpus: 0,
             threads,
-            waiting_parents: 2,
-            blocked_loop: Duration::from_secs(10),
             pauses: tokio::sync::mpsc::unbounded_channel().0,
         };
         Bench { pool: Pool::start(options, sender), ended }

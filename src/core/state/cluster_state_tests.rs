@@ -103,9 +103,13 @@ impl Log {
         self.say(Command::Value(ValueCommand::Sweep { floor: 0 }));
     }
 
-    /// Also encodes and decodes every batch, and every state as a snapshot.
     pub(crate) fn say(&mut self, command: Command) -> Vec<Change> {
-        let batch = Batch { at_ms: self.now_ms, commands: vec![command] };
+        self.say_all(vec![command])
+    }
+
+    /// Also encodes and decodes every batch, and every state as a snapshot.
+    fn say_all(&mut self, commands: Vec<Command>) -> Vec<Change> {
+        let batch = Batch { at_ms: self.now_ms, commands };
         let read = Batch::decode(batch.encode()).unwrap();
         assert_eq!(read, batch);
         let changes = self.state.apply(self.state.applied() + 1, &read);
@@ -323,12 +327,17 @@ fn an_outcome_outlives_thousands_that_were_read_while_there_is_room() {
     let mut log = Log::new();
     let rules = Rules { outcomes: 1_000_000, ..*log.state.rules().unwrap() };
     log.say(Command::Adopt(rules));
-    for id in 1..=12_000 {
-        log.submit(&spec(id, 0), Some(A));
-        let token = log.token(id);
-        log.complete(id, token, A, value("x"));
-        log.say(Command::Acknowledge { session: SessionId(9), tasks: vec![TaskId(id)] });
+    for tasks in Vec::from_iter((1..=12_000).map(TaskId)).chunks(100) {
+        let submit = |task: &TaskId| Command::Submit { spec: spec(task.0, 0), to: Some(A) };
+        log.say_all(tasks.iter().map(submit).collect());
+        let complete = |&task: &TaskId| {
+            let (token, output) = (log.token(task.0), Bytes::new());
+            Command::Complete { task, token, node: A, report: value("x"), output }
+        };
+        log.say_all(tasks.iter().map(complete).collect());
+        log.say(Command::Acknowledge { session: SessionId(9), tasks: tasks.to_vec() });
     }
+    assert_eq!(log.state.retention().done().len(), 12_000);
     assert!(log.state.outcome(TaskId(1)).is_some());
 }
 

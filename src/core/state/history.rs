@@ -1,6 +1,5 @@
 //! The history of one task, of bounded length. It is kept with the outcome.
 
-use crate::convert::Convert;
 use crate::ids::NodeId;
 
 /// Steps kept of one task: the first and the last ones.

@@ -1,7 +1,6 @@
 //! What a task requires of a node, what a node offers, and what is in use. All are hard constraints.
 
 use super::command::Member;
-use crate::convert::Convert;
 use crate::proto as pb;
 use std::collections::BTreeMap;
 

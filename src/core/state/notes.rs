@@ -2,9 +2,7 @@
 //! skip them, and they need no feature level.
 
 use super::ClusterState;
-use crate::convert::Convert;
 use crate::ids::{ClusterId, LogIndex, Term};
-use crate::proto as pb;
 use crate::proto::offer::Note as Case;
 
 /// Recoveries that are remembered. Nodes of earlier clusters are refused like any stranger.

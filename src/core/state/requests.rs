@@ -2,7 +2,6 @@
 //! and orders none twice.
 
 use super::ClusterState;
-use crate::convert::Convert;
 
 /// All open requests. A change replaces the list as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! One attempt of a task: its assignment and its report.
 
 use super::{Failure, Marks, Payload, Retry, TaskSpec};
-use crate::convert::Convert;
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{FencingToken, TaskId};
 use crate::proto::report::Result as Case;
@@ -45,7 +44,7 @@ oneof! {
         Value as Value.0, Failure as Failure.0, Crashed as Crashed.0, TimedOutMs as TimedOut.0,
     }
     write {
-        // `NotLoaded` is never in the log. The others hold only text and numbers.
+        // `NotLoaded` is never in the log.
         Report::NotLoaded(failure) => Case::Failure(failure.write()),
         Report::CrashedTogether(text, _) => Case::Crashed(text.clone()),
         Report::Stopped => Case::Crashed("its node stopped".to_owned()),

@@ -1,6 +1,5 @@
 //! The options of a task that decide when it may start: times, keys and limits.
 
-use crate::convert::Convert;
 use crate::state::needs::{THOUSANDTHS, check_word};
 use std::fmt;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! How a task has ended.
 
 use super::{Payload, Retry};
-use crate::convert::Convert;
 use crate::proto::outcome::Result as Case;
 use bytes::Bytes;
 

@@ -20,7 +20,6 @@ pub mod table;
 mod tests;
 pub mod uploads;
 
-use crate::convert::Convert;
 use crate::ids::{BlobId, BlobRef, LogIndex, TaskId};
 use crate::proto as pb;
 use crate::proto::value_command::Command as Case;

@@ -102,12 +102,7 @@ async fn ask(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Told {
     }
 }
 
-async fn find(
-    feed: &Arc<Feed>,
-    what: &str,
-    query: &str,
-    texts: Texts,
-) -> Result<Value, Error> {
+async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result<Value, Error> {
     match what {
         "tasks" => {
             let state = parameter(query, "state").filter(|word| !word.is_empty());
@@ -124,7 +119,10 @@ async fn find(
             trouble::hide(&mut told, texts);
             Ok(json::explanation(&told))
         }
-        _ => { let (given, terms) = (&parameters(query), (texts, ASK_TTL)); feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await }
+        _ => {
+            let (given, terms) = (&parameters(query), (texts, ASK_TTL));
+            feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await
+        }
     }
 }
 

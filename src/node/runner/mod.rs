@@ -33,6 +33,7 @@ use crate::platform::lock;
 use crate::platform::{process_tree, runners};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
+use hustings_core::config::Limits;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Ended, Event, Progress};
 use hustings_core::state::command::Function;
@@ -77,19 +78,12 @@ pub struct PoolOptions {
     pub output_limit: usize,
     /// Limits for the items of generators.
     pub stream: StreamLimits,
-    /// Maximum number of attempts in one runner; 0: no limit.
-    pub max_tasks: u64,
-    /// Maximum private memory of a runner in bytes; 0: no limit.
-    pub memory: u64,
+    pub limits: Limits,
     /// Numbered GPUs, in thousandths.
     pub gpus: u64,
     /// Runs thread tasks inside this process; `None`: they run in runner processes like all others.
     pub threads: Option<Arc<dyn Threads>>,
-    /// Maximum number of attempts that wait at once for tasks which they submitted.
-    pub waiting_parents: usize,
-    /// How long the event loop of a runner with several calls may be blocked.
-    pub blocked_loop: Duration,
-    /// Receives [`Event::AttemptPaused`] when such a wait starts or ends, and the events about starts.
+    /// Receives [`Event::AttemptPaused`] when a wait for other tasks starts or ends, and the events about starts.
     pub pauses: UnboundedSender<Event>,
 }
 

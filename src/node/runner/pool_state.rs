@@ -109,7 +109,7 @@ impl PoolState {
             gpus: Gpus::new(options.gpus, &options.gpu_names()),
             renewal: renewal::Rules::new(options),
             busy: 0,
-            pauses: pauses::Pauses::new(options.waiting_parents),
+            pauses: pauses::Pauses::new(options.limits.waiting_parents),
             sharing: sharing::Sharing::new(options),
             waiting: VecDeque::new(),
             timers: BTreeMap::new(),

@@ -64,7 +64,7 @@ impl Runner {
             .env("HUSTINGS_PAYLOAD_LIMIT", options.payload_limit.to_string())
             .env("HUSTINGS_NODE_PID", std::process::id().to_string())
             .env("HUSTINGS_STREAM_LIMITS", options.stream.to_text())
-            .env("HUSTINGS_BLOCKED_LOOP", options.blocked_loop.as_secs_f64().to_string())
+            .env("HUSTINGS_BLOCKED_LOOP", options.limits.blocked_loop.as_secs_f64().to_string())
             .env("HUSTINGS_AHEAD", if ahead { "1" } else { "0" });
         let (socket, child, pipes) = runners::spawn(command, options.nice)?;
         let (alive, unsent) = (Mutex::new(true), Mutex::default());

@@ -293,10 +293,12 @@ fn host_name(host: &str) -> Result<SanType> {
     Ok(SanType::DnsName(ia5(host)?))
 }
 
+/// Encodes bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
+/// Decodes hexadecimal digits.
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
     hex::decode(text).ok()
 }

@@ -29,6 +29,7 @@ impl Role {
         matches!(self, Role::Peer | Role::Worker)
     }
 
+    /// Reads the name of the role in a certificate.
     pub fn parse(text: &str) -> Option<Role> {
         Role::ALL.into_iter().find(|role| role.into_str() == text)
     }

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import concurrent.futures
 import pickle
+import re
 
 import pytest
 
 import hustings as hs
+from harness import ROOT
 from hustings import codec
 
 
@@ -77,3 +79,12 @@ def test_every_error_is_at_the_one_door() -> None:
     assert errors == set(hustings.errors.__all__)
     for name in hs.__all__:
         assert getattr(hs, name) is not None
+
+
+def test_every_native_error_has_its_class():
+    declared = (ROOT / "src/core/error.rs").read_text().partition("pub enum Error {")[2]
+    variants = re.findall(r"^    (\w+) \{", declared.partition("\n}")[0], re.MULTILINE)
+    bindings = (ROOT / "src/python/errors.rs").read_text()
+    renamed = dict(re.findall(r'Error::(\w+) \{ \.\. \} => "(\w+)"', bindings))
+    assert len(variants) > 40
+    assert {renamed.get(name, f"{name}Error") for name in variants} <= set(hs.errors.__all__)

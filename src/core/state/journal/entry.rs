@@ -1,7 +1,6 @@
 //! The parts of a journal that attempts and clients write: entries, signals and blame.
 
 use super::workflow_change::WorkflowChange;
-use crate::convert::Convert;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::proto as pb;

@@ -1,7 +1,6 @@
 //! The change that an attempt of a workflow writes to the log.
 
 use super::entry::{Entry, Key, keys_from_proto, keys_to_proto};
-use crate::convert::Convert;
 use crate::ids::TaskId;
 use crate::messages::Progress;
 use crate::proto as pb;

@@ -1,13 +1,13 @@
 //! The record of a finished task.
 
 use super::OWN_TIME;
-use crate::convert::Convert;
 use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::Finished;
 use crate::state::history::TaskHistory;
 use crate::state::messages::{ids_from_proto, ids_to_proto};
 use crate::task::Outcome;
 use crate::values::table::Use;
+use bytes::Bytes;
 use std::sync::Arc;
 
 /// How a task ended, without its outcome.
@@ -78,7 +78,7 @@ record! {
         keep_ms, is_reserved, is_extended, is_dropped, code_version
     }
 }
-convert!(Box<[TaskId]> = bytes::Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));
+convert!(Box<[TaskId]> = Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));
 
 impl Done {
     /// Sort key for forgetting. Outcomes without `keep_ms` come first, by the time of the outcome. The others follow,

@@ -20,6 +20,8 @@ const ID: RunnerId = 1;
 const NOW: MonotonicTime = MonotonicTime(1_000_000);
 
 pub(super) fn options(slots: usize, max_tasks: u64) -> PoolOptions {
+    let mut limits = hustings_core::config::Config::default().limits;
+    (limits.max_tasks_per_runner, limits.waiting_parents) = (max_tasks, 1);
     PoolOptions {
         slots,
         argv: Vec::new(),
@@ -30,12 +32,9 @@ pub(super) fn options(slots: usize, max_tasks: u64) -> PoolOptions {
         node: "n1".into(),
         output_limit: 0,
         stream: StreamLimits { items: 1, bytes: 1, idle: Duration::ZERO },
-        max_tasks,
-        memory: 0,
+        limits,
         gpus: 0,
         threads: None,
-        waiting_parents: 1,
-        blocked_loop: std::time::Duration::from_secs(10),
         pauses: tokio::sync::mpsc::unbounded_channel().0,
     }
 }

@@ -27,7 +27,8 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn new(options: &PoolOptions) -> Self {
-        Rules { tasks: options.max_tasks, memory: options.memory, is_weighing: false, heavy: 0 }
+        let (tasks, memory) = (options.limits.max_tasks_per_runner, options.limits.runner_memory);
+        Rules { tasks, memory, is_weighing: false, heavy: 0 }
     }
 
     /// Notes that a runner is replaced because of its memory.

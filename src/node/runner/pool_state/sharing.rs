@@ -56,7 +56,7 @@ struct Call {
 impl Sharing {
     pub(super) fn new(options: &PoolOptions) -> Self {
         let (groups, waiting, wanted) = Default::default();
-        let PoolOptions { blocked_loop, output_limit, .. } = *options;
+        let (blocked_loop, output_limit) = (options.limits.blocked_loop, options.output_limit);
         Sharing { groups, waiting, wanted, is_watching: false, blocked_loop, output_limit }
     }
 
