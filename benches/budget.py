@@ -25,7 +25,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 import hustings as hs
 from hustings._platform.usage import cpu_seconds

@@ -10,7 +10,7 @@ import sys
 import tempfile
 import time
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 
 def square(x: int) -> int:

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 import psutil
-from build_check import require_optimised
+from bench_run import require_optimised
 
 import hustings as hs
 

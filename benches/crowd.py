@@ -12,7 +12,6 @@ of this machine, so what a node adds is its cost.
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import signal
 import statistics
@@ -20,7 +19,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 from rig import first_result, nothing, wait_for
 
 import hustings as hs
@@ -142,9 +141,8 @@ def main() -> None:
         row = measure(nodes, options.tasks, options.idle_s, options.in_process)
         rows.append(row)
         print(" ".join(f"{name}={value:.4g}" for name, value in row.items()), flush=True)
-        options.out.mkdir(parents=True, exist_ok=True)
         record = {"machine": describe_machine(), "rows": rows}
-        (options.out / "crowd.json").write_text(json.dumps(record, indent=1) + "\n")
+        save(options.out, "crowd", record)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 import hustings as hs
 

@@ -20,7 +20,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
@@ -160,8 +160,7 @@ def main() -> None:
         if options.etcd:
             row["etcd"] = measure_etcd(rtt_ms, options)
         print(f"{rtt_ms:g} ms: {json.dumps(row)}", flush=True)
-    options.out.mkdir(parents=True, exist_ok=True)
-    (options.out / "distances.json").write_text(json.dumps(result, indent=1) + "\n")
+    save(options.out, "distances", result)
 
 
 if __name__ == "__main__":

@@ -22,7 +22,6 @@ per distribution. Sections, and what is timed:
 from __future__ import annotations
 
 import argparse
-import json
 import math
 import os
 import platform
@@ -35,7 +34,7 @@ from pathlib import Path
 from typing import Any
 
 import trials
-from build_check import require_optimised
+from bench_run import require_optimised, save
 from election_picture import draw_all
 from rig import NODES, Rig, busy_cores
 
@@ -363,7 +362,7 @@ def main() -> int:
             section = run_section(name, options.quick, options.trials, options.seed, options.disk)
             result["sections"][name] = section
         # After each section, so that a run that is broken off leaves what it measured.
-        (options.out / "election.json").write_text(json.dumps(result, indent=1))
+        save(options.out, "election", result)
     for path in draw_all(options.out, result, note(result)):
         print(f"wrote {path}")
     print(f"wrote {options.out / 'election.json'}")

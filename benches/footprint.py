@@ -5,7 +5,6 @@ first result, memory and processor time. ``python benches/footprint.py --wheel F
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import statistics
 import subprocess
@@ -14,7 +13,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 from rig import rss_mib
 
 from hustings._platform.usage import cpu_seconds
@@ -136,8 +135,7 @@ def main() -> int:
         print(f"{name:24} {value:8.2f}   at most {GOALS[name]:g}")
     print(*importtime(), sep="\n")
     if chosen.out:
-        chosen.out.mkdir(parents=True, exist_ok=True)
-        (chosen.out / "footprint.json").write_text(json.dumps(found, indent=1) + os.linesep)
+        save(chosen.out, "footprint", found)
     return 0 if all(value <= GOALS[name] for name, value in found.items()) else 1
 
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 

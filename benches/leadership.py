@@ -21,7 +21,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 

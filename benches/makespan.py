@@ -12,17 +12,14 @@ and prints a table. The peers run the same sleeping tasks by ``benches/makespan_
 from __future__ import annotations
 
 import argparse
-import json
 import math
-import platform
 import statistics
 import time
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import Any
 
 import sleeping
-from build_check import require_optimised
+from bench_run import require_optimised, run_sweep
 
 import hustings as hs
 
@@ -205,7 +202,6 @@ def print_table(result: Mapping[str, Mapping[str, Any]], figure: str, title: str
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("section", choices=["simulated", "online", "real"])
     parser.add_argument("--seeds", type=int, default=20, help="simulated: a cell (default 20)")
     parser.add_argument("--side", type=int, default=8, help="side x side workers (default 8)")
     parser.add_argument("--tasks", type=int, default=60, help="simulated: per worker")
@@ -222,21 +218,7 @@ def main() -> None:
     parser.add_argument("--kinds", default="", help="real: these columns, by comma")
     parser.add_argument("--real-mean", type=float, default=0.02, help="real seconds of a task")
     parser.add_argument("--reps", type=int, default=3, help="real: repetitions")
-    parser.add_argument("--out", default=".", metavar="DIR")
-    options = parser.parse_args()
-    Path(options.out).mkdir(parents=True, exist_ok=True)
-    began = time.monotonic()
-    result = globals()[options.section](options)
-    record = {
-        "section": options.section,
-        "machine": f"{platform.machine()}, Python {platform.python_version()}",
-        "options": {k: v for k, v in vars(options).items() if k != "out"},
-        "minutes": round((time.monotonic() - began) / 60, 2),
-        "result": result,
-    }
-    path = Path(options.out) / f"makespan_{options.section}.json"
-    path.write_text(json.dumps(record, indent=1) + "\n")
-    print(f"\n{path}")
+    run_sweep(parser, "makespan_", simulated, online, real)
 
 
 if __name__ == "__main__":

@@ -13,55 +13,20 @@ from __future__ import annotations
 
 import argparse
 import importlib
-import json
 import statistics
+import sys
+import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).parent / "peers"))
+
 import sleeping
+from bench_run import save
+from peer_systems import Dask, Ray
 
 PLACES = 5
-
-Run = Callable[[list[float]], None]
-
-
-@contextmanager
-def dask() -> Iterator[Run]:
-    """A scheduler in this process and five workers of one thread, by the defaults otherwise."""
-    distributed = importlib.import_module("distributed")
-    with (
-        distributed.LocalCluster(
-            n_workers=PLACES, threads_per_worker=1, dashboard_address=None
-        ) as cluster,
-        distributed.Client(cluster) as client,
-    ):
-
-        def run(work: list[float]) -> None:
-            client.gather(client.map(time.sleep, work, pure=False))
-
-        yield run
-
-
-@contextmanager
-def ray() -> Iterator[Run]:
-    """A local ray with five processors."""
-    module = importlib.import_module("ray")
-    module.init(num_cpus=PLACES, include_dashboard=False, logging_level="ERROR")
-    sleep = module.remote(_sleep)
-
-    def run(work: list[float]) -> None:
-        module.get([sleep.remote(seconds) for seconds in work])
-
-    try:
-        yield run
-    finally:
-        module.shutdown()
-
-
-def _sleep(seconds: float) -> None:
-    time.sleep(seconds)
 
 
 def main() -> None:
@@ -73,7 +38,14 @@ def main() -> None:
     parser.add_argument("--out", default=".", metavar="DIR")
     options = parser.parse_args()
     result = {}
-    with globals()[options.system]() as run:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        system = {"dask": Dask, "ray": Ray}[options.system](PLACES, Path(folder))
+        stack.callback(system.stop)
+        system.start()
+
+        def run(work: list[float]) -> None:
+            system.gather(system.submit("nap", [seconds * 1e3 for seconds in work]))
+
         run([0.05] * 4 * PLACES)
         for kind, count in sleeping.chosen(options.kinds).items():
             found = []
@@ -90,8 +62,7 @@ def main() -> None:
             print(f"{options.system} {kind}: {result[kind]['over_bound']:.3f}", flush=True)
     version = importlib.import_module(options.system).__version__
     record = {"system": options.system, "version": version, "result": result}
-    path = Path(options.out) / f"makespan_{options.system}.json"
-    path.write_text(json.dumps(record, indent=1) + "\n")
+    save(options.out, f"makespan_{options.system}", record)
 
 
 if __name__ == "__main__":

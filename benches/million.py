@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 
 import hustings as hs
 from hustings._platform.usage import peak_rss_mib
@@ -83,12 +83,11 @@ def main() -> None:
     parser.add_argument("--disk", action="store_true", help="with data directories")
     parser.add_argument("--out", type=Path, default=Path("target/bench"))
     options = parser.parse_args()
-    options.out.mkdir(parents=True, exist_ok=True)
     record = {}
     for way in (by_map, one_by_one):
         record[way.__name__] = told = measure(way, options.tasks, options.disk)
         print(way.__name__, json.dumps(told), flush=True)
-    (options.out / "million.json").write_text(json.dumps(record, indent=1) + "\n")
+    save(options.out, "million", record)
     if any(told["wrong"] for told in record.values()):
         raise SystemExit("some results are wrong")
 

@@ -19,7 +19,7 @@ from collections import deque
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 
 import hustings as hs
 from hustings.bench_tasks import echo, nothing
@@ -143,8 +143,7 @@ def main() -> None:
     ratios = [found["p99_over_alone"] for found in rounds]
     record["latency"] = {**rounds[len(rounds) // 2], "p99_over_alone_all": ratios}
     print(json.dumps(record["latency"]))
-    options.out.mkdir(parents=True, exist_ok=True)
-    (options.out / "neighbours.json").write_text(json.dumps(record, indent=1) + "\n")
+    save(options.out, "neighbours", record)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import random
 import time
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised
 from rig import wait_for
 
 import hustings as hs

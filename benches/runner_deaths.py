@@ -11,7 +11,6 @@ import argparse
 import collections
 import contextlib
 import ctypes
-import json
 import os
 import select
 import signal
@@ -24,7 +23,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 from wire import Wire, cadence, sockets_of
 
 import hustings as hs
@@ -289,8 +288,7 @@ def main() -> int:
     print(table(result))
     print({key: value for key, value in result.items() if key != "ways"})
     if chosen.out:
-        chosen.out.mkdir(parents=True, exist_ok=True)
-        (chosen.out / "runner_deaths.json").write_text(json.dumps(result, indent=1) + "\n")
+        save(chosen.out, "runner_deaths", result)
     good = all(
         row["right"] == chosen.rounds and row["late_by_heartbeats"] <= MOST_LATE
         for row in result["ways"]

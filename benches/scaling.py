@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 
 VOTERS = (1, 3, 5, 7)
 WORKERS = (0, 2, 4, 8)
@@ -78,7 +78,6 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--out", type=Path, default=Path("."))
     options = parser.parse_args()
-    options.out.mkdir(parents=True, exist_ok=True)
     common = ["--tasks", str(options.tasks), "--rounds", str(options.rounds)]
     result = {
         "voters": curve("--nodes", VOTERS, common),
@@ -89,7 +88,7 @@ def main() -> None:
     for size, figures in payload["result"]["payload"].items():
         print(f"{size} bytes: {figures['per_s']['median']:.0f}/s, {figures['mib_per_s']} MiB/s")
     record = {"machine": machine, **result, "payload": payload["result"]["payload"]}
-    (options.out / "scaling.json").write_text(json.dumps(record, indent=1) + "\n")
+    save(options.out, "scaling", record)
     draw(result, f"{machine['cores']} cores", options.out / "scaling.png")
 
 

@@ -12,15 +12,13 @@ Each prints a table and writes ``<section>.json`` (and, for ``calm``, a picture)
 from __future__ import annotations
 
 import argparse
-import json
-import platform
 import random
 import statistics
 import time
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, run_sweep
 
 import hustings as hs
 from hustings._base.random_failures import KINDS, SIMULATED_KINDS
@@ -172,6 +170,7 @@ def walking(level: float, kind: dict[str, float], seed: int) -> hs.loads.LoadSou
 
 def calm(options: argparse.Namespace) -> dict[str, Any]:
     """Leader moves per hour without a reason, and the reaction to a leader that becomes busy."""
+    options.hours = options.hours or 24.0
     result: dict[str, Any] = {}
     logs: dict[str, Any] = {}
     reactions: dict[str, list[float]] = {}
@@ -320,6 +319,7 @@ def _placed(name: str, profile: str, options: argparse.Namespace) -> dict[str, A
 
 def places(options: argparse.Namespace) -> dict[str, Any]:
     """Voters of every place, in both profiles, without a knob."""
+    options.hours = options.hours or 1.0
     result: dict[str, Any] = {}
     for name in maps():
         if options.only not in name:
@@ -357,7 +357,6 @@ def speed(options: argparse.Namespace) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("section", choices=["chaos", "winners", "calm", "speed", "places"])
     parser.add_argument("--elections", type=int, default=10_000, help="chaos: at least so many")
     parser.add_argument("--batch", type=int, default=20, help="runs per batch, or seeds")
     parser.add_argument("--kills", type=int, default=20, help="winners: per seed")
@@ -368,19 +367,7 @@ def main() -> None:
     parser.add_argument("--naive-hours", type=float, default=1.0, help="calm: of one run, naive")
     parser.add_argument("--steps", type=int, default=40, help="calm: reactions measured")
     parser.add_argument("--seconds", type=float, default=120.0, help="speed: virtual, per run")
-    parser.add_argument("--out", default=".", metavar="DIR")
-    options = parser.parse_args()
-    options.hours = options.hours or {"calm": 24.0}.get(options.section, 1.0)
-    Path(options.out).mkdir(parents=True, exist_ok=True)
-    began = time.monotonic()
-    result = {
-        "section": options.section,
-        "machine": f"{platform.machine()}, Python {platform.python_version()}",
-        "result": globals()[options.section](options),
-        "took_s": round(time.monotonic() - began, 1),
-    }
-    (Path(options.out) / f"{options.section}.json").write_text(json.dumps(result, indent=1) + "\n")
-    print(json.dumps(result, indent=1))
+    print(run_sweep(parser, "", chaos, winners, calm, speed, places))
 
 
 if __name__ == "__main__":

@@ -10,15 +10,12 @@ writes ``tasks_<section>.json`` into ``--out``.
 from __future__ import annotations
 
 import argparse
-import json
 import os
-import platform
 import statistics
 import time
-from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised, run_sweep
 
 import hustings as hs
 from hustings import _core
@@ -139,7 +136,6 @@ def speed(options: argparse.Namespace) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("section", choices=["storm", "speed"])
     parser.add_argument("--hours", type=float, default=1_000.0, help="storm: virtual, in all")
     parser.add_argument("--minutes", type=float, default=25.0, help="storm: real, at most")
     parser.add_argument("--seconds", type=float, default=1_200.0, help="virtual, per run")
@@ -151,18 +147,7 @@ def main() -> None:
     parser.add_argument("--tasks", type=float, default=0.2, help="a second")
     parser.add_argument("--mtbf", type=float, default=100.0, help="storm: of each node, seconds")
     parser.add_argument("--mttr", type=float, default=5.0, help="storm: seconds")
-    parser.add_argument("--out", default=".", metavar="DIR")
-    options = parser.parse_args()
-    Path(options.out).mkdir(parents=True, exist_ok=True)
-    result = {
-        "section": options.section,
-        "machine": f"{platform.machine()}, Python {platform.python_version()}",
-        "options": {k: v for k, v in vars(options).items() if k != "out"},
-        "result": globals()[options.section](options),
-    }
-    path = Path(options.out) / f"tasks_{options.section}.json"
-    path.write_text(json.dumps(result, indent=1) + "\n")
-    print(json.dumps(result, indent=1))
+    print(run_sweep(parser, "tasks_", storm, speed))
 
 
 if __name__ == "__main__":

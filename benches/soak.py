@@ -30,7 +30,7 @@ import tempfile
 from dataclasses import fields
 from pathlib import Path
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 

@@ -15,7 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests" / "support"))

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import argparse
 import http.client
-import json
 import statistics
 import sys
 import tempfile
@@ -14,7 +13,7 @@ import threading
 import time
 from pathlib import Path
 
-from build_check import require_optimised
+from bench_run import require_optimised, save
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
@@ -119,9 +118,8 @@ def main() -> None:
         print(
             f"a scrape takes {statistics.median(scrapes_ms):.1f} ms, {max(scrapes_ms):.1f} at most"
         )
-    arguments.out.mkdir(parents=True, exist_ok=True)
     told = {"tasks": arguments.tasks, "nodes_client_us_per_task": seen, "scrapes_ms": scrapes_ms}
-    (arguments.out / "surcharge.json").write_text(json.dumps(told, indent=1))
+    save(arguments.out, "surcharge", told)
 
 
 if __name__ == "__main__":

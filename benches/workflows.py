@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from build_check import require_optimised
+from bench_run import require_optimised
 
 import hustings as hs
 

@@ -59,7 +59,7 @@ sys.path[:0] = [str(HERE), str(HERE.parent), str(HERE.parents[1] / "tests" / "su
 sys.path.append(str(HERE.parents[1] / "python"))
 
 import peer_work  # noqa: E402
-from build_check import require_optimised  # noqa: E402
+from bench_run import require_optimised  # noqa: E402
 from peer_latency import latency_round, round_trips  # noqa: E402
 from peer_memory import kept, unread  # noqa: E402
 from peer_rounds import chain, distinct, failover_ms, print_rounds, summarize  # noqa: E402

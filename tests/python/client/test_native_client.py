@@ -1,4 +1,4 @@
-"""The native client and its futures, against a node that does what it is told."""
+"""The native client and its futures, without the Python layer above them."""
 
 from __future__ import annotations
 
@@ -11,30 +11,48 @@ import subprocess
 import sys
 import textwrap
 import threading
-import time
 import uuid
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import hustings
-from fake_cluster import FakeNode
+from harness import eventually
 from hustings import _core, errors
 from hustings.options import TaskOptions
 
+ENDED = {"succeeded", "failed", "cancelled"}
+
+
+class HoldingNode:
+    """A cluster of one node, on which tasks of ``hold`` stay queued until they are released."""
+
+    def __init__(self, cluster):
+        self.cluster, self.address, self.id = cluster, cluster.nodes[0].address, cluster.nodes[0].id
+        cluster.pause_function("hold")
+
+    def release(self):
+        self.cluster.resume_function("hold")
+        eventually(lambda: {task["state"] for task in self.cluster.tasks()} <= ENDED)
+        self.cluster.pause_function("hold")
+
+
+def start(**limits):
+    config = hustings.Config.ci(limits=hustings.Limits(**limits))
+    return hustings.Cluster.local(1, tasks=["native_tasks"], config=config, on_exit="cancel")
+
 
 @pytest.fixture
-def node() -> Iterator[FakeNode]:
-    fake = FakeNode()
-    yield fake
-    fake.stop()
+def node() -> Iterator[HoldingNode]:
+    with start(crash_budget=2) as cluster:
+        yield HoldingNode(cluster)
 
 
 @pytest.fixture
-def client(node: FakeNode) -> Iterator[_core.Client]:
+def client(node: HoldingNode) -> Iterator[_core.Client]:
     made = _core.Client([node.address], allow_pickle=True)
     yield made
     made.close()
@@ -42,25 +60,29 @@ def client(node: FakeNode) -> Iterator[_core.Client]:
 
 def submit(client: _core.Client, name: str, value: Any = None, **options: Any) -> _core.Future[Any]:
     call = client.call(name, None, "json", TaskOptions(**options).to_json())
-    return call.submit(json.dumps(value).encode())
+    return call.submit(json.dumps({"args": [value]}).encode())
 
 
-def eventually(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < end, "never"
-        time.sleep(0.002)
-
-
-def test_results_come_back_and_are_acknowledged(client: _core.Client, node: FakeNode) -> None:
+def test_results_come_back(client: _core.Client, node: HoldingNode) -> None:
     futures = [submit(client, "echo", i) for i in range(2000)]
     assert [f.result(20) for f in futures] == list(range(2000))
-    eventually(lambda: len(node.acknowledged) == 2000)
     assert client.pending() == 0
     first = futures[0]
-    assert (first.state, first.node, first.attempt) == ("succeeded", f"{0xAB:016x}", 2)
+    assert (first.state, first.node, first.attempt) == ("succeeded", node.id, 1)
     assert uuid.UUID(first.task_id).version == 7
     assert first.task_id in repr(first)
+
+
+def test_a_result_that_was_read_is_acknowledged_and_so_dropped_first():
+    with start(outcomes=3000) as cluster:  # acknowledgements go in batches of up to 1,024
+        client = cluster._client
+        unread = submit(client, "echo", 0)
+        eventually(unread.done)
+        read = submit(client, "echo", 1)
+        assert read.result(20) == 1
+        while read.task_id in (kept := {task["task_id"] for task in cluster.tasks(limit=4000)}):
+            assert all(f.result(20) == 2 for f in [submit(client, "echo", 2) for _ in range(500)])
+        assert unread.task_id in kept
 
 
 def test_the_same_object_is_returned_each_time(client: _core.Client) -> None:
@@ -77,10 +99,12 @@ def test_failures_become_exceptions(client: _core.Client) -> None:
     lost = submit(client, "lost").exception(20)
     assert isinstance(lost, errors.TaskLostError)
     assert lost.attempts == 2
-    assert isinstance(submit(client, "late").exception(20), errors.TaskTimeoutError)
-    full = submit(client, "full").exception(20)
+    assert isinstance(submit(client, "late", timeout=0.05).exception(20), errors.TaskTimeoutError)
+    with start(queued_tasks=1) as small:
+        assert submit(small._client, "echo", delay=60).accepted(20)
+        full = submit(small._client, "echo").exception(20)
     assert isinstance(full, errors.QueueFullError)
-    assert full.retry_after_s == 1.5
+    assert full.retry_after_s == 0.1
     unknown = client.future(uuid.uuid4().bytes).exception(20)
     assert isinstance(unknown, errors.TaskNotFoundError)
 
@@ -97,7 +121,7 @@ def test_waits_end_in_time(client: _core.Client) -> None:
     assert not held.done()
 
 
-def test_cancel(client: _core.Client, node: FakeNode) -> None:
+def test_cancel(client: _core.Client, node: HoldingNode) -> None:
     held, done = submit(client, "hold"), submit(client, "echo", 1)
     assert done.result(20) == 1
     assert not done.cancel()
@@ -112,7 +136,7 @@ def test_cancel(client: _core.Client, node: FakeNode) -> None:
 
 
 def test_callbacks_run_once_and_their_errors_are_logged(
-    client: _core.Client, node: FakeNode, caplog: pytest.LogCaptureFixture
+    client: _core.Client, node: HoldingNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     held = submit(client, "hold", 5)
     seen: list[tuple[Any, str]] = []
@@ -137,7 +161,7 @@ def test_callbacks_run_once_and_their_errors_are_logged(
     assert "my own fault" in caplog.text
 
 
-def test_std_futures(client: _core.Client, node: FakeNode) -> None:
+def test_std_futures(client: _core.Client, node: HoldingNode) -> None:
     early, held, failed = (
         submit(client, "echo", 1),
         submit(client, "hold", 2),
@@ -160,7 +184,7 @@ def test_std_futures(client: _core.Client, node: FakeNode) -> None:
         copy.result(20)
 
 
-async def test_await(client: _core.Client, node: FakeNode) -> None:
+async def test_await(client: _core.Client, node: HoldingNode) -> None:
     held = [submit(client, "hold", i) for i in range(500)]
     waiting = asyncio.gather(*[_value(f) for f in held])
     await asyncio.sleep(0)
@@ -185,7 +209,7 @@ async def _value(future: _core.Future[Any]) -> Any:
     return await future
 
 
-def test_completion_queue(client: _core.Client, node: FakeNode) -> None:
+def test_completion_queue(client: _core.Client, node: HoldingNode) -> None:
     held, quick = submit(client, "hold", 1), submit(client, "echo", 2)
     completed = _core.CompletionQueue(iter([held, quick]))
     assert completed.next(20) is quick
@@ -213,7 +237,7 @@ def test_ids_join_and_conflict(client: _core.Client) -> None:
             submit(client, "echo", task_id=bad)
 
 
-def test_pickle_is_refused_unless_allowed(node: FakeNode) -> None:
+def test_pickle_is_refused_unless_allowed(node: HoldingNode) -> None:
     import pickle
 
     client = _core.Client([node.address])
@@ -224,10 +248,10 @@ def test_pickle_is_refused_unless_allowed(node: FakeNode) -> None:
     trusting = _core.Client([node.address], allow_pickle=True)
     task_id = uuid.uuid4().bytes
     call = trusting.call("hold", None, "pickle", TaskOptions(task_id=task_id).to_json())
-    future = call.submit(pickle.dumps({1}))
+    future = call.submit(pickle.dumps((({1},), {})))
     eventually(future.running)
     followed = client.future(task_id)
-    eventually(lambda: len(node.listeners[task_id]) == 2)
+    assert followed.state == "accepted"
     node.release()
     assert future.result(20) == {1}
     with pytest.raises(errors.CodecRefusedError, match="allow_pickle"):
@@ -236,24 +260,20 @@ def test_pickle_is_refused_unless_allowed(node: FakeNode) -> None:
     trusting.close()
 
 
-def test_status_tasks_and_records(client: _core.Client, node: FakeNode) -> None:
+def test_status_tasks_and_records(client: _core.Client, node: HoldingNode) -> None:
     submit(client, "echo", 1).result(20)
     for status in (client.wait_leader(20), client.status(), client.status(node.address)):
         assert status["role"] == "leader"
-        assert status["me"]["id"] == status["leader_node"] == f"{0xAB:016x}"
-        assert status["members"][0]["score"] == 0.0
-        assert str(status["me"]["x"]) == "0.0"
-        assert status["uptime_s"] == 2.5
-        assert status["cluster_id"] == f"{1:032x}"
+        assert status["me"]["id"] == status["leader_node"] == node.id
     assert [t["state"] for t in client.tasks("succeeded")] == ["succeeded"]
     with pytest.raises(errors.ConfigError, match="choose one of pending"):
         client.tasks("sleeping")
-    eventually(lambda: client.records()[0] == 1)
     position, rows = client.records()
-    assert rows[0]["kind"] == "became_leader"
-    assert rows[0]["subject"] is None
-    assert rows[0]["task_id"] is None
-    assert client.records(position) == (1, [])
+    assert "became_leader" in [row["kind"] for row in rows]
+    (started,) = (row for row in rows if row["kind"] == "node_started")
+    assert (started["subject"], started["task_id"]) == (None, None)
+    assert position == len(rows)
+    assert all(row["seq"] > rows[-1]["seq"] for row in client.records(position)[1])
     assert client.connected_to == node.address
 
 
@@ -288,7 +308,7 @@ def test_bad_addresses_are_refused() -> None:
         _core.Client(["127.0.0.1:1"], timeout=0.05)
 
 
-def test_a_closed_client_says_so(node: FakeNode) -> None:
+def test_a_closed_client_says_so(node: HoldingNode) -> None:
     client = _core.Client([node.address])
     held = submit(client, "hold")
     eventually(held.running)
@@ -311,7 +331,7 @@ def test_ctrl_c_ends_a_wait(client: _core.Client) -> None:
     timer.join()
 
 
-def test_a_forked_child_is_told(client: _core.Client, node: FakeNode) -> None:
+def test_a_forked_child_is_told(client: _core.Client, node: HoldingNode) -> None:
     """In a process of its own: a fork of a test runner with gRPC threads is another story."""
     script = """
         import os, sys, warnings
@@ -320,7 +340,7 @@ def test_a_forked_child_is_told(client: _core.Client, node: FakeNode) -> None:
         # Since 3.12 Python warns of any fork beside threads.
         warnings.simplefilter("ignore", DeprecationWarning)
         client = _core.Client([sys.argv[1]])
-        held = client.call("hold", None, "json").submit(b"1")
+        held = client.call("hold", None, "json").submit(b'{"args": [1]}')
         if (pid := os.fork()) == 0:
             for use in (held.result, held.done, client.status, client.close, client.pending):
                 try:
@@ -329,7 +349,7 @@ def test_a_forked_child_is_told(client: _core.Client, node: FakeNode) -> None:
                     continue
                 os._exit(1)
             fresh = _core.Client([sys.argv[1]])
-            ok = fresh.call("echo", None, "json").submit(b"3").result(20) == 3
+            ok = fresh.call("echo", None, "json").submit(b'{"args": [3]}').result(20) == 3
             del held, client
             os._exit(0 if ok else 2)
         assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
@@ -339,15 +359,16 @@ def test_a_forked_child_is_told(client: _core.Client, node: FakeNode) -> None:
 
 
 @pytest.mark.slow
-def test_short_scripts_end_cleanly(node: FakeNode) -> None:
+def test_short_scripts_end_cleanly(node: HoldingNode) -> None:
     script = """
         import sys
         from hustings import _core
         client = _core.Client([sys.argv[1]])
-        fs = [client.call("echo", None, "json").submit(b"1") for _ in range(100)]
+        fs = [client.call("echo", None, "json").submit(b'{"args": [1]}') for _ in range(100)]
         for f in fs:
             f.add_done_callback(lambda f: None)
-        client.call("hold", None, "json").submit(b"1").add_done_callback(lambda f: f.exception())
+        held = client.call("hold", None, "json").submit(b'{"args": [1]}')
+        held.add_done_callback(lambda f: f.exception())
         assert sum(f.result(20) for f in fs) == 100
     """
     for _ in range(10):

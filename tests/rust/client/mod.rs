@@ -415,3 +415,19 @@ fn connecting_to_nobody_names_who_was_asked_and_why() {
         assert!(matches!(error, Err(Error::InvalidAddress { .. })), "{bad}");
     }
 }
+
+#[test]
+fn a_status_has_only_numbers_that_json_and_charts_can_show() {
+    use hustings_core::proto::{Member, MemberStatus, StatusResponse};
+    let status = hustings_node::client::json::status(&StatusResponse {
+        me: Some(Member { x: -0.0, ..Default::default() }),
+        members: vec![MemberStatus { score: f64::NAN, ..Default::default() }],
+        uptime_ms: 2_500,
+        cluster_id: 1u128.to_be_bytes().to_vec().into(),
+        ..Default::default()
+    });
+    assert_eq!(status["members"][0]["score"], 0.0);
+    assert_eq!(status["me"]["x"].to_string(), "0.0");
+    assert_eq!(status["uptime_s"], 2.5);
+    assert_eq!(status["cluster_id"], format!("{:032x}", 1));
+}
