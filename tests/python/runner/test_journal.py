@@ -186,6 +186,23 @@ async def gather_and_audit(return_exceptions):
         await ctx.step(later, note, "audit")
 
 
+def test_a_stored_exception_costs_one_retry_also_after_a_replay_has_cancelled_its_step():
+    async def task():
+        ctx = hs.get_context()
+        step = asyncio.ensure_future(ctx.named_step("flaky", later, fail_once, "flaky"))
+        if ctx.attempt > 2:
+            return await step
+        if ctx.attempt == 2:
+            await asyncio.sleep(0)
+            step.cancel()
+        await asyncio.gather(step, return_exceptions=True)
+        await ctx.named_step(f"after {ctx.attempt}", later, note, ctx.attempt)
+        raise hs.Retry
+
+    assert run(task, retries=3) == "flaky"
+    assert ran == ["flaky", 1, 2, "flaky"]
+
+
 @pytest.mark.parametrize("return_exceptions", [False, True])
 def test_all_failures_of_a_gather_cost_one_retry(return_exceptions):
     assert run(gather_and_audit, return_exceptions, retries=1) == ["a", "b", "c"]

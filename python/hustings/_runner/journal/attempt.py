@@ -222,7 +222,9 @@ class Journal:
         if is_final:
             self.failures.note_final(error)
         else:
-            self.failures.note(place, error, self.current_task(), is_stored=True)
+            # If a replay has cancelled the call, the first blame only removes that cancellation.
+            for _ in range(2 if entry.cancelled_ms else 1):
+                self.failures.note(place, error, self.current_task(), is_stored=True)
         raise error
 
     def opened(self, answer: list[JournalEntry]) -> JournalEntry:
