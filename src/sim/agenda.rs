@@ -2,42 +2,67 @@
 
 use hustings_core::MonotonicTime;
 use hustings_core::ids::NodeId;
-use std::collections::{BTreeMap, VecDeque};
+use std::cmp::Ordering;
+use std::collections::{BinaryHeap, VecDeque};
 
-type Place = (MonotonicTime, u64);
+#[derive(Debug)]
+struct Item<A> {
+    at: MonotonicTime,
+    number: u64,
+    /// Boxed, because the heap moves its items about.
+    what: Box<A>,
+}
+
+// `BinaryHeap` returns the greatest item first, so the order is reversed.
+impl<A> Ord for Item<A> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (other.at, other.number).cmp(&(self.at, self.number))
+    }
+}
+
+impl<A> PartialOrd for Item<A> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<A> PartialEq for Item<A> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other) == Ordering::Equal
+    }
+}
+
+impl<A> Eq for Item<A> {}
 
 #[derive(Debug)]
 pub(crate) struct Agenda<A> {
-    /// Boxed, because the tree moves its items about.
-    items: BTreeMap<Place, Box<A>>,
-    /// Items that were added in the order of their times, such as all arrivals of a run. They would make the tree deep.
-    in_order: VecDeque<(Place, Box<A>)>,
+    items: BinaryHeap<Item<A>>,
+    /// Items that were added in the order of their times, such as all arrivals of a run. They would make the heap deep.
+    in_order: VecDeque<Item<A>>,
     number: u64,
 }
 
 impl<A> Agenda<A> {
     pub(crate) fn new() -> Self {
-        Agenda { items: BTreeMap::new(), in_order: VecDeque::new(), number: 0 }
+        Agenda { items: BinaryHeap::new(), in_order: VecDeque::new(), number: 0 }
     }
 
     pub(crate) fn add(&mut self, at: MonotonicTime, what: A) {
         self.number += 1;
-        let (place, what) = ((at, self.number), Box::new(what));
-        match self.in_order.back().is_none_or(|(last, _)| *last < place) {
-            true => self.in_order.push_back((place, what)),
-            false => drop(self.items.insert(place, what)),
+        let item = Item { at, number: self.number, what: Box::new(what) };
+        match self.in_order.back().is_none_or(|last| last.at <= at) {
+            true => self.in_order.push_back(item),
+            false => self.items.push(item),
         }
     }
 
     /// Takes the next event, if it is not after `end`.
     pub(crate) fn next_before(&mut self, end: MonotonicTime) -> Option<(MonotonicTime, A)> {
-        // The last event is always in the queue.
-        let (queued, _) = self.in_order.front()?;
-        let ((at, _), what) = match self.items.first_entry().filter(|it| it.key() < queued) {
-            Some(first) => (first.key().0 <= end).then(|| first.remove_entry())?,
-            None => self.in_order.pop_front_if(|((at, _), _)| *at <= end)?,
+        let item = match self.in_order.front() > self.items.peek() {
+            true => self.in_order.pop_front_if(|item| item.at <= end),
+            false => (self.items.peek()?.at <= end).then(|| self.items.pop())?,
         };
-        Some((at, *what))
+        item.map(|item| (item.at, *item.what))
     }
 }
 
