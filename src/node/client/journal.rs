@@ -48,7 +48,7 @@ impl Client {
             |address: &str, status: &tonic::Status| write_refused("signal", address, status);
         let answer = self.ask_or(timeout, "the signal", call, refused).await?;
         // The leader that was asked first may have stored it before it died.
-        let finished = answer.finished && calls.into_inner() == 1;
+        let finished = answer.missed || (answer.finished && calls.into_inner() == 1);
         Ok(proto::SendSignalResponse { finished, ..answer })
     }
 

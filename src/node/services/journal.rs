@@ -297,11 +297,14 @@ impl SignalRequest {
         let has_come = |live: &Arc<ActiveTask>| {
             state.journal_of(&live.spec).is_some_and(|journal| journal.has_signal(self.signal.id))
         };
-        let live = state.live().get(&state.receiver_of(self.task, &self.signal.name));
+        let task = state.latest_run(self.task);
+        let live = state.live().get(&state.receiver_of(task, &self.signal.name));
+        let missed = live.is_none() && state.has_missed_signal(task, self.signal.id);
         let is_known = state.knows(self.task) || state.failures().get(self.task).is_some();
         pb::SendSignalResponse {
             unknown: !was_proposed && !is_known,
-            finished: !was_proposed && is_known && live.is_none(),
+            finished: missed || (!was_proposed && is_known && live.is_none()),
+            missed,
             missing_blob: live.is_some_and(|live| !has_come(live)),
         }
     }

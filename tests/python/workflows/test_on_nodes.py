@@ -334,3 +334,22 @@ def test_a_run_pauses_until_its_code_is_back_and_keeps_its_rules(tmp_path):
         assert str(again.exception(60)) == key
     with deployed(swapped) as client:
         assert client.future(flow).result(60) == [500, "go", 1]
+
+
+@hs.task
+def fails_before_its_wait(ledger, word):
+    if word not in words(ledger):
+        raise ConnectionError(note(ledger, word))
+    return hs.get_context().wait_for("go", 0.01)
+
+
+def test_a_signal_that_races_with_a_failure_is_refused_or_there_after_a_resume(cluster, ledger):
+    for word in map(str, range(30)):
+        future = fails_before_its_wait.submit(ledger, word)
+        try:
+            cluster.signal(future, "go", word)
+        except hs.TaskNotFoundError:
+            continue
+        assert isinstance(future.exception(30), ConnectionError)
+        (resumed,) = cluster.retry(future, resume=True)
+        assert resumed.result(30) == word

@@ -1,7 +1,7 @@
 //! Applies the commands of the log to the journal of a task, from the first entry to the end of the task.
 
 use super::Journal;
-use super::entry::{JournalChange, Signal};
+use super::entry::{JournalChange, Key, Signal};
 use super::table::Kept;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
@@ -23,6 +23,13 @@ impl ClusterState {
     /// The journal of a task, if it has one.
     pub fn journal_of(&self, spec: &TaskSpec) -> Option<&Journal> {
         self.journals.get(spec.journal()).filter(|journal| journal.owner == spec.id)
+    }
+
+    /// True if the task has failed, and would not have this signal when it is resumed.
+    pub fn has_missed_signal(&self, task: TaskId, signal: Key) -> bool {
+        self.failures.get(task).filter(|failed| failed.is_resumable).is_some_and(|failed| {
+            self.journal_of(&failed.spec).is_none_or(|journal| !journal.has_signal(signal))
+        })
     }
 
     /// The large values that an unfinished task holds: its arguments, its inputs and those in its journal.

@@ -210,6 +210,21 @@ fn signals_are_kept_in_order_and_count_once() {
 }
 
 #[test]
+fn a_failed_task_has_missed_only_the_signals_that_came_after_its_failure() {
+    for has_journal in [true, false] {
+        let mut log = running(0, 1 << 20);
+        if has_journal {
+            log.signal(1, "early");
+        }
+        assert!(!log.state.has_missed_signal(TASK, Key(2)));
+        log.end(TASK, failure());
+        log.signal(2, "late");
+        assert_eq!(log.state.has_missed_signal(TASK, Key(1)), !has_journal);
+        assert!(log.state.has_missed_signal(TASK, Key(2)));
+    }
+}
+
+#[test]
 fn a_signal_wakes_its_task_whether_it_comes_before_or_after_the_suspension() {
     for is_before in [true, false] {
         let mut log = running(0, 1 << 20);
