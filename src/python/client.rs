@@ -220,7 +220,6 @@ impl Client {
     #[pyo3(signature = (name, hash, codec, options="{}", shipped=(None, None)))]
     fn call(
         &self,
-
         name: &str,
         hash: Option<&[u8]>,
         codec: &str,
@@ -301,7 +300,6 @@ impl Client {
     #[pyo3(signature = (what, name, task_id=None, timeout=Timeout::s(10)))]
     fn change_schedule(
         &self,
-
         what: &str,
         name: String,
         task_id: Option<&[u8]>,
@@ -379,7 +377,6 @@ impl Client {
                         newest_first=false))]
     fn tasks(
         &self,
-
         state: Option<&str>,
         limit: u32,
         timeout: Timeout,
@@ -440,7 +437,6 @@ impl Client {
     #[pyo3(signature = (what, parameters, timeout=Timeout::s(5)))]
     fn answer_view(
         &self,
-
         what: String,
         parameters: BTreeMap<String, String>,
         timeout: Timeout,
@@ -455,7 +451,6 @@ impl Client {
     #[pyo3(signature = (filter, timeout=Timeout::s(30), resume=false))]
     fn retry(
         &self,
-
         filter: &Dict<'_>,
         timeout: Timeout,
         resume: bool,
@@ -509,7 +504,6 @@ impl Client {
     /// The entries of the cache that follow the key `after`; none after the last one.
     fn list_cache(
         &self,
-
         function: String,
         after: Bytes,
         timeout: Timeout,
@@ -565,7 +559,6 @@ impl Client {
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn inject_faults(
         &self,
-
         address: String,
         links: Vec<Link>,
         heal: bool,

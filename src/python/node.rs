@@ -94,7 +94,6 @@ impl Node {
     #[pyo3(signature = (name, reference=None, pickled=None, own="{}"))]
     fn register(
         &self,
-
         name: String,
         reference: Option<String>,
         pickled: Option<&[u8]>,
@@ -121,7 +120,6 @@ impl Node {
     /// `TaskSpec` and `pace` fields of `Schedule` in `proto/`, both as JSON.
     fn declare(
         &self,
-
         name: String,
         codec: &str,
         payload: &[u8],
@@ -166,7 +164,6 @@ impl Node {
     #[pyo3(signature = (links, *, heal=false, clock_rate=None, quiet=false, note=String::new()))]
     fn inject_faults(
         &self,
-
         links: Vec<Link>,
         heal: bool,
         clock_rate: Option<f64>,

@@ -1,6 +1,5 @@
 //! The simulated world: its nodes, time, links and observations.
 
-// Maps and vectors of plain values are consistent even after a panic, which ends the run anyway.
 use crate::bugs::Bug;
 use crate::chronicle::{Cause, Chronicle, LeadershipPeriod};
 use crate::diary::Diary;
@@ -155,6 +154,7 @@ struct Seen {
 }
 
 /// What all nodes of a simulation share. Real nodes share nothing.
+/// Maps and vectors of plain values are consistent even after a panic, which ends the run anyway.
 pub struct World {
     /// The true time, used for faults and results.
     pub clock: Clock,

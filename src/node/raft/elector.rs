@@ -1,6 +1,5 @@
 //! The election loop: wakes the core's elector in time and performs its decisions.
 
-// Sets of ids are valid even after a panic.
 use super::Consensus;
 use crate::net::raft_transport::{Dialled, Heartbeat, PeerError, Target};
 use crate::platform::lock;
@@ -40,6 +39,7 @@ const UNREADY_TICK: Duration = Duration::from_millis(5);
 
 /// Background tasks of the election: at most one heartbeat, one tether, one measurement and one check for a broken
 /// stream for each peer.
+/// Sets of ids are valid even after a panic.
 #[derive(Default)]
 pub(super) struct InFlight {
     heartbeats: Mutex<BTreeSet<NodeId>>,

@@ -1,6 +1,5 @@
 //! Measures commits and round trips between voters for metrics: once per entry and heartbeat, not per task.
 
-// Each count changes in one step, so the values are valid even after a panic.
 use super::Consensus;
 use crate::histogram::{Histogram, SHORT_SECONDS};
 use crate::platform::lock;
@@ -8,6 +7,7 @@ use hustings_core::MonotonicTime;
 use std::sync::Mutex;
 
 /// Measurements since this node started.
+/// Each count changes in one step, so the values are valid even after a panic.
 pub(super) struct Times {
     round_trips: Mutex<Histogram>,
     commits: Mutex<Histogram>,

@@ -15,6 +15,7 @@ use tonic::Status;
 const PER_ANSWER: usize = 2_000;
 /// Entries that one command removes.
 const PER_COMMAND: usize = 4_096;
+
 pub fn list(
     state: &ClusterState,
     clock: &LogClock,
