@@ -33,7 +33,8 @@ impl Voters {
         now < self.awaited_until && !self.are_members(state)
     }
 
-    /// True while the leader waits for the session of a voter.
+    /// True while the leader waits for the session of a voter. It waits for the first session without a limit, since
+    /// a slow start may delay even its own.
     pub(super) fn are_connecting(
         &self,
         now: MonotonicTime,
@@ -42,7 +43,8 @@ impl Voters {
     ) -> bool {
         let is_here =
             |id| workers.get(id).is_some_and(|worker| worker.open) || state.is_expelled(*id);
-        now < self.awaited_until && !self.ids.iter().all(is_here)
+        (now < self.awaited_until && !self.ids.iter().all(is_here))
+            || !workers.values().any(|worker| worker.open)
     }
 
     fn are_members(&self, state: &ClusterState) -> bool {

@@ -115,4 +115,10 @@ fn a_name_nobody_registered_is_refused_once_every_voter_was_heard_or_had_its_tim
     bench.pass(Config::default().limits.worker_lease.as_millis() as u64);
     ask(&mut bench, 4);
     assert!(matches!(refused(&bench, 4), Some(Refusal::UnknownFunction { .. })));
+    // While no node has a session, the leader knows nothing of their functions.
+    for node in [1, 2] {
+        bench.tell(Event::SessionBroken { node: NodeId(node), refused: false });
+    }
+    ask(&mut bench, 5);
+    assert_eq!(refused(&bench, 5), Some(Refusal::Gathering));
 }
