@@ -38,6 +38,10 @@ verify: $(ANY_BUILD) $(TOOLS)/.installed  ## format, lints, types, stubs, licenc
 	$(CARGO) deny --locked check --hide-inclusion-graph bans licenses sources
 	$(BIN)/python tests/release/notices.py --check
 	actionlint
+	@# The files of the page are one module.
+	mkdir -p target/lint && cp tests/biome.json target/lint
+	cat $(patsubst %,src/node/dashboard/page/%.js,trouble task work classroom view) >target/lint/page.js
+	cd target/lint && biome lint --error-on-warnings
 	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --all-targets --features python -- -D warnings
 
 fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of settings, docs/reference.md and LICENSE-THIRD-PARTY

@@ -62,6 +62,10 @@ peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hy
 builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=PYTHON
 	$(BESIDE) builds --rounds 9 $(if $(BEFORE),--before $(BEFORE))
 
+page: $(INSTALLED)  ## the cost of an open page with 900 000 tasks; needs chromium
+	$(MEASURE) -m pip install --quiet playwright
+	$(MEASURE) benches/open_page.py
+
 memory: $(INSTALLED)  ## memory of voters with many kept or unread results, and with 100 000 sleeping tasks
 	for section in kept unread; do $(BESIDE) $$section; done
 	$(MEASURE) benches/workflows.py sleeping

@@ -80,7 +80,7 @@ compile-slow-tests:
 
 # The oldest and the newest Python, for the code that depends on the version.
 OUTER_VERSIONS = $(firstword $(VERSIONS)) $(lastword $(VERSIONS))
-VERSION_TESTS := $(patsubst %,tests/python/%,capture cache runner workflows)
+VERSION_TESTS := $(patsubst %,tests/python/%,capture cache insight runner workflows)
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
 	matplotlib pandas polars psutil pyarrow scikit-learn tqdm uvloop
 
@@ -96,7 +96,7 @@ target/python/%/.built: target/python/%/bin/pytest $(VENV)/.maturin $(SOURCES) $
 	$(@D)/bin/python -m pip install --quiet --root-user-action ignore $(@D)/wheels/*.whl
 	touch $@
 
-test-versions: $(OUTER_VERSIONS:%=target/python/%/.built)  ## capture, cache, runners and workflows on the oldest and the newest Python; needs micromamba
+test-versions: $(OUTER_VERSIONS:%=target/python/%/.built)  ## capture, cache, stacks, runners and workflows on the oldest and the newest Python; needs micromamba
 	@rm -rf $(REPORTS)
 	@$(foreach version,$(OUTER_VERSIONS),PATH="$(abspath target/python/$(version)/bin):$$PATH" \
 	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) -m "not slow" $(VERSION_TESTS));)

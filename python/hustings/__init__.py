@@ -80,6 +80,8 @@ if TYPE_CHECKING:
         FailedTasks as FailedTasks,
         TaskEvent as TaskEvent,
     )
+    from .insight.description import TaskDescription as TaskDescription
+    from .insight.stack import TaskStack as TaskStack
     from .node import Node as Node
     from .node.group import NodeGroup as NodeGroup
     from .node.leadership import Leadership as Leadership
@@ -123,6 +125,8 @@ _NAMES = {
     "history.members": "Leader Member Snapshot StealCounts",
     "history.summary": "LeadershipStats Summary",
     "history.tasks": "Explanation FailedGroup FailedTask FailedTasks TaskEvent",
+    "insight.description": "TaskDescription",
+    "insight.stack": "TaskStack",
     "node": "Leadership Node NodeGroup",
     "options": "Limit",
     "simulation": "LeaderChange Run Simulation SimulationResult Sweep TaskRun TaskSimulation "

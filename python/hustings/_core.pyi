@@ -10,9 +10,12 @@ from typing import Any, Generic, TypeVar, final
 
 from typing_extensions import Self, disjoint_base
 
+from ._base.attempt import Attempt
 from ._base.durations import Duration
 from .context import Progress
 from .history.tasks import Explanation, TaskEvent
+from .insight.description import TaskDescription
+from .insight.stack import TaskStack
 
 _R = TypeVar("_R")
 _Answer = tuple[Any, ...]
@@ -20,6 +23,7 @@ _Answer = tuple[Any, ...]
 __version__: str
 VIEW_MODULE: str
 """The live page's ES module, which is the widget of notebooks too."""
+VIEW_QUESTIONS: list[str]
 VIEW_STYLE: str
 """Its style sheet."""
 OPTIMISED: bool
@@ -699,6 +703,9 @@ class Client:
         """
     def download(self, task_id: bytes, id: bytes, size: int) -> Any:
         """Downloads a large value of a task, as a writable buffer."""
+    def describe(self, task_id: bytes, steps: int, pickles: bool, timeout: float) -> str: ...
+    def stored(self, task_id: bytes, entries: int, timeout: float) -> StoredTask | None: ...
+    def find(self, key: str, timeout: float) -> str | None: ...
     def answer_view(self, what: str, parameters: dict[str, str], timeout: float = ...) -> str:
         """What a node's page answers to its view, as JSON: ``what`` is ``"trouble"`` (parameters
         ``search``, ``name``, ``node``, ``since_ms``, ``until_ms``) or ``"task"`` (``task``)."""
@@ -934,6 +941,11 @@ class Future(Generic[_R]):
         nothing."""
     def cancelled(self) -> bool: ...
     def cancel(self, kill: bool = False) -> bool: ...
+    def describe(self, timeout: Duration = 10.0, *, steps: int = 200) -> TaskDescription:
+        """All that the cluster stores of the task; see ``Cluster.describe``."""
+    def stack(self, timeout: Duration = 5.0) -> TaskStack:
+        """Where the running task stands, with the memory and processor time of its runner. If it
+        does not run, or its runner does not answer, ``problem`` says so."""
     def why(self, timeout: Duration = 5.0) -> Explanation:
         """Why the task is where it is, as its leader sees it.
 
@@ -966,3 +978,19 @@ class CompletionQueue:
         Raises ``WaitTimeoutError``. Obeys Ctrl-C.
         """
     def remaining(self) -> int: ...
+
+@final
+class StoredTask:
+    @property
+    def large_bytes(self) -> int: ...
+    def call(self) -> tuple[Any, Attempt]: ...
+    def source(self) -> tuple[str | None, bytes | None]: ...
+    def journal(self) -> tuple[bytes, bool, list[JournalEntry]]: ...
+
+@final
+class Problems:
+    KINDS: list[str]
+    def __new__(cls, has_tls: bool) -> Problems: ...
+    def add_rows(self, rows: list[str]) -> None: ...
+    def note_tasks(self, trouble: str) -> None: ...
+    def verdict(self, status: str, apart: list[str]) -> str: ...

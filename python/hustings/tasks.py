@@ -33,7 +33,15 @@ from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, MapOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
 from ._serialization import typed
-from ._serialization.names import WORKFLOW_MARK, find, is_one_line, named, reference_of, unwrap
+from ._serialization.names import (
+    INDEX_IN_CHUNK,
+    WORKFLOW_MARK,
+    find,
+    is_one_line,
+    named,
+    reference_of,
+    unwrap,
+)
 from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 
@@ -436,11 +444,25 @@ class ChunkCall:
         if inspect.iscoroutinefunction(fn):
             # All at once, on the runner's event loop.
             return _run_all(fn, calls)
-        return [fn(*args) for args in calls]
+        results = []
+        try:
+            for args in calls:
+                results.append(fn(*args))
+        except Exception as error:
+            vars(error)[INDEX_IN_CHUNK] = len(results)
+            raise
+        return results
 
 
 async def _run_all(fn: Callable[..., Any], calls: list[tuple[Any, ...]]) -> list[Any]:
-    return list(await asyncio.gather(*(fn(*args) for args in calls)))
+    async def run(index: int) -> Any:
+        try:
+            return await fn(*calls[index])
+        except Exception as error:
+            vars(error)[INDEX_IN_CHUNK] = index
+            raise
+
+    return list(await asyncio.gather(*map(run, range(len(calls)))))
 
 
 def chunked(inner: Task[..., R], chunksize: int) -> Task[..., list[R]]:

@@ -74,9 +74,16 @@ class InlineCluster(BaseCluster):
     def __init__(self, *, tasks: Sequence[str] = (), allow_pickle: bool = True) -> None:
         if not isinstance(allow_pickle, bool):
             raise TypeError(f"allow_pickle={allow_pickle!r}: give True or False")
+        functions = import_tasks(check_modules(tasks))
+        self._begin(functions, allow_pickle)
+        for reference in functions.values():
+            task = find(reference)
+            if task.pace is not None:
+                self.schedule(task, **vars(task.pace))
+
+    def _begin(self, functions: dict[str, str], allow_pickle: bool) -> None:
         self.name = f"inline-{id(self):x}"
         self._allow_pickle = allow_pickle
-        functions = import_tasks(check_modules(tasks))
         self._native = _core.InlineCluster(functions, allow_pickle)
         self._client = self._native.client()
         self._native.drive_by(self)
@@ -85,10 +92,6 @@ class InlineCluster(BaseCluster):
         self._values = Values()
         self._open = True
         self._entries = 0
-        for reference in functions.values():
-            task = find(reference)
-            if task.pace is not None:
-                self.schedule(task, **vars(task.pace))
 
     def advance(self, seconds: Duration) -> None:
         """Moves the clock; runs what is due on the way, each thing at its time.

@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::StableDigests.level();
+pub const LATEST_LEVEL: u32 = Feature::CallTimes.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -56,6 +56,10 @@ pub enum Feature {
     StableDigests,
     /// A task records the options that its call has set to zero.
     ExplicitFields,
+    /// The calls of a workflow have their times.
+    CallTimes,
+    /// A node logs the failures that the leader sends it.
+    LoggedFailures,
 }
 
 impl Feature {
@@ -76,6 +80,7 @@ impl Feature {
             Requeueing | FairEviction | CacheSlices => 12,
             LateInputs => 13,
             StableDigests | ExplicitFields => 14,
+            CallTimes | LoggedFailures => 15,
         }
     }
 

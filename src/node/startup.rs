@@ -50,6 +50,7 @@ use crate::services::relay::Relay;
 use crate::services::runner_socket::RunnerSocket;
 use crate::services::server::{self, Services};
 use crate::services::status::StatusService;
+use crate::services::summary::Summary;
 use crate::shutdown::Shutdown;
 use crate::spans::collector::Collector;
 use crate::spans::{self, SpanQueue};
@@ -345,6 +346,7 @@ fn services(
         injector: injector.clone(),
         runners: Arc::downgrade(&parts.pool),
         items: parts.pool.streams(),
+        summary: Summary::new(),
         streams: Arc::new(streams),
         forwarder: Forwarder {
             me: view.me.clone(),

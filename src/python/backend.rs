@@ -5,8 +5,8 @@ use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
 use hustings_core::proto::{
-    CacheEntry, ExplainResponse, ListCacheRequest, ScheduleInfo, SendSignalResponse, Signal,
-    StepsRequest, StepsResponse,
+    CacheEntry, DescribeRequest, DescribeResponse, ExplainResponse, ListCacheRequest, ScheduleInfo,
+    SendSignalResponse, Signal, StepsRequest, StepsResponse,
 };
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::Purpose;
@@ -39,6 +39,8 @@ pub(super) trait Backend: Send + Sync {
     }
     /// Explains the present state of a task.
     fn explain(&self, task: TaskId, timeout: Duration) -> PyResult<ExplainResponse>;
+    fn describe(&self, request: DescribeRequest, timeout: Duration) -> PyResult<DescribeResponse>;
+
     /// Cancels tasks and returns the cancelled ones.
     fn cancel(&self, tasks: Vec<TaskId>, kill: bool, timeout: Duration) -> PyResult<Vec<TaskId>>;
     fn cancel_future(&self, handle: &Handle, kill: bool, waits: bool) -> PyResult<()>;
@@ -63,6 +65,10 @@ pub(super) trait Backend: Send + Sync {
 pub(super) struct Connected(pub Native);
 
 impl Backend for Connected {
+    fn describe(&self, request: DescribeRequest, timeout: Duration) -> PyResult<DescribeResponse> {
+        self.0.ask(|client| async move { client.describe(request, timeout).await })
+    }
+
     fn explain(&self, task: TaskId, timeout: Duration) -> PyResult<ExplainResponse> {
         self.0.ask(|client| async move { client.explain(task, timeout).await })
     }

@@ -14,6 +14,7 @@ use super::parts::{self, Part};
 use super::records::{Dict, Json, explanation_dict, failed_dict, record_dicts, schedule_dict};
 use super::resolver::Job;
 use super::runtime::{self, Live, Resident, parse_seconds, process};
+use super::stored_task::StoredTask;
 use super::task_list::TaskList;
 use super::workflow;
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use hustings_core::Convert;
 use hustings_core::error::Error;
 use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::load::Position;
+use hustings_core::proto::DescribeRequest;
 use hustings_core::proto::{Blob, Input, RunSchedule};
 use hustings_core::proto::{CachedCall, ListCacheRequest};
 use hustings_core::state::command::Function;
@@ -31,7 +33,7 @@ use hustings_node::client::{
     self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
     words,
 };
-use hustings_node::dashboard::{Texts, answer_page};
+use hustings_node::dashboard::{Texts, answer_page, describe, description};
 use pyo3::IntoPyObjectExt;
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -433,7 +435,53 @@ impl Client {
         Buffer::writable(py, Some(blob), &content)
     }
 
-    /// Answers a question of the live view as its page does: `what` is `trouble` or `task`. Returns JSON.
+    /// The description of a task as JSON. With `pickles` it has the bytes of pickled results.
+    fn describe(
+        &self,
+        task_id: &[u8],
+        steps: u32,
+        pickles: bool,
+        timeout: Timeout,
+    ) -> PyResult<String> {
+        let (task, texts) =
+            (parse_id(task_id)?, if pickles { Texts::Pickles } else { Texts::Values });
+        if self.home.backend.is_inline() {
+            let request = DescribeRequest {
+                task_id: id_bytes(task.to_bytes()),
+                entries: steps,
+                ..Default::default()
+            };
+            let found = describe(&self.home.backend.describe(request, timeout.0)?, None, texts);
+            return Ok(found
+                .ok_or_else(|| raise(Error::TaskNotFound { task: task.to_string() }))?
+                .to_string());
+        }
+        let ask = |client: Native| async move {
+            description(&client, (task, steps), (texts, timeout.0)).await
+        };
+        Ok(self.home.client.ask(ask)?.to_string())
+    }
+
+    /// The stored call of a task with so many of its latest journal entries; `None` if its arguments are not kept.
+    fn stored(
+        &self,
+        task_id: Bytes,
+        entries: u32,
+        timeout: Timeout,
+    ) -> PyResult<Option<StoredTask>> {
+        let request =
+            DescribeRequest { task_id, entries, with_function: true, ..Default::default() };
+        Ok(StoredTask::new(self.home.clone(), self.home.backend.describe(request, timeout.0)?))
+    }
+
+    /// The id of the unfinished task that holds a key, or else of the last that has failed with it.
+    fn find(&self, key: String, timeout: Timeout) -> PyResult<Option<String>> {
+        let stored =
+            self.home.backend.describe(DescribeRequest { key, ..Default::default() }, timeout.0)?;
+        Ok(stored.info.and_then(|info| hustings_node::client::words::task_text(&info.task_id)))
+    }
+
+    /// Answers one of the `VIEW_QUESTIONS` as a page does. Returns JSON.
     #[pyo3(signature = (what, parameters, timeout=Timeout::s(5)))]
     fn answer_view(
         &self,

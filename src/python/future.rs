@@ -1,6 +1,7 @@
 //! The future of a task for Python: awaitable, with the methods of `concurrent.futures.Future`.
 
 use super::arguments::{Seconds, seconds};
+use super::client::Client;
 use super::client::Home;
 use super::errors::{self, raise};
 use super::outcome::{self, Decoded};
@@ -44,6 +45,12 @@ pub(super) struct Future {
     has_asked_progress: AtomicBool,
 }
 
+impl Drop for Future {
+    fn drop(&mut self) {
+        self.handle.note_dropped();
+    }
+}
+
 impl Future {
     pub(crate) fn new(handle: Arc<Handle>, home: Arc<Home>, key: Option<&str>) -> Self {
         let key = key.filter(|key| !key.is_empty()).map(Box::from);
@@ -52,7 +59,9 @@ impl Future {
     }
 
     pub(crate) fn by_id(handle: Arc<Handle>, home: Arc<Home>) -> Self {
-        Future { by_id: true, ..Future::new(handle, home, None) }
+        let mut future = Future::new(handle, home, None);
+        future.by_id = true;
+        future
     }
 
     pub(crate) fn handle(&self) -> &Handle {
@@ -319,6 +328,33 @@ impl Future {
     ) -> PyResult<Bound<'py, PyAny>> {
         let told = self.explain(py, timeout)?;
         py.import("hustings.history.tasks")?.getattr("build_explanation")?.call1((told,))
+    }
+
+    /// All that the cluster stores of the task; returns a `TaskDescription`.
+    #[pyo3(signature = (timeout=10.0, *, steps=200))]
+    fn describe<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = seconds)] timeout: f64,
+        steps: u32,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let arguments =
+            (Client::of(self.home()), self.known_id(), timeout, steps, self.home.allow_pickle);
+        py.import("hustings.insight.description")?.call_method1("describe", arguments)
+    }
+
+    /// Where the running task stands; returns a `TaskStack`.
+    #[pyo3(signature = (timeout=5.0))]
+    fn stack<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = seconds)] timeout: f64,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        if self.home.backend.is_inline() {
+            return Err(raise(Error::config("stack", "an inline cluster has no runners")));
+        }
+        py.import("hustings.insight.stack")?
+            .call_method1("take", (Client::of(self.home()), self.known_id(), timeout))
     }
 
     /// The history of the task: a list of `TaskEvent`.

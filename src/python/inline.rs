@@ -105,6 +105,14 @@ impl Backend for Inline {
         true
     }
 
+    fn describe(
+        &self,
+        request: pb::DescribeRequest,
+        _: Duration,
+    ) -> PyResult<pb::DescribeResponse> {
+        Ok(lock(&self.cluster).describe(&request))
+    }
+
     fn explain(&self, task: TaskId, _: Duration) -> PyResult<pb::ExplainResponse> {
         Ok(explanation_out(lock(&self.cluster).explain(task)))
     }

@@ -30,9 +30,9 @@ pub(super) type Answer = (&'static str, Vec<JournalEntry>, u8);
 /// A step, a sleep or a wait, as the cluster has it.
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct JournalEntry {
-    home: Arc<Home>,
-    task: TaskId,
-    entry: pb::StepResult,
+    pub(super) home: Arc<Home>,
+    pub(super) task: TaskId,
+    pub(super) entry: pb::StepResult,
 }
 
 impl JournalEntry {

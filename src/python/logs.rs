@@ -2,6 +2,7 @@
 //! GIL.
 
 use super::records::dict;
+use hustings_node::client::words::task_text;
 use hustings_node::log::lines::{LOGBOOK, Line, Page};
 use hustings_node::platform::lock;
 use pyo3::intern;
@@ -62,9 +63,16 @@ fn hand_over(py: Python<'_>, page: Page) -> PyResult<()> {
 
 /// `(level, logger, text, seconds since 1970, data about the attempt that wrote the line)`.
 fn row<'py>(py: Python<'py>, line: Line) -> PyResult<Bound<'py, PyAny>> {
-    let said_by = match line.said_by {
-        None => None,
-        Some(speaker) => Some(dict!(py, speaker => {
+    let said_by = match (line.said_by, line.failure) {
+        (None, None) => None,
+        (_, Some(failure)) => Some(dict!(py, failure => {
+            node: &failure.node_name,
+            task_id: task_text(&failure.task_id),
+            function: &failure.function_name,
+            attempt,
+            exception: (&failure.type_name, &failure.message, &failure.traceback),
+        })),
+        (Some(speaker), None) => Some(dict!(py, speaker => {
             node: &*speaker.node,
             task_id: speaker.task.to_string(),
             attempt, stream,

@@ -34,6 +34,8 @@ mod safe;
 mod scheduler_simulation;
 mod shared_runner;
 mod simulation;
+mod stacks;
+mod stored_task;
 mod stream;
 mod task_history;
 mod task_list;
@@ -64,7 +66,7 @@ mod _core {
         mentions,
         node::Node,
         outcome::set_codec_hooks,
-        page::{KeptRows, PageRequest, PageServer},
+        page::{KeptRows, PageRequest, PageServer, Problems},
         parts::Part,
         pauses::{FreedSlot, awaited_futures, call_paused, is_in_task, on_shared_wait},
         records::event_fields,
@@ -77,6 +79,7 @@ mod _core {
         shared_runner::{NodeLine, SharedRun, end_descendants},
         shutdown,
         simulation::{run_hours, run_simulation, run_sweep},
+        stored_task::StoredTask,
         stream::ItemReader,
         task_history::check_history,
         task_list::TaskList,
@@ -94,6 +97,7 @@ mod _core {
         module.add("OPTIMISED", hustings_node::OPTIMISED)?;
         super::runtime::watch_forks();
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;
+        module.add("VIEW_QUESTIONS", hustings_node::dashboard::QUESTIONS)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
         module.add("MAX_ACTION_BYTES", hustings_node::dashboard::MAX_ACTION_BYTES)?;
         let features = [

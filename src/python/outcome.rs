@@ -10,6 +10,7 @@ use hustings_core::task::Marks;
 use hustings_node::client::words::node_text;
 use hustings_node::client::{Refusal, Settled};
 use hustings_node::platform::lock;
+use hustings_node::runner::stack;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -73,6 +74,7 @@ pub(super) fn decode(
             let story = failed(py, outcome, *attempts, *node, allow_pickle)?;
             let said = String::from_utf8_lossy(output::last(output));
             story.set_item(intern!(py, "output"), said)?;
+            story.set_item(intern!(py, "stack"), stack::in_output(output::last(output)))?;
             story
         }
         Settled::Refused { refusal: Refusal::DuplicateKey, message, existing, .. } => {

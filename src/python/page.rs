@@ -1,10 +1,13 @@
 //! The server for the dashboard of a script's own cluster.
 
 use super::runtime::{Resident, parse_seconds, process};
+use hustings_node::dashboard;
 use hustings_node::dashboard::kept_rows;
 use hustings_node::dashboard::{Question, ScriptServer};
 use hustings_node::platform::lock;
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 
@@ -88,5 +91,37 @@ impl KeptRows {
     fn after(&self, position: Option<u64>) -> (u64, Vec<&Row>) {
         let old = self.0.old.iter().filter(|_| position.is_none());
         (self.0.end, old.chain(self.0.after(position.unwrap_or(0))).collect())
+    }
+}
+
+/// Finds what is wrong with a cluster. All texts are JSON.
+#[pyclass(module = "hustings._core")]
+pub(super) struct Problems(dashboard::Problems);
+
+fn parse(text: &str) -> PyResult<Value> {
+    serde_json::from_str(text).map_err(|error| PyValueError::new_err(error.to_string()))
+}
+
+#[pymethods]
+impl Problems {
+    #[classattr]
+    const KINDS: [&'static str; 10] = dashboard::Problems::KINDS;
+
+    #[new]
+    fn new(has_tls: bool) -> Self {
+        Problems(dashboard::Problems::new(has_tls))
+    }
+
+    fn add_rows(&mut self, rows: Vec<String>) -> PyResult<()> {
+        self.0.add_rows(rows.iter().map(|row| parse(row)).collect::<PyResult<Vec<_>>>()?);
+        Ok(())
+    }
+
+    fn note_tasks(&mut self, trouble: &str) -> PyResult<()> {
+        parse(trouble).map(|trouble| self.0.note_tasks(trouble))
+    }
+
+    fn verdict(&mut self, status: &str, apart: Vec<String>) -> PyResult<String> {
+        Ok(self.0.verdict(&parse(status)?, &apart).to_string())
     }
 }

@@ -40,6 +40,8 @@ pub(crate) fn run_runner(
         )
     })?;
     start_watchdog(&socket)?;
+    // Without it tasks run all the same, and their stacks are reported as unanswered.
+    drop(super::stacks::serve(py));
     super::pauses::begin_runner();
     // Without this memory, attempts come one by one.
     let batch = runners::own_output().and_then(RunnerEnd::new).ok();

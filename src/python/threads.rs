@@ -7,6 +7,7 @@ use super::runtime::{self, generation};
 use hustings_core::config::Config;
 use hustings_core::ids::FunctionHash;
 use hustings_core::messages::Progress;
+use hustings_core::proto::RunnerStack;
 use hustings_core::state::command::Function;
 use hustings_node::platform::lock;
 use hustings_node::runner::frame::{Kept, Source};
@@ -54,6 +55,7 @@ impl fmt::Debug for NodeThreads {
 impl Threads for NodeThreads {
     fn start(&self, seat: Arc<ThreadSlot>) -> Result<(), String> {
         let started = runtime::visit(|py| {
+            super::stacks::prepare(py)?;
             let shared = self.0.clone();
             let (work, generation) = (Mutex::default(), generation());
             let failed_to_load = AtomicBool::new(false);
@@ -65,6 +67,10 @@ impl Threads for NodeThreads {
             Some(started) => started.map_err(|error| error.to_string()),
             None => Err("the interpreter ends".to_owned()),
         }
+    }
+
+    fn stack(&self, thread: u64, is_sample: bool) -> Option<RunnerStack> {
+        super::stacks::take(thread, None, is_sample)
     }
 
     fn interrupt(&self, seat: &ThreadSlot, seq: u64, why: Interrupt) {

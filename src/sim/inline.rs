@@ -290,6 +290,14 @@ impl InlineCluster {
         explain(self.scheduler(), self.cluster.state(), self.cluster.now, task)
     }
 
+    pub fn describe(&self, request: &pb::DescribeRequest) -> pb::DescribeResponse {
+        hustings_node::driver::describe(
+            self.cluster.state(),
+            (self.scheduler(), self.cluster.now),
+            request,
+        )
+    }
+
     /// Time until the next timer of the leader.
     pub fn until_next(&self) -> Option<Duration> {
         self.scheduler().next_due().map(|due| due.since(self.cluster.now))

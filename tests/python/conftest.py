@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import logging
 import signal
 import sys
 from collections.abc import Iterator
@@ -33,6 +34,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.slow)
         begun.add(function)
 
+
+# The sum of repeated failures comes half a minute later, in the middle of another test.
+for name in ("hustings.tasks", "hustings.client"):
+    logging.getLogger(name).addFilter(lambda record: "more like it in" not in record.msg)
 
 WITH_SPARE_RUNNERS = {
     *("docs", "package", "runner", "simulation", "systems"),

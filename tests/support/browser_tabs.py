@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import time
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ from playwright import sync_api
 
 from harness import eventually
 from hustings import _core
+from hustings.insight.problems import Problems
 from rows import IDS, START_US, Rows
 from skips import program
 
@@ -112,6 +114,8 @@ class Tab:
 class Told(Tab):
     """The view in a tab without a node: it is told what a test makes up."""
 
+    trouble = None
+
     def __init__(self, browser: Any, width: int = 1280, scheme: str = "light") -> None:
         self.complaints = []
         context = browser.new_context(viewport={"width": width, "height": 900}, color_scheme=scheme)
@@ -145,6 +149,14 @@ class Told(Tab):
         """Tells the view everything at once; ``ended_s`` on the clock of ``rows`` is now."""
         late_us = round(time.time() * 1e6) - START_US - round(ended_s * 1e6)
         moved = [{**row, "at_us": row["at_us"] + late_us, "count": 1} for row in rows]
+        problems = Problems()
+        problems.add_rows(moved)
+        if self.trouble:
+            problems.note_tasks(json.dumps(self.trouble))
+        status = {
+            **status,
+            "verdict": problems.verdict(status, more.get("controls", {}).get("apart", ())),
+        }
         message = {"first": True, "missed": 0, "status": status, "rows": moved, **more}
         self.page.evaluate("(message) => window.heard.message(message)", message)
         self.page.wait_for_selector("[data-ready=yes]")

@@ -11,16 +11,21 @@ from typing import Any
 
 Row = tuple[int, str, str, float, "dict[str, Any] | None"]
 """Level, logger, text, seconds since 1970, and of what a task said ``node``, ``task_id``,
-``attempt`` and ``stream``."""
+``attempt`` and ``stream``. A failure has ``function`` and ``exception`` instead of ``stream``."""
 
 ENVIRONMENT = "HUSTINGS_LOG"
+_MAX_LEVELS = 64 << 10
+"""Characters of the levels in the environment of runners."""
 FORMAT = "%(asctime)s %(levelname)-7s %(name)s: %(message)s"
 
 _tasks = logging.getLogger("hustings.task")
 if _tasks.level == logging.NOTSET:
     # What a task prints is no remark of a library: no level of the root keeps it away.
-    _tasks.setLevel(logging.INFO)
+    _tasks.setLevel(logging.DEBUG)
 
+
+prints_failures = False
+"""True once this process runs a node by itself. A local cluster has futures that raise them."""
 
 listeners: list[Callable[[list[Row], int], None]] = []
 """They get the arguments of :func:`deliver` first."""
@@ -36,7 +41,9 @@ def deliver(rows: list[Row], dropped: int) -> None:
         listener(rows, dropped)
     for level, name, text, at_s, said_by in rows:
         logger = logging.getLogger(name)
-        if said_by is not None and not logger.hasHandlers():
+        if said_by is not None and "exception" in said_by:
+            _log_failure(logger, _record(logger, level, text, at_s, said_by))
+        elif said_by is not None and not logger.hasHandlers():
             _print(name, text, said_by)
         elif logger.isEnabledFor(level):
             logger.handle(_record(logger, level, text, at_s, said_by or {}))
@@ -44,6 +51,40 @@ def deliver(rows: list[Row], dropped: int) -> None:
         logging.getLogger("hustings.logs").warning(
             "%d lines were dropped: more was said than could be written down", dropped
         )
+
+
+def _log_failure(logger: logging.Logger, record: logging.LogRecord) -> None:
+    from .tracebacks import exception_for_log
+
+    if not logger.isEnabledFor(record.levelno):
+        return
+    type_name, message, text = vars(record).pop("exception")
+    error = exception_for_log(type_name, message, text)
+    record.exc_info, record.exc_text = (
+        (type(error), error, error.__traceback__),
+        text and f"    {text}",
+    )
+    # The record is handled also without handlers, since Sentry has none.
+    silent = logging.NullHandler()
+    if not (prints_failures or logger.hasHandlers()):
+        logger.addHandler(silent)
+    try:
+        logger.handle(record)
+    finally:
+        logger.removeHandler(silent)
+
+
+def levels_for_runners() -> str:
+    """Return the levels that the application has set, one logger in each line."""
+    loggers = [logging.root, *list(logging.root.manager.loggerDict.values())]
+    return "\n".join(
+        f"{x.level} {x.name}"
+        for x in loggers
+        if isinstance(x, logging.Logger)
+        and (x.level or x is logging.root)
+        and x.name.isprintable()
+        and x.name.partition(".")[0] != "hustings"
+    )[:_MAX_LEVELS]
 
 
 def _record(

@@ -10,8 +10,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .._base.imports import asyncio
+from .._base.tracebacks import add_note
 from .._core import CompletionQueue, Future
+from .._serialization.names import INDEX_IN_CHUNK
 from ..errors import ConfigError, QueueFullError
+from ..insight.arguments import Arguments, show_call
 from .bars import CallsBar
 from .room import RoomInTask, pause_for
 from .waiting import Deadline, arrivals_of, await_until, completions_of, mark_refusals_seen
@@ -23,6 +26,10 @@ R = TypeVar("R")
 
 MAX_CHUNK = 100_000
 """The largest ``chunksize``."""
+
+
+_NOTED_INPUT = 100
+"""Characters of each argument in the note of an error."""
 
 
 class Results(Generic[R]):
@@ -46,8 +53,11 @@ class Results(Generic[R]):
         chunked: bool = False,
         is_nested: bool = False,
         interrupt: Callable[[Iterable[Future[Any]]], None] | None = None,
+        read_input: Callable[[Future[Any]], Arguments] | None = None,
     ) -> None:
-        """``interrupt`` takes the place of ``cancel`` after Ctrl-C."""
+        """``interrupt`` takes the place of ``cancel`` after Ctrl-C. ``read_input`` gets the
+        arguments of a failed task from the cluster, so that a map need not keep its inputs."""
+        self._read_input, self._count = read_input, 0
         self._try_submit = submit
         self._room = RoomInTask() if is_nested else None
         self._calls = iter(calls)
@@ -57,8 +67,8 @@ class Results(Generic[R]):
         self._ordered = ordered
         self._chunked = chunked
         self._bar = CallsBar(progress, total=0 if buffersize is None else total)
-        self._pending: OrderedDict[Future[Any], None] = OrderedDict()
-        """The tasks whose results were not yielded yet."""
+        self._pending: OrderedDict[Future[Any], int] = OrderedDict()
+        """The tasks whose results were not yielded yet, each with the index of its first call."""
         self._iterator: Generator[R, None, None] | None = None
         self._stream: AsyncIterator[R] | None = None
         try:
@@ -134,8 +144,9 @@ class Results(Generic[R]):
 
     def _submit_now(self, call: tuple[Any, ...]) -> Future[Any]:
         future = self._try_submit(call)
-        self._pending[future] = None
-        self._bar.add(future, len(call[0]) if self._chunked else 1)
+        calls = len(call[0]) if self._chunked else 1
+        self._pending[future], self._count = self._count, self._count + calls
+        self._bar.add(future, calls)
         if self._room is not None:
             self._room.note(future)
         return future
@@ -148,7 +159,11 @@ class Results(Generic[R]):
                 while pending:
                     future = finished.next(deadline.left()) if finished else next(iter(pending))
                     assert future is not None  # the queue has every pending future
-                    result = future.result(deadline.left())
+                    try:
+                        result = future.result(deadline.left())
+                    except Exception as error:
+                        self._note_input(error, future, pending[future])
+                        raise
                     del pending[future], future
                     if self._ahead is not None:
                         self._refill(finished)
@@ -161,6 +176,21 @@ class Results(Generic[R]):
         except BaseException as error:
             self._abandon(error)
             raise
+
+    def _note_input(self, error: Exception, future: Future[Any], index: int) -> None:
+        """Say in the error of a task which call it was."""
+        if self._read_input is None or not future._is_done() or future.cancelled():
+            return
+        # Only an exception of the function knows its place in a chunk.
+        within = vars(error).pop(INDEX_IN_CHUNK, None)
+        which = "chunk from" if self._chunked and within is None else "call at"
+        note = f"map: the {which} index {index + (within or 0)} failed"
+        try:
+            args, _ = self._read_input(future)
+            shown = show_call((args if within is None else args[0][within], {}), _NOTED_INPUT)
+        except Exception as reason:
+            shown = f"<{reason}>"
+        add_note(error, f"{note}, as task {future._id}; its input: {shown}")
 
     def _refill(self, finished: CompletionQueue | None) -> None:
         for call in islice(self._calls, 1):
@@ -179,12 +209,17 @@ class Results(Generic[R]):
                         await await_until(future, self._deadline)
                     else:
                         future = await arrivals.next(self._deadline)
-                    del pending[future]
+                    index = pending.pop(future)
                     for call in islice(self._calls, 0 if self._ahead is None else 1):
                         fresh = await self._submit_async(call)
                         if arrivals is not None:
                             arrivals.add(fresh)
-                    result = future.result()
+                    try:
+                        result = future.result()
+                    except Exception as error:
+                        if self._read_input is not None:
+                            await asyncio.to_thread(self._note_input, error, future, index)
+                        raise
                     if self._chunked:
                         for one in result:
                             yield one

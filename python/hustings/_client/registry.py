@@ -8,7 +8,6 @@ import importlib
 import os
 import sys
 import threading
-import traceback
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
@@ -17,6 +16,7 @@ from types import ModuleType
 from typing import Any
 
 from .. import _core
+from .._inspect.modules import place_of
 from .._serialization.codec import encode_call
 from .._serialization.names import find
 from ..errors import ConfigError, HustingsWarning, NoQuorumError
@@ -69,7 +69,7 @@ def import_initializer(reference: str) -> Any:
     try:
         return find(reference if ":" in reference else ":".join(reference.rsplit(".", 1)))
     except Exception as error:
-        text = f"{type(error).__name__}: {error}; give MODULE:FUNCTION"
+        text = f"{type(error).__name__}: {error}{place_of(error) or '; give MODULE:FUNCTION'}"
         raise ConfigError(f"--initializer {reference}: {text}") from error
 
 
@@ -112,6 +112,12 @@ def register(node: _core.Node, name: str, source: str | bytes, task: Any = None)
         node.register(name, reference=source, own=own)
     else:
         node.register(name, pickled=source, own=own)
+
+
+def imported_tasks() -> dict[str, str]:
+    """Return name and reference of the tasks in all modules that this process has imported."""
+    modules = [x for x in list(sys.modules.values()) if type(x) is ModuleType and not _is_ours(x)]
+    return dict(pair for module in modules for pair in _tasks_in(module))
 
 
 def _tasks_behind(name: str) -> list[tuple[str, str]]:
@@ -162,15 +168,14 @@ def _import(name: str) -> ModuleType:
     except ImportError as error:
         is_missing = isinstance(error, ModuleNotFoundError) and error.name == name.split(".")[0]
         places = f"; it is looked for in {os.getcwd()} and in PYTHONPATH" if is_missing else ""
-        raise ConfigError(f"--tasks {name}: {error}{places}") from error
+        raise ConfigError(f"--tasks {name}: {error}{places or place_of(error)}") from error
     except NoQuorumError as error:
         raise ConfigError(
             f"--tasks {name}: it connects to a cluster while it is imported ({error}). A node may "
             "wait for itself then: connect in the program that submits"
         ) from error
     except Exception as error:
-        last = traceback.extract_tb(error.__traceback__)[-1]
-        text = f"{type(error).__name__}: {error} ({last.filename}, line {last.lineno})"
+        text = f"{type(error).__name__}: {error}{place_of(error)}"
         raise ConfigError(f"--tasks {name}: {text}") from error
     finally:
         _importing.reset(outer)

@@ -8,7 +8,7 @@ import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
-from typing import Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
@@ -24,6 +24,7 @@ from ..errors import (
 )
 from ..future import gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
+from ..insight import arguments
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import offload, parent
@@ -36,6 +37,9 @@ from .prepared import MAX_CACHED as MAX_CACHED, Prepared
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
 from .waiting import Deadline
+
+if TYPE_CHECKING:
+    from ..insight.description import TaskDescription
 
 R = TypeVar("R")
 
@@ -196,6 +200,13 @@ class BaseCluster:
             chunked=grouped,
             is_nested=self._is_nested and not is_recorded,
             interrupt=functools.partial(self._cancel_many, kill=self._is_local),
+            # A replay must see the same exception.
+            read_input=None if is_recorded else self._read_input,
+        )
+
+    def _read_input(self, future: _core.Future[Any]) -> arguments.Arguments:
+        return arguments.read(
+            self._client, self._id_bytes(future), 2.0, allow_pickle=self._allow_pickle
         )
 
     def put(self, value: R) -> Ref[R]:
@@ -395,6 +406,46 @@ class BaseCluster:
     def why(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> Explanation:
         """Explain the current state of a task that any client has submitted."""
         return build_explanation(self._explain(task))
+
+    def describe(
+        self,
+        task: _core.Future[Any] | uuid.UUID | str | bytes,
+        timeout: Duration = 10.0,
+        *,
+        steps: int = 200,
+    ) -> TaskDescription:
+        """Return all that the cluster stores of a task, with its latest ``steps``.
+
+        Raises:
+            TaskNotFoundError: The cluster does not hold the task.
+        """
+        from ..insight.description import describe
+
+        seconds = as_seconds("timeout", timeout)
+        return describe(self._client, self._id_bytes(task), seconds, steps, self._allow_pickle)
+
+    def find(self, key: str, timeout: Duration = 10.0) -> str:
+        """Return the id of the unfinished task with this key, or else of the last that has failed
+        with it: ``cluster.signal(cluster.find("order-17"), "paid")``.
+
+        Raises:
+            TaskNotFoundError: There is none. A task that has succeeded does not keep its key.
+        """
+        self._check_open()
+        if not isinstance(key, str):
+            raise TypeError(f"find: key={key!r}: give text")
+        check_key("key", key)
+        if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
+            return str(
+                workflow.once("find", "find", functools.partial(self.find, key, MAX_S), key=key)
+            )
+        if (found := self._client.find(key, as_seconds("timeout", timeout))) is None:
+            raise TaskNotFoundError(f"no unfinished or failed task has the key {key!r}")
+        return found
+
+    async def find_async(self, key: str, timeout: Duration = 10.0) -> str:
+        """Like :meth:`find`, but never blocks the event loop."""
+        return await self._request(functools.partial(self.find, key, timeout))
 
     def history(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> list[TaskEvent]:
         """Return the events of a task that any client has submitted."""

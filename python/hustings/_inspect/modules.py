@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import functools
+import importlib
 import os
 import struct
 import sys
 import time
+import traceback
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -36,6 +38,22 @@ def is_installed_path(file: str) -> bool:
     """Return True if the file lies among those of Python or of installed packages."""
     is_in_site = not {"site-packages", "dist-packages"}.isdisjoint(file.split("/"))
     return is_in_site or file.startswith(_installed_folders())
+
+
+def place_of(error: BaseException) -> str:
+    """Return `` (FILE, line N)`` for the last line of the user in a traceback, if there is one."""
+    package = os.path.dirname(os.path.dirname(__file__)) + os.sep
+    frames = traceback.extract_tb(error.__traceback__)
+    places = [
+        (x.filename, x.lineno)
+        for x in frames
+        if not x.filename.startswith(("<", package, importlib.__file__))
+    ]
+    if isinstance(error, SyntaxError) and error.filename:
+        places.append((error.filename, error.lineno))
+    # An application may be installed itself.
+    places = [x for x in places if not is_installed_path(x[0])] or places
+    return " ({}, line {})".format(*places[-1]) if places else ""
 
 
 def is_installed(module: ModuleType) -> bool:

@@ -33,6 +33,7 @@ def prepare_process(run: Path) -> None:
             relay.append(run, "warnings", [[text]])
 
     logs.listeners.append(pass_on)
+    logs.prints_failures = True
 
 
 def make_node(options: Mapping[str, Any], name: str, **own: Any) -> Node:

@@ -3,13 +3,15 @@ driven over stdin.
 
 One JSON line in (options), one out on FD (``address``, ``id``, ``pid``, or ``error``), a second
 one in (whom to found
-or join). After that stdin is a tether: when the parent goes away, however it does, this process
+or join). Then failed tasks go out on FD, and
+stdin is a tether: when the parent goes away, however it does, this process
 goes too.
 """
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import os
 import pickle
@@ -32,6 +34,7 @@ def main() -> int:
         return 3
     sys.path[:] = [str(p) for p in options.pop("sys_path", sys.path)]
     from .. import _core
+    from .._base import logs
     from .._platform.signals import SignalWaiter
     from ..errors import HustingsError
     from .node_spec import bind_local_node
@@ -54,6 +57,7 @@ def main() -> int:
     if entry is None:
         node.abort()
         return 3
+    logs.listeners.append(_pass_on_failures)
     _hold_tether(node)
     signal.signal(signal.SIGUSR1, lambda *_: _end_with_runners(node))
     node.enter(
@@ -79,11 +83,20 @@ def _read_line() -> dict[str, Any] | None:
     return value if isinstance(value, dict) else None
 
 
-def _answer(value: dict[str, Any]) -> None:
+def _pass_on_failures(rows: list[Any], _dropped: int) -> None:
+    """The application's handlers are in the script."""
+    failures = [row for row in rows if "exception" in (row[4] or ())]
+    if failures:
+        rows[:] = [row for row in rows if "exception" not in (row[4] or ())]
+        with contextlib.suppress(OSError):  # the script has ended
+            _answer(failures)
+
+
+def _answer(value: object) -> None:
     # Not on stdout: that belongs to what tasks print.
     descriptor = int(sys.argv[1])
     os.set_inheritable(descriptor, False)
-    with open(descriptor, "w", encoding="utf-8") as out:
+    with open(descriptor, "w", encoding="utf-8", closefd=False) as out:
         out.write(json.dumps(value) + "\n")
 
 

@@ -25,7 +25,8 @@ class NodeSpec:
     It stands at the origin unless ``position`` says otherwise. Without ``runner_argv`` it runs
     no tasks. ``metrics`` and ``http`` are addresses for Prometheus and for the live page, each
     with whether it may be other than loopback. ``http_failures``: the page tells the texts of
-    failed tasks in any case; ``http_start``: the command that it shows for nodes that are gone.
+    failed tasks in any case; ``http_values``: their arguments, results and signals too;
+    ``http_start``: the command that it shows for nodes that are gone.
     """
 
     name: str
@@ -49,6 +50,7 @@ class NodeSpec:
     http: tuple[str, bool] | None = None
     http_tls: str | os.PathLike[str] | None = None
     http_failures: bool = False
+    http_values: bool = False
     http_start: str | None = None
     tls: str | os.PathLike[str] | None = None
     enrolment: tuple[str, str | os.PathLike[str]] | None = None

@@ -16,6 +16,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from typing import Any
 
 from .. import _core, errors
+from .._base import logs, relay
 from .._platform import processes
 from ..errors import (
     ConfigError,
@@ -291,6 +292,13 @@ class InProcessNode(LocalNode):
         self._node.resume()
 
 
+def _log_failures(descriptor: int) -> None:
+    """Log the failed tasks that a node's process passes on, until that ends."""
+    with open(descriptor, "rb") as lines:
+        for line in lines:
+            logs.deliver(relay.parse(line), 0)
+
+
 class ProcessNode(LocalNode):
     """A node in a child process, which exits when this process does."""
 
@@ -330,8 +338,12 @@ class ProcessNode(LocalNode):
         """Waits for its address."""
         try:
             answer = self._hear(START_TIMEOUT_S)
-        finally:
+        except BaseException:
             os.close(self._answers)
+            raise
+        threading.Thread(
+            None, _log_failures, "hustings-failures", (self._answers,), daemon=True
+        ).start()
         error = answer.get("error")
         if error is not None:
             self.kill()

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from .._base.logs import levels_for_runners
 from .._client.registry import search_folder
 from .._platform import require_processes
 from .._platform.files import TemporaryPath
@@ -70,6 +71,7 @@ def runner_env(
         "HUSTINGS_SYS_PATH": os.pathsep.join(python_path()),
         "HUSTINGS_TASKS": ",".join(tasks),
         "HUSTINGS_GPUS": gpus,
+        "HUSTINGS_LOG_LEVELS": levels_for_runners(),
         "HUSTINGS_INITIALIZER": initializer,
         **package_env(),
     }

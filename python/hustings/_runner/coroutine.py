@@ -76,6 +76,14 @@ def interrupt(thread: int | None = None, seq: int = 0) -> bool:
     return True
 
 
+def tasks_in(thread: int) -> list[asyncio.Task[Any]]:
+    """Return the task that :func:`run` runs in a thread, and the others of its loop."""
+    if (found := _running.get(thread)) is None:
+        return []
+    _, loop, task = found
+    return [task, *sorted(asyncio.all_tasks(loop) - {task}, key=lambda x: x in scope.lasting)]
+
+
 def close() -> None:
     """Closes the loop of this thread, if it has one, and cancels its coroutines."""
     loop, _here.loop = _here.loop, None

@@ -56,8 +56,8 @@ def _set_up_logging() -> None:
 
 
 def begin() -> None:
-    """Called once by a runner, before any task: prints go out line by line, records of ``INFO`` and
-    above go to the node, and a crash says where it was."""
+    """Called once by a runner, before any task: prints go out line by line, records go to the
+    node by the levels of its application, and a crash says where it was."""
     global _descriptor
     _descriptor = os.dup(2)
     if isinstance(sys.stdout, io.TextIOWrapper):
@@ -67,7 +67,12 @@ def begin() -> None:
         faulthandler.enable(c_stack=False)
     else:
         faulthandler.enable()
-    logging.getLogger().setLevel(logging.INFO)
+    for line in os.environ.pop("HUSTINGS_LOG_LEVELS", "").splitlines():
+        level, _, name = line.partition(" ")
+        if name:
+            logging.getLogger(name).setLevel(int(level))
+    # The output of a task has its INFO records also where the application has set up nothing.
+    logging.root.setLevel(min(logging.root.level, logging.INFO))
     _set_up_logging()
 
 

@@ -15,7 +15,7 @@ import sys
 from .. import _core
 from .._platform import signals
 from . import alarm, coroutine, gpus, loading, messages, preemption, process
-from .interpreter import imports, process_state, thread_starts
+from .interpreter import breakpoints, imports, process_state, thread_starts
 
 
 def main() -> None:
@@ -25,6 +25,7 @@ def main() -> None:
     gpus.begin()
     thread_starts.install()
     imports.install()
+    breakpoints.install()
     loading.initializer = os.environ.pop("HUSTINGS_INITIALIZER", "")
     atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
     extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))

@@ -14,6 +14,7 @@ from typing import Any
 
 from .. import _core
 from .._base.pinning import pin_module
+from .._base.tracebacks import with_source
 from .._platform import HAS_PROCESSES
 from .._platform.references import explain_foreign_path, mentions_os
 from ..errors import (
@@ -301,7 +302,10 @@ def rebuild(failure: dict[str, Any]) -> BaseException:
     error = _rebuild(failure)
     if note_failure is not None and "task_id" in failure:
         note_failure(failure["task_id"], error)
-    last = str(failure.get("output") or "").rstrip().splitlines()[-NOTED_LINES:]
+    output, stack = str(failure.get("output") or ""), str(failure.get("stack") or "")
+    if stack and error.__cause__ is None:
+        error.__cause__, output = RemoteTraceback(with_source(stack)), output.removesuffix(stack)
+    last = output.rstrip().splitlines()[-NOTED_LINES:]
     if last and hasattr(error, "add_note"):  # Python 3.11
         error.add_note("\n".join(["the task said last:", *(f"  {line[:200]}" for line in last)]))
     return error
@@ -325,7 +329,7 @@ def _rebuild(failure: dict[str, Any]) -> BaseException:
 
 def _rebuild_raised(failure: dict[str, Any], message: str) -> BaseException:
     type_name = str(failure.get("type_name") or "Exception")
-    text = str(failure.get("traceback") or "")
+    text = with_source(str(failure.get("traceback") or ""))
     raised: BaseException | None = None
     body = bytes(failure.get("pickled") or b"")
     if body:

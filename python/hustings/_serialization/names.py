@@ -167,3 +167,6 @@ _sentinels: dict[int, tuple[object, tuple[str, str] | None]] = {}
 
 
 pin_module(__name__, "hustings.names")
+
+INDEX_IN_CHUNK = "_hustings_index"
+"""The attribute with which an exception leaves a chunk."""

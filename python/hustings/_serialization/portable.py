@@ -157,7 +157,10 @@ class MainModule:
 
                 warn_of_erased_files(imported.tree, script.file)
         except BaseException as error:
-            self.problem = f"importing {script.file} raised {type(error).__name__}: {error}"
+            from .._inspect.modules import place_of
+
+            raised = f"{type(error).__name__}: {error}{place_of(error)}"
+            self.problem = f"importing {script.file} raised {raised}"
             vars(self.module).clear()
             vars(self.module).update(vars(_new_module(script)))
         finally:

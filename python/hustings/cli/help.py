@@ -70,7 +70,11 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         "cancel": ["cancel tasks", f"cancel {_ID} --kill", "cancel --name app.square"],
         "pause": ["start no task of a function until it is resumed", "pause app.square"],
         "resume": ["start the tasks of a paused function again", "resume app.square"],
-        "signal": ["send a value to a task that waits for it", f"signal {_ID} approved true"],
+        "signal": [
+            "send a value to a task that waits for it",
+            f"signal {_ID} approved true",
+            "signal --key order-17 paid",
+        ],
         "cache": [
             "the stored results of cached calls: list, clear",
             "cache",
@@ -82,9 +86,24 @@ GROUPS: dict[str, dict[str, list[str]]] = {
             "schedules pause app.report",
         ],
     },
+    "Look inside a task": {
+        "show": [
+            "its arguments, options, attempts, output, children and steps",
+            f"show {_ID[-6:]}",
+            "show --key order-17 --json",
+        ],
+        "stack": [
+            "where a running task stands, with its memory and processor time",
+            f"stack {_ID[-6:]}",
+        ],
+        "profile": [
+            "the lines where the time of a running task goes",
+            f"profile {_ID[-6:]} --seconds 5",
+        ],
+    },
     "Watch a cluster": {
         "status": [
-            "who leads, who is there, what is done",
+            "what is wrong, who leads, who is there, what is done",
             "status",
             "status --connect 10.0.0.1:7400 --tls tls/admin",
         ],
@@ -154,7 +173,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
 }
 """Every command by its group, with its summary and then its examples. A test checks that each
 example is valid."""
-MODULES = ("nodes", "tasks", "watching", "operating", "learning", "settings")
+MODULES = ("nodes", "tasks", "inspecting", "watching", "operating", "learning", "settings")
 """The module of each group, in ``commands/``."""
 
 FIRST_STEPS = ["up 3 --tasks app", "submit app.square 12", "status", "down"]

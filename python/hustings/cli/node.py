@@ -15,6 +15,7 @@ import warnings
 from pathlib import Path
 
 from .. import _core, certs, loads
+from .._base import logs
 from .._base.text_file import read_text
 from .._client.registry import import_initializer
 from .._platform.signals import CUT_SHORT, SignalWaiter
@@ -80,6 +81,7 @@ def _serve(
     resumed = node.founded
     _warn_of_memory(arguments)
     node.notify_failure(waiter.descriptor)
+    logs.prints_failures = True
     node.enter()
     if arguments.json:
         print(json.dumps(_ready(node)), flush=True)
@@ -167,6 +169,7 @@ def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None)
         http_open=arguments.http_open,
         http_tls=arguments.http_tls,
         http_failures=arguments.http_failures,
+        http_values=arguments.http_values,
         http_start=arguments.http_start,
         otlp=arguments.otlp,
         tls=tls,

@@ -17,8 +17,9 @@ from ..cluster import Cluster
 from ..cluster.deployment import LaunchedDeployment
 from ..config import Config
 from ..errors import ConfigError, HustingsError
-from ..history.missing import describe_clusters, lack_of_voters
+from ..history.missing import describe_clusters
 from ..history.ordering import natural_order
+from ..insight.problems import Problems, sentence
 from . import terminal
 
 _POLL_S = 0.1
@@ -34,10 +35,14 @@ class Need(NamedTuple):
 
 def find_need(cluster: Cluster, status: Mapping[str, Any], tls: str | None) -> Need:
     """Ask all voters why nobody leads. ``tls`` is the folder that the user has named."""
+    problems = Problems()
+    problems.add_rows(cluster.events)
+    found = (x for x in problems.verdict(status)["problems"] if x["kind"] == "no_majority")
+    lack = next((sentence(x).rstrip(".") for x in found if isinstance(x["remedy"], list)), "")
     try:
         survey = cluster._client.survey()
     except HustingsError:  # nodes of an earlier release do not tell their logs
-        return Need(lack_of_voters(status, cluster.events))
+        return Need(lack)
     if survey["diagnosis"] == "force":
         text = (
             f"{_lack_of_logs(survey)}. This continues from the log of {_survivor(survey)['name']}; "
@@ -45,7 +50,7 @@ def find_need(cluster: Cluster, status: Mapping[str, Any], tls: str | None) -> N
         )
         return Need(text, _force_command(cluster, survey, tls))
     if survey["diagnosis"] == "waiting" and not _without_log(survey, status):
-        return Need(lack_of_voters(status, cluster.events) or _explain(survey))
+        return Need(lack or _explain(survey))
     return Need("" if survey["diagnosis"] == "led" else _explain(survey))
 
 

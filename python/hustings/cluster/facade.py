@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import importlib
 import itertools
 import math
 import os
@@ -751,6 +752,29 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._client.await_answers(timeout)
         done = selection.cancel_selected(self._client, only, kill, timeout)
         return [task for task, is_cancelled in done.items() if is_cancelled]
+
+    def debug(
+        self,
+        task: _core.Future[Any] | uuid.UUID | str | bytes,
+        fn: Callable[..., Any] | None = None,
+    ) -> Any:
+        """Run the call of a failed task in this process and thread, for ``pdb`` and ``%debug``.
+        Return its result, or raise its exception. Of a workflow, only the failed step runs.
+
+        Its children run inline, so the cluster does not change. The call's own side effects happen.
+
+        Args:
+            task: The failed task.
+            fn: The function to call. By default the one that was sent with the task, or the task of
+                that name in this process.
+
+        Raises:
+            ConfigError: The task has not failed, or its arguments, steps or function are missing.
+            CodecRefusedError: The call is pickled, and this client does not allow that.
+        """
+        self._check_open()
+        # That module needs the runner, which imports this one.
+        return importlib.import_module("hustings.insight.debugging").debug(self, task, fn)
 
     def pause_function(self, name: str, timeout: Duration = 10.0) -> None:
         """Start no task of the function with this full name until :meth:`resume_function`.

@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._base.tracebacks import with_source
 from .._serialization import typed
 from ..errors import CodecRefusedError, HustingsError
 from ..options import task_id_bytes
@@ -201,6 +202,7 @@ def _alike(error: str) -> str:
 
 def build_failed(client: _core.Client, row: Mapping[str, Any]) -> FailedTask:
     """The task in what the native client was told."""
+    row = {**row, "traceback": with_source(row["traceback"])}
     task = FailedTask(**{name: row[name] for name in row if name not in ("type", "blobs")})
     if row["blobs"]:
         identity = task_id_bytes(task.task_id)

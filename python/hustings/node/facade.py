@@ -16,6 +16,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .. import _core, certs
+from .._base import logs
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._client import current
@@ -186,7 +187,8 @@ class Node(FixedIdle):
     reads ``/metrics``, and a browser sees the cluster live. Both are for reading only, plain text,
     and on loopback, unless ``metrics_open`` or ``http_open`` says that other machines may read
     along. The page shows what failed tasks said only where every local program can ask the node for
-    it anyhow, or with ``http_failures``. ``http_start`` is the command that it shows for nodes that
+    it anyhow, or with ``http_failures``; arguments, results and signals only with ``http_values``.
+    ``http_start`` is the command that it shows for nodes that
     are gone, such as ``"ssh {host} sudo systemctl start hustings@{name}"``.
 
     ``otlp``, ``"http://127.0.0.1:4317"`` for instance: the OpenTelemetry collector that is sent the
@@ -233,6 +235,7 @@ class Node(FixedIdle):
         http_open: bool = False,
         http_tls: str | os.PathLike[str] | None = None,
         http_failures: bool = False,
+        http_values: bool = False,
         http_start: str | None = None,
         otlp: str | None = None,
         tls: str | os.PathLike[str] | None = None,
@@ -280,6 +283,7 @@ class Node(FixedIdle):
             http=check_endpoint("http", http, http_open),
             http_tls=None if http_tls is None else certs.check_folder(http_tls, "http_tls"),
             http_failures=bool(http_failures),
+            http_values=bool(http_values),
             http_start=http_start,
             tls=tls,
             enrolment=_check_admission(admit, ca),
@@ -431,6 +435,7 @@ class Node(FixedIdle):
         for its cluster, and another call waits again.
         """
         self._single.may_defer = not wait
+        logs.prints_failures = True
         self._begin()
         if wait:
             with self._ending_if_refused():
@@ -442,6 +447,7 @@ class Node(FixedIdle):
 
     async def start_async(self, timeout: float = 30.0) -> Node:
         """:meth:`start` for a coroutine: the event loop goes on meanwhile."""
+        logs.prints_failures = True
         self._begin()
         with self._ending_if_refused(), self._advice():
             await self._node.wait_ready_async(timeout)
@@ -647,6 +653,7 @@ class Node(FixedIdle):
         SIGTERM is only heard in the main thread, and if the script has no handler for it. Raises
         :attr:`failure` if the node ends by itself.
         """
+        logs.prints_failures = True
         gone = threading.Event()
         is_main = threading.current_thread() is threading.main_thread()
         hears = is_main and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL

@@ -123,7 +123,7 @@ impl FailingNodes {
         self.last.insert((function.hash, node), now);
         // Attempts that failed at the same time count once.
         if !self.cannot_load(function, node) {
-            self.ban(now, (function, node), false, &format!("{}: {}", why.type_name, why.message));
+            self.ban(now, (function, node), false, &why.with_place());
         }
     }
 

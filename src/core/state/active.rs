@@ -45,7 +45,7 @@ pub struct Activity {
     /// The last attempt that reported. Distinguishes a repeated report from a late one.
     pub(super) reported: FencingToken,
     /// The last lines that all attempts printed and logged: see [`super::output`].
-    pub(super) output: Bytes,
+    pub output: Bytes,
     /// Failures that named the time of the next attempt. They do not lengthen the backoff.
     pub(super) polls: u32,
     /// True from the end of an attempt that waits for its journal until the next one is assigned.

@@ -100,8 +100,8 @@ impl ClusterState {
         self.rules.as_ref()
     }
 
-    #[cfg(test)]
-    pub(crate) fn holder_of(&self, key: &str) -> Option<TaskId> {
+    /// The unfinished task that holds a key.
+    pub fn holder_of(&self, key: &str) -> Option<TaskId> {
         self.keys.get(key).copied()
     }
 

@@ -5,6 +5,7 @@ use super::ClusterState;
 use super::retention::End;
 use crate::ids::TaskId;
 use crate::task::TaskSpec;
+use std::collections::BTreeSet;
 
 impl ClusterState {
     /// The parent of an unfinished task, or the ancestor that has taken its place.
@@ -80,6 +81,12 @@ impl ClusterState {
         let may_go_on = self.live.contains_key(&latest) || self.end_of(latest) == Some(End::Failed);
         self.outcome(parent.task).is_some_and(|parent| parent.outcome.is_cut_short())
             || (self.has_journals() && parent.key.is_some() && !may_go_on)
+    }
+
+    /// The unfinished children of a task, and the others that its journal has.
+    pub fn known_children(&self, journal: TaskId) -> BTreeSet<TaskId> {
+        let recorded = self.journals.get(journal).into_iter().flat_map(|it| it.child_tasks());
+        self.children_of(journal).chain(recorded).collect()
     }
 
     /// The unfinished tasks that a task has submitted or joined.

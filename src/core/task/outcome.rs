@@ -47,6 +47,19 @@ impl Failure {
         Failure { type_name, message, traceback, pickled: Bytes::new(), retry: Retry::Never }
     }
 
+    /// Class and message, with the last place of the traceback that is in no library.
+    pub fn with_place(&self) -> String {
+        let places = self
+            .traceback
+            .lines()
+            .filter_map(|line| line.strip_prefix("  File \"")?.split_once('"'));
+        let error = format!("{}: {}", self.type_name, self.message);
+        match places.rev().find(|(file, _)| !is_library_file(file)) {
+            Some((file, line)) => format!("{error} ({file}{line})"),
+            None => error,
+        }
+    }
+
     /// Class and first line of the message, truncated.
     pub(crate) fn in_short(&self) -> String {
         const LONGEST: usize = 200;
@@ -56,6 +69,13 @@ impl Failure {
         let line: String = line.chars().take(LONGEST).collect();
         if line.is_empty() { class.to_owned() } else { format!("{class}: {line}{cut}") }
     }
+}
+
+/// True for the usual paths of Python's own and installed modules. It only chooses the line that people see first.
+pub fn is_library_file(file: &str) -> bool {
+    ["<frozen ", "/lib/python3", "/lib64/python3", "\\Lib\\", "/hustings/_"]
+        .iter()
+        .any(|part| file.contains(part))
 }
 
 /// The final outcome of a task. It never changes.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The same below feature level 3.
 const FEW_PARTS: usize = 256;
-pub(crate) const DEFAULT_PRIORITY: u8 = 5;
+pub const DEFAULT_PRIORITY: u8 = 5;
 
 /// A task as its client submitted it.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -51,7 +51,7 @@ impl Shared {
     /// Performs the pending effects. Handles settle after the lock is released, since their callbacks may submit.
     pub(super) fn perform(self: &Arc<Self>, mut state: MutexGuard<'_, State>) -> Option<Control> {
         let State { session, flushes, waiting } = &mut *state;
-        let (mut settlements, mut control) = (Vec::new(), None);
+        let (mut settlements, mut refused, mut control) = (Vec::new(), Vec::new(), None);
         while let Some(effect) = session.poll_output() {
             match effect {
                 Effect::Accept { future, joined } => future.accept(joined),
@@ -63,6 +63,7 @@ impl Shared {
                 Effect::Settle(handle, settled) => settlements.push((handle, settled)),
                 Effect::Refuse(handle, settled) => {
                     flushes.refuse(handle.clone());
+                    refused.push(handle.clone());
                     settlements.push((handle, settled));
                 }
                 // A cluster in this process has no transfers.
@@ -83,6 +84,7 @@ impl Shared {
         for (handle, settled) in settlements {
             handle.settle(settled);
         }
+        refused.iter().for_each(|handle| handle.note_refused());
         control
     }
 

@@ -3,7 +3,7 @@
 use super::Client;
 use super::handle::Handle;
 use crate::platform::lock;
-use hustings_core::client::{Event, Settled, stopped};
+use hustings_core::client::{Event, stopped};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use std::collections::VecDeque;
@@ -141,11 +141,7 @@ impl Client {
             parts.push(format!("{count} tasks are not accepted after {timeout:?}: {ids}{why}"));
         }
         if let Some(first) = refused.first() {
-            let why = match first.settled() {
-                Some(Settled::Refused { message, .. }) => message.clone(),
-                Some(Settled::Failed(error)) => error.to_string(),
-                _ => String::new(),
-            };
+            let why = first.refusal();
             let (count, ids) =
                 (refused.len() + more, shown(refused.iter().map(|handle| handle.id())));
             parts.push(format!("{count} tasks were refused: {ids}; the first one: {why}"));

@@ -3,6 +3,7 @@
 use super::Attachments;
 use super::completion::Slot;
 use super::dropped::DropReport;
+use crate::log::lines::{LOGBOOK, Line, level, one_line};
 use crate::platform::lock;
 use hustings_core::client::{Future, Settled};
 use hustings_core::error::{Error, Result};
@@ -12,6 +13,7 @@ use hustings_core::state::command::Outcome;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum number of callbacks and queues on one handle.
 pub(crate) const MAX_WATCHERS: usize = 100_000;
@@ -67,6 +69,10 @@ impl Phase {
 const TOLD: u8 = 1;
 /// Flag: the script has read the value or the error.
 const READ: u8 = 2;
+/// Flag: the script has dropped its future.
+const DROPPED: u8 = 4;
+/// Flag: the task was refused, and the handle is settled.
+const REFUSED: u8 = 8;
 
 /// Notified when a handle settles.
 enum Watcher {
@@ -104,7 +110,7 @@ pub struct Handle {
     own: bool,
     joined: OnceLock<TaskId>,
     accepted: AtomicU8,
-    /// What the script knows of the outcome: the flags `TOLD` and `READ`.
+    /// What the script knows of the outcome: the flags above.
     known: AtomicU8,
     settled: OnceLock<Settled>,
     /// See [`Future::is_awaited`].
@@ -196,7 +202,37 @@ impl Handle {
 
     /// True if the script knows how the task ended.
     pub(super) fn is_known(&self) -> bool {
-        self.known.load(Ordering::Acquire) != 0
+        self.known.load(Ordering::Acquire) & (TOLD | READ) != 0
+    }
+
+    /// The script has dropped its future.
+    pub fn note_dropped(&self) {
+        self.log_unseen_refusal(DROPPED);
+    }
+
+    pub(super) fn note_refused(&self) {
+        self.log_unseen_refusal(REFUSED);
+    }
+
+    /// Whichever of the two flags comes second logs, unless the script has seen the refusal.
+    fn log_unseen_refusal(&self, flag: u8) {
+        if self.known.fetch_or(flag, Ordering::AcqRel) ^ flag == DROPPED | REFUSED {
+            let (task, why) = (self.id, self.refusal());
+            // Refusals that differ only in their numbers are summed up.
+            let kind: Vec<u8> = why.bytes().filter(|byte| !byte.is_ascii_hexdigit()).collect();
+            let text =
+                one_line(format!("task {task} was refused, and its future was not read: {why}"));
+            LOGBOOK.write_warning(xxh3_64(&kind), Line::new(level::ERROR, "hustings.client", text));
+        }
+    }
+
+    /// Why the task was refused; empty if it was not.
+    pub(super) fn refusal(&self) -> String {
+        match self.settled() {
+            Some(Settled::Refused { message, .. }) => message.clone(),
+            Some(Settled::Failed(error)) => error.to_string(),
+            _ => String::new(),
+        }
     }
 
     /// The last progress that the task reported.

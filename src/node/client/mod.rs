@@ -13,6 +13,7 @@ mod flush;
 mod found;
 mod handle;
 mod identity;
+mod inspection;
 mod journal;
 mod journal_socket;
 pub mod json;

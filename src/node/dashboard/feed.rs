@@ -5,6 +5,7 @@
 //!   client (follows the leader, watches all nodes) ──▶ last status and records ──▶ viewers, each at its own pace
 //! ```
 
+use super::Problems;
 use super::kept_rows::KeptRows;
 use super::trouble::{Texts, detail};
 use crate::client::json;
@@ -48,6 +49,7 @@ pub(crate) struct Feed {
     /// The folder with the certificate.
     tls: Option<PathBuf>,
     texts: Texts,
+    pub(super) problems: Mutex<Problems>,
     /// Text and numbers are valid even after a panic.
     kept: Mutex<Kept>,
     /// Notified when there is news.
@@ -73,6 +75,7 @@ impl Feed {
     pub(crate) fn start(address: String, tls: Option<PathBuf>, texts: Texts) -> Arc<Self> {
         let feed = Arc::new(Feed {
             address,
+            problems: Mutex::new(Problems::new(tls.is_some())),
             tls,
             texts,
             kept: Mutex::new(Kept { status: "null".into(), ..Kept::default() }),
@@ -148,6 +151,7 @@ impl Feed {
 
     /// Publishes what `client` receives, until there were no viewers for a while.
     async fn follow(&self, client: Arc<Client>) {
+        *lock(&self.problems) = Problems::new(self.tls.is_some());
         lock(&self.kept).client = Some(client.clone());
         self.rung.notify_waiters();
         let statuses = async {
@@ -155,7 +159,9 @@ impl Feed {
                 match client.status(None, STATUS_TTL).await {
                     Ok(mut status) => {
                         super::trouble::hide_keys(&mut status, self.texts);
-                        self.tell(json::status(&status));
+                        let mut status = json::status(&status);
+                        status["verdict"] = lock(&self.problems).verdict(&status, &[]);
+                        self.tell(status);
                     }
                     Err(error) => self.tell(json!({ "error": error.to_string() })),
                 }
@@ -168,6 +174,8 @@ impl Feed {
                 let (next, rows) = client.records(after, READ);
                 after = next;
                 let full = rows.len() == READ;
+                let marks = rows.iter().filter(|row| Problems::KINDS.contains(&row.kind.as_str()));
+                lock(&self.problems).add_rows(marks.map(|row| json::record(row, 1)));
                 self.add(&rows);
                 unwatched = if self.is_wanted() { 0 } else { unwatched + 1 };
                 if !full {

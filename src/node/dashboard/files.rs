@@ -6,6 +6,8 @@ use super::answer::{self, Answer};
 /// `view.js` comes last, because it begins to draw.
 pub const MODULE: &str = concat!(
     include_str!("page/trouble.js"),
+    include_str!("page/task.js"),
+    include_str!("page/work.js"),
     include_str!("page/classroom.js"),
     include_str!("page/view.js")
 );
@@ -13,6 +15,7 @@ pub const MODULE: &str = concat!(
 pub const STYLE: &str = concat!(
     include_str!("page/view.css"),
     include_str!("page/trouble.css"),
+    include_str!("page/work.css"),
     include_str!("page/classroom.css")
 );
 const DOCUMENT: &str = include_str!("page/index.html");

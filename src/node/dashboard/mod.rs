@@ -8,21 +8,28 @@
 //! serves the page of its own cluster with the same server and guard; see `script.rs`.
 
 mod answer;
+mod description;
 mod events;
 mod feed;
 mod files;
 mod guard;
 pub mod kept_rows;
 mod page;
+mod problems;
 mod scrape;
 mod script;
 mod server;
 mod trouble;
+mod values;
+mod work;
 
+pub use description::describe;
 pub use files::{MODULE, STYLE};
+pub use problems::Problems;
 pub(crate) use scrape::Scrape;
 pub use script::{MAX_ACTION_BYTES, Question, ScriptServer};
-pub use trouble::{Texts, answer as answer_page};
+pub use trouble::{QUESTIONS, Texts, answer as answer_page};
+pub use work::description;
 
 use crate::client;
 use crate::net::listen::resolve;
@@ -64,6 +71,8 @@ pub struct Endpoints {
     /// The dashboard tells messages, tracebacks and output of failed tasks in any case. Otherwise it does so only where
     /// every program that reaches it can ask the node for them: on loopback, without TLS.
     pub page_failures: bool,
+    /// Where it shows those, it shows arguments, results and signals too.
+    pub page_values: bool,
     /// The command that starts a node again, shown where one is gone. `{name}` and `{host}` stand for the node's.
     pub page_start: Option<String>,
 }
@@ -94,7 +103,14 @@ impl Listeners {
         let address = page.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
         let is_private = !secret && address.is_some_and(|address| address.ip().is_loopback());
         let texts = match endpoints.page_failures || is_private {
+            true if endpoints.page_values => Texts::Values,
             true => Texts::All,
+            false if endpoints.page_values && page.is_some() => {
+                return Err(Error::config(
+                    "http_values",
+                    "this page needs http_failures=True (--http-failures) too",
+                ));
+            }
             false => Texts::Classes,
         };
         Ok(Listeners {

@@ -6,9 +6,9 @@ use super::server::{Line, Site};
 use super::trouble::{self, Parameters, Texts, task_id};
 use super::{events, files};
 use crate::client::json;
-use crate::client::messages::TaskInfo;
 use crate::client::words;
 use crate::clock::Clock;
+use crate::platform::lock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -57,7 +57,7 @@ impl Page {
     /// Answers also where nobody leads, since then somebody has to start nodes.
     fn about(&self) -> Answer {
         let About { texts, start } = &*self.about;
-        let texts = *texts == Texts::All;
+        let texts = *texts >= Texts::All;
         answer::whole(
             JSON,
             json!({ "start": start, "tls": self.has_tls, "texts": texts }).to_string(),
@@ -76,7 +76,7 @@ impl Site for Page {
             match request.uri.path() {
                 "/events" => stream(&feed, line),
                 "/trouble" if query.is_empty() => told_answer(trouble.ask(&feed, texts).await),
-                path @ ("/tasks" | "/why" | "/trouble" | "/task") => {
+                path if is_question(path) => {
                     told_answer(ask(&feed, &path[1..], query, texts).await)
                 }
                 path => files::get(path),
@@ -84,6 +84,11 @@ impl Site for Page {
         }
         .boxed()
     }
+}
+
+pub(super) fn is_question(path: &str) -> bool {
+    let what = path.strip_prefix('/').unwrap_or_default();
+    ["tasks", "why"].contains(&what) || trouble::QUESTIONS.contains(&what)
 }
 
 fn stream(feed: &Arc<Feed>, line: Arc<Line>) -> Answer {
@@ -98,6 +103,7 @@ async fn ask(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Told {
     match find(feed, what, query, texts).await {
         Ok(told) => Ok(told.to_string().into()),
         Err(error @ Error::Config { .. }) => Err((StatusCode::BAD_REQUEST, error.to_string())),
+        Err(error @ Error::TaskNotFound { .. }) => Err((StatusCode::NOT_FOUND, error.to_string())),
         Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
     }
 }
@@ -108,7 +114,8 @@ async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result
             let state = parameter(query, "state").filter(|word| !word.is_empty());
             let state = state.map(words::state).transpose()?;
             let list = feed.ask(async |client| client.tasks(state, LISTED, ASK_TTL).await).await?;
-            let tasks: Vec<_> = list.tasks.iter().map(|task| told(task, texts)).collect();
+            let tasks: Vec<_> =
+                list.tasks.iter().map(|task| trouble::listed(task, texts)).collect();
             Ok(json!({ "tasks": tasks, "total": list.total }))
         }
         "why" => {
@@ -121,7 +128,12 @@ async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result
         }
         _ => {
             let (given, terms) = (&parameters(query), (texts, ASK_TTL));
-            feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await
+            let answer =
+                feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await?;
+            if what == "trouble" && query.is_empty() {
+                lock(&feed.problems).note_tasks(answer.clone());
+            }
+            Ok(answer)
         }
     }
 }
@@ -153,16 +165,6 @@ impl SharedTrouble {
         *last = Some((Clock::wall_us(), told.clone()));
         told
     }
-}
-
-/// A task of a list, without keys and what exceptions said where they are not told.
-fn told(task: &TaskInfo, texts: Texts) -> Value {
-    let mut told = json::task(task);
-    if texts == Texts::Classes {
-        let class = task.error.split(": ").next().filter(|class| !class.is_empty());
-        (told["key"], told["error"]) = (Value::Null, json!(class));
-    }
-    told
 }
 
 /// The value of a query parameter. It is not unescaped, since ids and names need no escapes.

@@ -108,7 +108,7 @@ impl Site for ScriptPage {
             match request.uri.path() {
                 "/act" if request.method == Method::POST => this.act(body, &line).await,
                 "/events" => events::stream(this.news(), line),
-                path @ ("/about" | "/tasks" | "/why" | "/trouble" | "/task") => {
+                path if path == "/about" || page::is_question(path) => {
                     let parameters = page::parameters(request.uri.query().unwrap_or_default());
                     respond(this.ask(&path[1..], json!(parameters)).await)
                 }

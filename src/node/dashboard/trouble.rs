@@ -1,6 +1,7 @@
 //! Answers what the page asks about trouble: which tasks failed, in groups; all about one task; and what waiting tasks
 //! wait for. Notebooks ask the same.
 
+use super::work;
 use crate::client::Client;
 use crate::client::json;
 use crate::client::messages::{
@@ -11,6 +12,7 @@ use crate::clock::Clock;
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
+use hustings_core::proto::StackKind;
 use hustings_core::proto::StatusResponse;
 use hustings_core::record::Fields;
 use hustings_core::state::output;
@@ -27,6 +29,8 @@ const LISTED: usize = 20;
 const NODES: usize = 8;
 /// Maximum length of a search in characters.
 const MAX_SEARCH: usize = 200;
+/// Steps in the description of a task, the latest ones.
+const STEPS: u32 = 200;
 /// Maximum number of waiting tasks that are looked at, the oldest ones.
 const WAITING: u32 = 500;
 /// Maximum number of explanations.
@@ -37,19 +41,26 @@ const FOR_A_NODE: [&str; 5] = ["queued", "full", "infeasible", "out_of_reach", "
 const MINUTE_MS: u64 = 60_000;
 const SECONDS: f64 = 1_000.0;
 
-/// What is told of failed tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What is shown of tasks. Each includes those before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Texts {
-    /// Also messages, tracebacks, output and keys.
-    All,
-    /// Only the class of an exception.
+    /// The class of an exception.
     Classes,
+    /// Messages, tracebacks, stacks, output and keys.
+    All,
+    /// Arguments, results and the values of signals.
+    Values,
+    /// The bytes of pickled values, for a client that allows pickle.
+    Pickles,
 }
+
+/// The questions that [`answer`] knows.
+pub const QUESTIONS: [&str; 6] = ["trouble", "task", "describe", "stack", "runners", "search"];
 
 /// The parameters of a question.
 pub(crate) type Parameters = BTreeMap<String, String>;
 
-/// Answers the question `what`: `trouble` or `task`.
+/// Answers one of the [`QUESTIONS`].
 pub async fn answer(
     client: &Client,
     what: &str,
@@ -57,24 +68,30 @@ pub async fn answer(
     (texts, timeout): (Texts, Duration),
 ) -> Result<Value> {
     let given = |name: &str| parameters.get(name).map_or("", String::as_str);
+    let (search, terms) = (given("search"), (texts, timeout));
+    if search.chars().nth(MAX_SEARCH).is_some() {
+        let problem = format!("it has more than {MAX_SEARCH} characters; shorten it");
+        return Err(Error::config("search", problem));
+    }
+    let task = || {
+        task_id(given("task")).ok_or_else(|| Error::config("task", "give the id of a task, a UUID"))
+    };
     match what {
         "trouble" => {
-            let search = given("search");
-            if search.chars().nth(MAX_SEARCH).is_some() {
-                let problem = format!("it has more than {MAX_SEARCH} characters; shorten it");
-                return Err(Error::config("search", problem));
-            }
-            let failed = failed(client, search, filter(parameters)?, (texts, timeout)).await?;
+            let failed = failed(client, search, filter(parameters)?, terms).await?;
             let waiting = waiting(client, texts, timeout).await?;
-            Ok(json!({ "failed": failed, "waiting": waiting }))
+            let summary = work::summary(client, terms).await?;
+            Ok(json!({ "failed": failed, "waiting": waiting, "summary": summary }))
         }
-        "task" => {
-            let task = task_id(given("task"));
-            let task =
-                task.ok_or_else(|| Error::config("task", "give the id of a task, a UUID"))?;
-            one(client, task, (texts, timeout)).await
+        "task" => one(client, task()?, terms).await,
+        "describe" => work::description(client, (task()?, STEPS), terms).await,
+        "stack" => {
+            let kind = if given("sample").is_empty() { StackKind::Now } else { StackKind::Sample };
+            work::stack(client, task()?, kind, terms).await
         }
-        _ => Err(Error::config("what", "give trouble or task")),
+        "runners" => work::nodes(client, timeout).await,
+        "search" => work::search(client, (search, given("state")), terms).await,
+        _ => Err(Error::config("what", format!("give one of {}", QUESTIONS.join(", ")))),
     }
 }
 
@@ -161,7 +178,7 @@ async fn failed(
         "found": fits.len(),
         "kinds": groups.len(),
         "minute": tasks.iter().filter(|task| recent(task)).count(),
-        "groups": told.collect::<Vec<_>>(),
+        "groups": told.map(super::problems::with_retry).collect::<Vec<_>>(),
     }))
 }
 
@@ -206,7 +223,7 @@ fn matches(task: &FailedTask, words: &[String], texts: Texts) -> bool {
         return true;
     }
     let key = task.task.as_ref().map_or("", |spec| spec.key.as_str());
-    let key = if texts == Texts::All { key } else { "" };
+    let key = if texts >= Texts::All { key } else { "" };
     let id = id_of(task).unwrap_or_default();
     let told = [function_of(task), &error_of(task, texts), &task.node_name, key, &id].join("\n");
     let told = told.to_lowercase();
@@ -245,7 +262,7 @@ async fn one(client: &Client, task: TaskId, (texts, timeout): (Texts, Duration))
         // Nobody could answer.
         "no_quorum" => None,
         _ => {
-            client.failed(filter, (1, texts == Texts::All), timeout).await?.tasks.into_iter().next()
+            client.failed(filter, (1, texts >= Texts::All), timeout).await?.tasks.into_iter().next()
         }
     };
     told["task_id"] = json!(task.to_string());
@@ -255,10 +272,10 @@ async fn one(client: &Client, task: TaskId, (texts, timeout): (Texts, Duration))
 
 fn whole(task: &FailedTask, texts: Texts) -> Value {
     let (spec, outcome) = (task.task.clone().unwrap_or_default(), task.outcome.as_ref());
-    let failure = failure(task).filter(|_| texts == Texts::All);
-    let output = outcome.filter(|_| texts == Texts::All);
+    let failure = failure(task).filter(|_| texts >= Texts::All);
+    let output = outcome.filter(|_| texts >= Texts::All);
     let output = output.map(|outcome| output::readable(&outcome.output));
-    let key = Some(&spec.key).filter(|key| texts == Texts::All && !key.is_empty());
+    let key = Some(&spec.key).filter(|key| texts >= Texts::All && !key.is_empty());
     json!({
         "function": spec.function_name,
         "error": error_of(task, texts),
@@ -276,17 +293,35 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
     })
 }
 
+/// A task of a list, without keys and what exceptions said where they are not told.
+pub(super) fn listed(task: &TaskInfo, texts: Texts) -> Value {
+    let mut told = json::task(task);
+    if texts == Texts::Classes {
+        let class = task.error.split(": ").next().filter(|class| !class.is_empty());
+        (told["key"], told["error"]) = (Value::Null, json!(class));
+        told["waits_for"] = Value::Null;
+    }
+    told
+}
+
 /// Removes from an explanation what exceptions said.
 pub(crate) fn hide(why: &mut ExplainResponse, texts: Texts) {
-    if texts == Texts::All {
+    if texts >= Texts::All {
         return;
     }
     if why.kind == "limited" {
         why.sentence = "it waits for its limit".to_owned();
         return why.facts.retain(|fact| fact.name != "limit");
     }
+    why.facts.retain(|fact| fact.name != "difference");
+    if let Some(at) = why.sentence.find(", since the function fails only there") {
+        why.sentence.truncate(at);
+    }
     let mark = match why.kind.as_str() {
         "finished" => ": ",
+        "paused" if why.sentence.contains("its journal: ") => ": ",
+        // The error of a step that waits for its retry.
+        "delayed" => " (",
         // Why nodes could not load the function.
         "no_node" => "; ",
         _ => return,
@@ -309,9 +344,10 @@ pub(crate) fn detail(row: &Record, texts: Texts) -> String {
 pub(crate) fn hide_keys(status: &mut StatusResponse, texts: Texts) {
     if matches!(texts, Texts::Classes) {
         status.avoided_nodes.iter_mut().for_each(|one| one.error.clear());
+        status.paused_workflows.iter_mut().for_each(|one| one.difference.clear());
     }
     let limits = status.limits.iter_mut().filter_map(|known| known.limit.as_mut());
-    for (number, limit) in (1..).zip(limits).filter(|_| texts != Texts::All) {
+    for (number, limit) in (1..).zip(limits).filter(|_| texts < Texts::All) {
         limit.key = format!("limit {number}");
     }
 }

@@ -100,7 +100,7 @@ impl Attempts {
     /// Logs that a function cannot be loaded on this node, but not for every task.
     pub(super) fn log_not_loaded(&mut self, now: MonotonicTime, failure: &Failure) {
         self.not_loaded.retain(|_, said| now.since(*said) < LOADING_LOGGED);
-        let text = format!("{}: {}", failure.type_name, failure.message);
+        let text = failure.with_place();
         if self.not_loaded.len() < MAX_LOGGED && !self.not_loaded.contains_key(&text) {
             let node = &self.node;
             tracing::warn!(

@@ -6,6 +6,7 @@
 
 mod attempts;
 pub mod committer;
+mod failures;
 mod handle;
 pub mod intake;
 mod journal_writes;
@@ -23,4 +24,4 @@ mod worker_links;
 pub use handle::{DriverHandle, Input};
 pub use requests::{Cancellation, Request};
 pub use task_loop::{Host, Observer, TaskLoop, TaskLoopOptions};
-pub use views::explanation_out;
+pub use views::{describe, explanation_out};

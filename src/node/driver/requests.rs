@@ -30,6 +30,7 @@ pub enum Request {
     ChangeJournal(TaskId, Box<JournalChange>, Sender<()>),
     /// The reason why a node may not join, if there is one.
     CheckNewcomer(Member, Sender<Option<Error>>),
+    Describe(Box<pb::DescribeRequest>, Sender<pb::DescribeResponse>),
     Explain(TaskId, Sender<Explanation>),
     Figures(Sender<Figures>),
     /// True while this node leads a cluster whose feature level is about to rise.
@@ -95,6 +96,9 @@ impl TaskLoop {
             }
             Request::CheckNewcomer(member, answer) => {
                 reply(answer, scheduler.refuse_newcomer(&host.state(), &member));
+            }
+            Request::Describe(request, answer) => {
+                reply(answer, views::describe(&host.state(), (scheduler, now), &request));
             }
             Request::Explain(task, answer) => {
                 reply(answer, explain(scheduler, &host.state(), now, task));

@@ -25,10 +25,12 @@ use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
 use hustings_core::engine::{Engine, EngineOptions, Environment};
+use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::messages::{
     Assignment, Effect, Ended, Event, FromClient, NodeStatus, Progress, ToWorker,
 };
+use hustings_core::record::{Record, RecordKind};
 use hustings_core::registry::Registry;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Member, Report};
@@ -374,7 +376,24 @@ impl TaskLoop {
                 let taken = Event::TakenBack { task, token, has_begun };
                 self.engine.handle(self.host.clock.now(), taken, &self.host);
             }
-            Effect::Record(record) => drop(self.history.push(record)),
+            Effect::Record(record) => {
+                if record.kind == RecordKind::TaskFailed && self.history.is_logged() {
+                    self.log_failure(&record);
+                }
+                self.history.push(record);
+            }
+        }
+    }
+
+    fn log_failure(&self, record: &Record) {
+        let Some(failure) = super::failures::describe(&self.host.state(), record) else { return };
+        let worker = self.engine.scheduler().workers().get(&record.subject);
+        let logs_it = worker.is_some_and(|it| {
+            it.open && !it.lost && Feature::LoggedFailures.exists_at(it.member.level)
+        });
+        match logs_it && record.subject != self.me.id {
+            true => self.links.send_failure(record.subject, failure),
+            false => crate::log::failures::log(failure),
         }
     }
 

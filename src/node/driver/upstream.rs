@@ -80,6 +80,7 @@ pub fn follow(
                 let Ok(whole) = prost::Message::decode(whole) else { break };
                 message = whole;
             }
+            message.failed.take().into_iter().for_each(crate::log::failures::log);
             driver.tell(Input::FromUpstream(stream, instructions(message, &limits)));
         }
         driver.tell(Input::UpstreamClosed(stream));

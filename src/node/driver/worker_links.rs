@@ -39,9 +39,15 @@ const SETTLED_FULL: usize = 4;
 /// Longest time to open a stream; enough for a connection and a second in each direction on a slow network.
 const OPEN: Duration = Duration::from_millis(2_500);
 
-/// A message of the leader to a node, with the functions that its assignments need. The limit of tasks on a node
-/// (`limits.node_queue`) bounds the queue.
-type Instruction = (ToWorker, Vec<Arc<Function>>);
+type Instruction = (ToWorker, Attached);
+
+/// What the driver adds to a message of the core.
+#[derive(Default)]
+struct Attached {
+    /// Those that its assignments need.
+    functions: Vec<Arc<Function>>,
+    failed: Option<Box<pb::LoggedFailure>>,
+}
 
 /// The leader's links to the members.
 pub(super) struct Links {
@@ -91,12 +97,18 @@ impl Links {
             let state = state.lock();
             functions.extend(wanted.iter().filter_map(|hash| state.functions().get(hash).cloned()));
         }
-        let _ = queue.send((message, functions));
+        let _ = queue.send((message, Attached { functions, failed: None }));
+    }
+
+    pub(super) fn send_failure(&self, node: NodeId, failure: Box<pb::LoggedFailure>) {
+        let Some((_, queue)) = self.open.get(&node) else { return };
+        let attached = Attached { failed: Some(failure), ..Attached::default() };
+        let _ = queue.send((ToWorker::Heartbeat, attached));
     }
 
     pub(super) fn broadcast(&self, message: &ToWorker) {
         for (_, queue) in self.open.values() {
-            let _ = queue.send((message.clone(), Vec::new()));
+            let _ = queue.send((message.clone(), Attached::default()));
         }
     }
 }
@@ -191,7 +203,7 @@ async fn serve(
     };
     let mut sent = BTreeSet::new();
     if let Some(members) = instructions.members.clone() {
-        let requests = encode((members, Vec::new()), speaker, &mut sent);
+        let requests = encode((members, Attached::default()), speaker, &mut sent);
         if requests.into_iter().any(|request| outbox.send(request).is_err()) {
             return End::Broken;
         }
@@ -216,7 +228,7 @@ async fn serve(
                 None => return End::Broken,
             },
             // The committed reports go with any message, and no other came.
-            Some(()) = waited => (ToWorker::Heartbeat, Vec::new()),
+            Some(()) = waited => (ToWorker::Heartbeat, Attached::default()),
         };
         if let (ToWorker::Settle(tasks), _) = &instruction {
             settled.extend(tasks);
@@ -280,14 +292,16 @@ fn hello(speaker: &Speaker, member: &Member) -> pb::AssignTaskRequest {
 }
 
 fn encode(
-    (message, functions): Instruction,
+    (message, Attached { functions, failed }): Instruction,
     speaker: &Speaker,
     sent: &mut BTreeSet<FunctionHash>,
 ) -> Vec<pb::AssignTaskRequest> {
     let blank = || pb::AssignTaskRequest { term: speaker.term, ..Default::default() };
     match message {
         // `serve` adds the committed reports, as to any message.
-        ToWorker::Heartbeat | ToWorker::Settle(_) => vec![blank()],
+        ToWorker::Heartbeat | ToWorker::Settle(_) => {
+            vec![pb::AssignTaskRequest { failed, ..blank() }]
+        }
         ToWorker::Revoke(tasks) => {
             vec![pb::AssignTaskRequest { revoked: wire::task_ids_out(&tasks), ..blank() }]
         }
@@ -427,7 +441,7 @@ mod tests {
             assert!(
                 instructions
                     .into_iter()
-                    .all(|instruction| say.send((instruction, Vec::new())).is_ok())
+                    .all(|instruction| say.send((instruction, Attached::default())).is_ok())
             );
             assert_eq!(heard.recv().await.map(|message| message.settled.len()), Some(told));
             let waited = clock.now().since(began);

@@ -111,6 +111,11 @@ impl History {
         self.kept().inherited
     }
 
+    /// False in a simulation, which logs nothing.
+    pub(crate) fn is_logged(&self) -> bool {
+        self.shared.aloud
+    }
+
     /// Lets log lines call this node by its name.
     pub(crate) fn learn_name(&self, node: NodeId, name: &str) {
         if self.shared.aloud {
@@ -221,7 +226,7 @@ impl fmt::Debug for History {
 fn log(node: &str, record: &Record) {
     use RecordKind as K;
     const TARGET: &str = "hustings::events";
-    const TASKS: &str = super::subscriber::TASKS;
+
     let Record { kind, term, subject, task, detail, .. } = record;
     let task = task.map(tracing::field::display);
     let node = if *kind == K::Fault && subject.0 == 0 { "network" } else { node };
@@ -232,11 +237,12 @@ fn log(node: &str, record: &Record) {
         | K::Loaded
         | K::Stolen
         | K::Retried
+        | K::TaskFailed
         | K::Reassigned
         | K::LateCompletion => {
             tracing::debug!(target: TARGET, term, subject = name(), task, detail, "{node} {kind}");
         }
-        K::TaskFailed => tracing::info!(target: TASKS, task, "{node} {kind} {detail}"),
+
         K::StorageFailed => tracing::error!(target: TARGET, detail, "{node} {kind}"),
         K::DiskChanged | K::Recovered | K::Rejoined | K::SecondHistory => {
             tracing::warn!(target: TARGET, "{node} {kind}: {detail}");

@@ -9,6 +9,7 @@
 use crate::clock::Clock;
 use crate::platform::lock;
 use hustings_core::ids::TaskId;
+use hustings_core::proto::LoggedFailure;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -48,6 +49,8 @@ pub struct Line {
     pub at_us: u64,
     /// The attempt that wrote the line, if any.
     pub said_by: Option<Speaker>,
+    /// The failure that the line reports, if any.
+    pub failure: Option<Box<LoggedFailure>>,
 }
 
 /// The attempt that wrote a line.
@@ -65,11 +68,12 @@ impl Line {
     /// A line with the present time.
     pub fn new(level: u8, logger: impl Into<String>, text: impl Into<String>) -> Self {
         let (logger, text) = (logger.into(), text.into());
-        Line { level, logger, text, at_us: Clock::wall_us(), said_by: None }
+        Line { level, logger, text, at_us: Clock::wall_us(), said_by: None, failure: None }
     }
 
     fn cost(&self) -> usize {
-        self.text.len() + self.logger.len() + OVERHEAD
+        let failure = self.failure.as_ref().map_or(0, |it| it.traceback.len() + it.message.len());
+        self.text.len() + self.logger.len() + failure + OVERHEAD
     }
 }
 

@@ -10,8 +10,6 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, Subscriber};
 use tracing::{Event, Level, Metadata};
 
-/// The target for failed tasks; many of them may be similar.
-pub(crate) const TASKS: &str = "hustings::tasks";
 /// Maximum length of an event's text in bytes.
 const MAX_TEXT: usize = 4 << 10;
 
@@ -53,7 +51,7 @@ impl Subscriber for Writer {
         event.record(&mut text);
         let (of, alike) = (event.metadata(), text.hash(event.metadata().target()));
         let line = Line::new(number(of.level()), logger_of(of.target()), text.finish());
-        match line.level >= level::WARNING || of.target() == TASKS {
+        match line.level >= level::WARNING {
             true => LOGBOOK.write_warning(alike, line),
             false => LOGBOOK.write(line),
         }

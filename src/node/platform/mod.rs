@@ -20,6 +20,7 @@ pub(crate) mod refusals;
 pub mod runners;
 pub mod shared_memory;
 pub mod sockets;
+pub mod stacks;
 mod system;
 pub mod time_zones;
 pub(crate) mod watch;

@@ -146,6 +146,11 @@ fn parse(pid: u32, line: &str) -> Option<Row> {
     Some(Row { program: Program { pid, started }, parent, group })
 }
 
+/// The processor time of a process in milliseconds.
+pub(crate) fn cpu_ms(pid: u32) -> Option<u64> {
+    figure(pid, ProcessRefreshKind::nothing().with_cpu(), sysinfo::Process::accumulated_cpu_time)
+}
+
 /// The resident memory of a process in bytes. Linux leaves out files and shared memory.
 pub(crate) fn own_memory(pid: u32) -> Option<u64> {
     #[cfg(target_os = "linux")]

@@ -17,14 +17,17 @@ pub mod batch;
 pub mod executor;
 pub mod frame;
 mod gpus;
+mod inspection;
 mod output;
 mod pool_state;
 mod reader;
 mod slot;
+pub mod stack;
 pub mod stream;
 pub mod streams;
 mod subprocess;
 pub mod thread_slot;
+mod timeline;
 mod turns;
 mod values;
 
@@ -148,6 +151,8 @@ enum Act {
     Interrupt(Arc<ThreadSlot>, u64, Interrupt),
     /// Kill a runner; its death arrives at [`PoolState::on_dead`]. A thread is abandoned instead.
     Kill(Host),
+    /// Kill a runner whose attempt has ignored its timeout.
+    KillAfterStack(Arc<Runner>),
     /// Let a runner exit by itself.
     Close(Host),
     /// Report the end of an attempt to the node.
@@ -334,6 +339,7 @@ impl Inner {
             Act::Ask(runner) => runner.ask(),
             Act::Interrupt(seat, seq, why) => self.interrupt(seat, seq, why),
             Act::Kill(Host::Process(runner)) => runner.kill(),
+            Act::KillAfterStack(runner) => runner.kill_after_stack(),
             Act::Kill(Host::Thread(seat)) => {
                 seat.close();
                 let words = ("its thread was given up".to_owned(), Bytes::new());
@@ -415,7 +421,7 @@ impl Inner {
                 if reader.is_err() {
                     runner.kill();
                 }
-                let words = runner.reap(child);
+                let mut words = runner.reap(child);
                 // Read everything that the runner sent before its end.
                 let output = match reader {
                     Ok(reader) => reader.join().unwrap_or_default(),
@@ -425,6 +431,10 @@ impl Inner {
                         Bytes::new()
                     }
                 };
+                let frames = &lock(&runner.output).last_stack;
+                if let Some(frame) = stack::own_frame(frames).map(|at| &frames[at]) {
+                    words += &format!(" in {} ({}:{})", frame.function, frame.file, frame.line);
+                }
                 (words, output)
             }
             Err(error) => {

@@ -8,15 +8,19 @@
 //! progress. `MARK C run FIELD stream FIELD line` is any line of one call in a shared runner. If a task forges such a
 //! line, it affects only its runner.
 
+use super::stack::{self, dump::Dump};
 use crate::log::lines::{LOGBOOK, Line, Speaker, level, one_record};
+use crate::platform::lock;
 use crate::platform::runners::{self, Channel, Pipes};
 use bytes::Bytes;
 use hustings_core::ids::TaskId;
 use hustings_core::messages::Progress;
+use hustings_core::proto::StackFrame;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// Maximum length of a line in bytes. A longer one is split.
@@ -64,7 +68,9 @@ pub(super) struct RunnerOutput<'a, W> {
     pipes: [Option<File>; 2],
     /// Incomplete lines.
     open: [Vec<u8>; 2],
-    tail: Tail,
+    tail: Arc<Mutex<Tail>>,
+    /// What `faulthandler` writes after a crash. It would push all else out of the tail.
+    crash: Option<Dump>,
     node: Arc<str>,
     tracker: W,
     /// The present attempt, once it was needed.
@@ -75,23 +81,25 @@ pub(super) struct RunnerOutput<'a, W> {
 }
 
 /// The last bytes of the output, up to a limit.
+#[derive(Clone)]
 pub(super) struct Tail {
     bytes: VecDeque<u8>,
     limit: usize,
     skipped: usize,
+    /// Where the runner was when it died.
+    pub(super) last_stack: Vec<StackFrame>,
 }
 
 impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
-    /// Keeps the last `limit` bytes of each attempt's output.
     pub(super) fn new(
         socket: &'a Channel,
         pipes: Option<Pipes>,
-        limit: usize,
+        tail: Arc<Mutex<Tail>>,
         node: Arc<str>,
         tracker: W,
     ) -> Self {
         let pipes = pipes.map_or([None, None], |pipes| pipes.map(Some));
-        let tail = Tail::new(limit);
+
         let (open, at_work, patience) = (Default::default(), None, None);
         RunnerOutput {
             socket,
@@ -103,6 +111,7 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
             at_work,
             patience,
             is_shared: false,
+            crash: None,
         }
     }
 
@@ -121,13 +130,23 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
     pub(super) fn take_output(&mut self) -> Bytes {
         (0..2).for_each(|stream| self.end_line(stream));
         self.at_work = None;
-        self.tail.take()
+        // The runner lives, so the crash was that of a program of its task.
+        let frames = self.crash.take().map(Dump::crashed).unwrap_or_default();
+        let mut tail = lock(&self.tail);
+        stack::lines(&frames).iter().skip(1).for_each(|line| tail.add(line));
+        tail.take()
     }
 
     /// Reads the rest after the runner has ended, and returns the end of the output.
     pub(super) fn finish(mut self) -> Bytes {
         (0..2).for_each(|stream| self.drain(stream));
-        self.take_output()
+        (0..2).for_each(|stream| self.end_line(stream));
+        let mut tail = lock(&self.tail);
+        if let Some(dump) = self.crash.take() {
+            tail.last_stack = dump.crashed();
+        }
+        stack::lines(&tail.last_stack).iter().for_each(|line| tail.add(line));
+        tail.take()
     }
 
     /// Reads what is in a pipe, up to [`TURN`] bytes. Never blocks.
@@ -213,8 +232,11 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
     }
 
     fn keep(&mut self, seq: Option<u64>, line: &str) -> Option<AtWork> {
-        if seq.is_none() {
-            self.tail.add(line);
+        if line.contains("Fatal Python error: ") {
+            self.crash = Some(Dump::default());
+        }
+        if seq.is_none() && !self.crash.as_mut().is_some_and(|dump| dump.add(line)) {
+            lock(&self.tail).add(line);
         }
         self.tracker.call_printed(seq?, line)
     }
@@ -263,7 +285,12 @@ impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
 
 impl Tail {
     pub(super) fn new(limit: usize) -> Self {
-        Tail { bytes: VecDeque::new(), limit, skipped: 0 }
+        Tail { bytes: VecDeque::new(), limit, skipped: 0, last_stack: Vec::new() }
+    }
+
+    /// Like `take`, but keeps the output.
+    pub(super) fn peek(&self) -> Bytes {
+        self.clone().take()
     }
 
     pub(super) fn add(&mut self, line: &str) {

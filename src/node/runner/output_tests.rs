@@ -42,8 +42,13 @@ impl Bench {
     /// The stored part of the output that was written before a byte arrived on the socket.
     fn heard(&mut self, limit: usize) -> String {
         self.theirs.write_all(b"!").unwrap();
-        let mut hearing =
-            RunnerOutput::new(&self.ours, self.pipes.take(), limit, "n1".into(), Nobody);
+        let mut hearing = RunnerOutput::new(
+            &self.ours,
+            self.pipes.take(),
+            Arc::new(Tail::new(limit).into()),
+            "n1".into(),
+            Nobody,
+        );
         assert_eq!(hearing.read(&mut [0; 8]).unwrap(), 1);
         String::from_utf8(hearing.take_output().to_vec()).unwrap()
     }
@@ -101,7 +106,13 @@ fn a_line_without_end_is_cut_and_bytes_that_are_no_text_are_shown_as_such() {
 fn what_a_dead_runner_said_last_is_not_lost() {
     let mut bench = Bench::new();
     writeln!(bench.writers[1], "Fatal: out of luck").unwrap();
-    let hearing = RunnerOutput::new(&bench.ours, bench.pipes.take(), 100, "n1".into(), Nobody);
+    let hearing = RunnerOutput::new(
+        &bench.ours,
+        bench.pipes.take(),
+        Arc::new(Tail::new(100).into()),
+        "n1".into(),
+        Nobody,
+    );
     let output = hearing.finish();
     assert_eq!(last_line(&output).as_deref(), Some("Fatal: out of luck"));
     assert_eq!(last_line(b" \n"), None);

@@ -20,6 +20,7 @@ use super::output::last_line;
 use super::slot::{Busy, Host, Job, KillReason, Slot};
 use super::subprocess::Runner;
 use super::thread_slot::{Interrupt, Work};
+use super::timeline::Timeline;
 use super::turns::Turn;
 use super::{Act, Inner, PoolOptions};
 use bytes::Bytes;
@@ -95,6 +96,7 @@ pub(super) struct PoolState {
     spare: bool,
     /// True once an attempt had a bundle.
     has_bundles: bool,
+    pub(super) timeline: Timeline,
 }
 
 impl PoolState {
@@ -118,6 +120,7 @@ impl PoolState {
             ready: 0,
             spare: false,
             has_bundles: false,
+            timeline: Timeline::default(),
         }
     }
 
@@ -233,6 +236,7 @@ impl PoolState {
         }
         self.release(&busy);
         self.dispatch(now, acts);
+        self.timeline.add(id, &busy.job, &report, (busy.started, now));
         acts.push(busy.job.end(report, output, now.since(busy.started)));
         self.announce_idle(acts);
     }
@@ -272,6 +276,7 @@ impl PoolState {
                     self.spare = true;
                 }
                 if let Some(report) = report {
+                    self.timeline.add(id, &busy.job, &report, (busy.started, now));
                     acts.push(busy.job.end(report, output, now.since(busy.started)));
                 }
             }
@@ -565,7 +570,10 @@ impl PoolState {
         }
         slot.doom = Some(doom);
         self.idle.retain(|other| *other != id);
-        acts.extend(slot.host.clone().map(Act::Kill));
+        acts.extend(slot.host.clone().map(|host| match (host, &slot.doom) {
+            (Host::Process(runner), Some(KillReason::TimedOut(_))) => Act::KillAfterStack(runner),
+            (host, _) => Act::Kill(host),
+        }));
     }
 
     fn release(&mut self, busy: &Busy) {

@@ -87,9 +87,9 @@ impl Inner {
         held: &mut Vec<Ended>,
     ) -> Bytes {
         let limit = frame::to_node_limit(self.options.payload_limit);
-        let (node, bound) = (self.options.node.clone(), self.options.output_limit);
+        let (node, tail) = (self.options.node.clone(), runner.output.clone());
         let ear = Ear { inner: Arc::clone(self), id };
-        let hearing = RunnerOutput::new(&runner.socket, pipes, bound, node, ear);
+        let hearing = RunnerOutput::new(&runner.socket, pipes, tail, node, ear);
         let mut frames = FrameReader::new(hearing, limit);
         let mut outflow = Outflow::new(&self.streams, runner);
         let mut values = Handover::new(runner, self.options.payload_limit);

@@ -6,6 +6,7 @@ use super::batch::NodeEnd;
 use super::frame::{self, Frame, Kept, Load, Run};
 use super::gpus::{self, Given};
 use super::output::AtWork;
+use super::output::Tail;
 use super::subprocess::Runner;
 use super::thread_slot::ThreadSlot;
 use super::turns::Turn;
@@ -53,6 +54,15 @@ pub(super) struct Busy {
     /// The attempt waits for tasks that it submitted and takes no slot meanwhile.
     pub(super) paused: bool,
     pub(super) is_loading: bool,
+}
+
+/// A view of a running attempt, alone in its runner or not.
+pub(super) struct Running<'a> {
+    pub(super) seq: u64,
+    pub(super) job: &'a Job,
+    pub(super) started: MonotonicTime,
+    /// `None`: it is that of its runner.
+    pub(super) output: Option<&'a Tail>,
 }
 
 /// Why a runner is being killed or closed.

@@ -4,6 +4,7 @@
 
 use super::PoolOptions;
 use super::frame::{self, Frame};
+use super::{output::Tail, stack};
 use crate::platform::lock;
 use crate::platform::runners::{self, Channel, Pipes, Signal};
 use crate::platform::{process_tree, shared_memory};
@@ -27,9 +28,23 @@ pub(super) struct Runner {
     unsent: Mutex<Option<Vec<u8>>>,
     /// Frames for the next [`Runner::flush`].
     queued: Mutex<Vec<u8>>,
+    pub(super) stack_socket: stack::Address,
+    /// The output of its present attempt.
+    pub(super) output: Arc<Mutex<Tail>>,
 }
 
 impl Runner {
+    fn new(
+        pid: u32,
+        socket: Channel,
+        stack_socket: stack::Address,
+        output_limit: usize,
+    ) -> Arc<Self> {
+        let (alive, (unsent, queued)) = (Mutex::new(pid > 0), Default::default());
+        let output = Arc::new(Mutex::new(Tail::new(output_limit)));
+        Arc::new(Runner { pid, socket, alive, unsent, queued, stack_socket, output })
+    }
+
     pub(super) fn process(&self) -> u32 {
         self.pid
     }
@@ -38,8 +53,7 @@ impl Runner {
     #[cfg(test)]
     pub(super) fn without_process(socket: Channel) -> Arc<Runner> {
         socket.set_nonblocking(true).expect("a socket");
-        let (alive, unsent) = (Mutex::new(false), Mutex::default());
-        Arc::new(Runner { pid: 0, socket, alive, unsent, queued: Mutex::default() })
+        Runner::new(0, socket, stack::Address::new(), 0)
     }
 
     /// Starts a runner. This takes about a millisecond, so it is never called on a runtime thread. With `ahead`, no
@@ -53,13 +67,14 @@ impl Runner {
             .argv
             .split_first()
             .ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "argv is empty"))?;
-        let mut command = Command::new(program);
+        let (mut command, stack_socket) = (Command::new(program), stack::Address::new());
         command
             .args(arguments)
             .env_clear()
             .envs(variables.iter().map(|(key, value)| (key, value)))
             .envs(options.env.iter().map(|(key, value)| (key, value)))
             .env_remove("HUSTINGS_TOKEN")
+            .env(stack::VARIABLE, stack_socket.text())
             .env("HUSTINGS_ALLOW_PICKLE", if options.allow_pickle { "1" } else { "0" })
             .env("HUSTINGS_PAYLOAD_LIMIT", options.payload_limit.to_string())
             .env("HUSTINGS_NODE_PID", std::process::id().to_string())
@@ -67,12 +82,7 @@ impl Runner {
             .env("HUSTINGS_BLOCKED_LOOP", options.limits.blocked_loop.as_secs_f64().to_string())
             .env("HUSTINGS_AHEAD", if ahead { "1" } else { "0" });
         let (socket, child, pipes) = runners::spawn(command, options.nice)?;
-        let (alive, unsent) = (Mutex::new(true), Mutex::default());
-        Ok((
-            Arc::new(Runner { pid: child.id(), socket, alive, unsent, queued: Mutex::default() }),
-            child,
-            pipes,
-        ))
+        Ok((Runner::new(child.id(), socket, stack_socket, options.output_limit), child, pipes))
     }
 
     /// Sends whole frames in the order of the calls. Never blocks: if the socket is full, a temporary thread sends the
@@ -158,6 +168,20 @@ impl Runner {
             runners::signal(self.pid, Signal::Stop);
             process_tree::end(self.pid, &[], 0);
             self.kill_group();
+        }
+    }
+
+    /// Like `kill`, after the stack of its attempt was noted for the output. Never blocks.
+    pub(super) fn kill_after_stack(self: &Arc<Self>) {
+        let runner = Arc::clone(self);
+        let kill = move || {
+            if let Some(mut stack) = runner.stack_socket.ask(0, false) {
+                lock(&runner.output).last_stack = stack.threads.swap_remove(0).frames;
+            }
+            runner.kill();
+        };
+        if thread::Builder::new().stack_size(STACK).spawn(kill).is_err() {
+            self.kill();
         }
     }
 

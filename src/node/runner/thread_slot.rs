@@ -12,6 +12,7 @@ use super::slot::Job;
 use crate::platform::lock;
 use bytes::Bytes;
 use hustings_core::messages::{Assignment, Progress};
+use hustings_core::proto::RunnerStack;
 use hustings_core::state::command::Function;
 use hustings_core::task::Marks;
 use std::fmt;
@@ -29,6 +30,11 @@ pub trait Threads: fmt::Debug + Send + Sync {
     /// Interrupts the thread of `seat` if it still runs the attempt `seq`. May block while it waits for the
     /// interpreter.
     fn interrupt(&self, seat: &ThreadSlot, seq: u64, why: Interrupt);
+
+    /// The stack of the thread with this id of the interpreter. May block for a moment.
+    fn stack(&self, _thread: u64, _is_sample: bool) -> Option<RunnerStack> {
+        None
+    }
 }
 
 /// Why an attempt in a thread is interrupted.

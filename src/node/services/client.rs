@@ -80,6 +80,7 @@ pub struct Client {
     /// Items that generators on this node yield.
     pub items: Arc<Streams>,
     pub streams: Arc<ClientStreams>,
+    pub(crate) summary: super::summary::Summary,
     pub(crate) forwarder: Forwarder,
     pub status: Arc<StatusService>,
     pub faults: Arc<FaultService>,
@@ -282,6 +283,31 @@ impl ClientService for Client {
         self.confirm().await?;
         let explanation = self.ask(|answer| driver::Request::Explain(task, answer)).await?;
         self.answer(from, driver::explanation_out(explanation)).await
+    }
+
+    async fn describe(&self, request: Request<pb::DescribeRequest>) -> Reply<pb::DescribeResponse> {
+        let (from, request) = on_leader!(self.describe(request));
+        self.confirm().await?;
+        let stored = self.ask(|answer| driver::Request::Describe(request.into(), answer)).await?;
+        self.answer(from, stored).await
+    }
+
+    async fn summarize(
+        &self,
+        request: Request<pb::SummarizeRequest>,
+    ) -> Reply<pb::SummarizeResponse> {
+        let (from, _) = on_leader!(self.summarize(request));
+        self.answer(from, self.summary.get(&leading(&self.consensus)?.state()).await).await
+    }
+
+    async fn inspect(&self, request: Request<pb::InspectRequest>) -> Reply<pb::InspectResponse> {
+        let (_permit, request) = (self.streams.take_permit()?, request.into_inner());
+        let task =
+            (!request.task_id.is_empty()).then(|| wire::task_id(&request.task_id)).transpose()?;
+        let stopped = || Status::unavailable("this node has stopped");
+        let pool = self.runners.upgrade().ok_or_else(stopped)?;
+        let answer = tokio::task::spawn_blocking(move || pool.inspect(task, request.stack())).await;
+        answer.map(Response::new).map_err(|_| stopped())
     }
 
     type WatchStream = Answers<pb::WatchResponse>;

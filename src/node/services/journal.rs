@@ -196,7 +196,7 @@ fn entry_in(
             Err("state: only workflows have this one".into())
         }
         _ if entry.key.is_number() && !entry.state.is_step() => Err("key: missing".into()),
-        _ => Ok(Some(Entry { order: 0, call: Bytes::new(), ..entry })),
+        _ => Ok(Some(Entry { order: 0, call: Bytes::new(), began_ms: 0, changed_ms: 0, ..entry })),
     }
 }
 

@@ -20,6 +20,7 @@ pub mod schedules;
 pub mod server;
 pub mod status;
 mod stream_service;
+pub(crate) mod summary;
 
 use crate::driver::{DriverHandle, Input, Request};
 use crate::raft::Consensus;

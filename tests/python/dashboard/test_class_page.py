@@ -147,6 +147,9 @@ def test_a_class_kills_leaders_and_heals_them_by_keyboard(
         tab.page.wait_for_selector(".hst-desk")
         assert not looking.page.is_visible(".hst-desk")
         keys = tab.page.keyboard
+        for view in ("Election", "Work"):
+            keys.press("Tab")
+            assert tab.page.evaluate("document.activeElement.textContent") == view
         keys.press("Tab")
         assert tab.page.evaluate("document.activeElement.tagName") == "SELECT"
         for key, word in (("Tab", "killed"), ("Tab+Tab", "frozen"), ("Tab+Tab+Tab", "cut off")):

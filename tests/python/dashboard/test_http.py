@@ -293,6 +293,7 @@ def test_the_page_and_python_say_the_same(node: hs.Node, client: hs.Cluster) -> 
     future.result(timeout=30)
     told = first_message(node)
     expected = client._client.status()
+    assert told["status"].pop("verdict").keys() == {"problems", "knows_tasks"}
     assert shape(told["status"]) == shape(expected)
     rows = {row["kind"]: row for row in told["rows"]}
     record = client._client.records(0, 1)[1][0]

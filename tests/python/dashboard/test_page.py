@@ -200,8 +200,7 @@ def test_after_two_cuts_no_side_has_a_majority(browser: Any) -> None:
     assert sides.count() == 2
     # The page of whoever made the cuts knows who is apart, and has a button.
     alone = {"nodes": dict.fromkeys(("n1", "n2", "n3"), "running"), "apart": ["n1", "n3"]}
-    told = {"controls": alone, "status": status, "rows": []}
-    view.page.evaluate("(message) => window.heard.message(message)", told)
+    view.tell(rows, status, 25.0, controls=alone)
     view.wait_text(".hst-alarm", "No side of the partition has 2 of 3 voters: n3 | n1 | n2.")
     assert view.complaints == []
 
@@ -293,9 +292,10 @@ def test_tasks_steals_and_reasons_are_shown_and_names_are_text(
     cluster.wait_idle()
     odd = hs.task(name=MARKUP)(fault_tasks.wait_here.__wrapped__)
     held = [cluster.submit(odd, gate.path) for _ in range(12)]
-    tab.page.click("summary")
-    tab.page.wait_for_selector(f".hst-tasks td:text-is({MARKUP!r})")
-    tab.page.click(".hst-id >> nth=0")
+    tab.page.click(".hst-views >> text=Work")
+    tab.page.select_option(".hst-tasks select", "assigned")
+    tab.page.wait_for_selector(f".hst-tasks bdi:text-is({MARKUP!r})")
+    tab.page.click(".hst-tasks .hst-id >> nth=0")
     # Whether it runs or is queued is a matter of chance; both are told in a sentence.
     tab.page.wait_for_selector(".hst-because b")
     told = tab.page.inner_text(".hst-because")
@@ -307,7 +307,7 @@ def test_tasks_steals_and_reasons_are_shown_and_names_are_text(
     tab.page.wait_for_selector(".hst-tasks tbody >> text=breathe")
     tab.page.fill(".hst-ask input", str(held[0].task_id))
     tab.page.click(".hst-ask button")
-    tab.wait_text(".hst-why", "succeeded")
+    tab.wait_text(".hst-because", "succeeded")
     assert tab.complaints == []
 
 

@@ -65,6 +65,7 @@ def told(*groups: dict[str, Any], oldest_s: float = 0, kinds: Any = ()) -> dict[
     return {
         "failed": {**failed, "minute": 0, "groups": list(groups)},
         "waiting": {"oldest_s": oldest_s, "all": True, "kinds": list(kinds)},
+        "summary": {"functions": [], "waits": []},
     }
 
 
@@ -77,7 +78,8 @@ class OnCall(Told):
         """``task`` is what it is told of a single one; then texts are hidden."""
         super().__init__(browser, **look)
         about = {"start": start, "tls": False, "texts": task is None}
-        answers = {"trouble": answer, "about": about, "task": task}
+        answers = {"trouble": answer, "about": about, "describe": task}
+        self.trouble = answer
         self.page.evaluate(
             """async (answers) => {
               const { mount } = await import("/view.js");
@@ -177,22 +179,16 @@ def test_what_tasks_suffer_is_told_with_names_as_text(browser: Any) -> None:
 def test_where_texts_are_hidden_the_page_names_the_command_that_shows_them(browser: Any) -> None:
     failed = group("app.charge", "PermissionError", 1, 9, 9)
     identity = failed["tasks"][0]["task_id"]
-    about = {
+    task = {
+        "task_id": identity,
         "function": "app.charge",
+        "state": "failed",
         "error": "PermissionError",
-        "message": None,
-        "traceback": None,
-        "output": "",
-        "key": None,
-        "node": "n1",
-        "attempts": 1,
         "submitted_at": time.time(),
-        "failed_at": time.time(),
-        "retried_as": None,
-        "retry_of": None,
-        "has_arguments": True,
+        "arguments": {"text": "<9 bytes>"},
     }
-    task = {"task_id": identity, "kind": "finished", "sentence": "", "history": [], "failed": about}
+    task |= dict.fromkeys(["why", "traceback", "output"], "")
+    task |= dict.fromkeys(["history", "inputs", "children", "steps", "signals", "missing"], ())
     view = OnCall(browser, told(failed), None, task)
     view.tell(Rows(), make_status("n1", 1), 1.0)
     view.page.click(".hst-group")
@@ -200,7 +196,7 @@ def test_where_texts_are_hidden_the_page_names_the_command_that_shows_them(brows
     view.page.wait_for_selector(".hst-one h3")
     shown = view.page.locator(".hst-one code").all_inner_texts()
     there = "--connect 127.0.0.1:7400"
-    assert shown == [f"hustings {what} {identity} {there}" for what in ("retry", "failed")]
+    assert shown == [f"hustings {what} {identity} {there}" for what in ("retry", "show")]
     assert view.page.locator(".hst-one pre").count() == 0
     assert view.complaints == []
 
@@ -276,13 +272,13 @@ def test_failed_tasks_are_found_read_and_run_again_by_keyboard_alone(
         press("Enter")
         press("Tab")
         press("Enter")
-        tab.wait_text(".hst-one", "Traceback (most recent call last)")
-        about = tab.text(".hst-one")
+        tab.wait_text(".hst-failures .hst-one", "Traceback (most recent call last)")
+        about = tab.text(".hst-failures .hst-one")
         for part in ("its second line", "looks at image", "attempt 1", "in resize", MARKUP[:4]):
             assert part in about, part
         assert tab.overflow() <= 0
         press("Escape")
-        assert not tab.page.is_visible(".hst-one")
+        assert not tab.page.is_visible(".hst-failures .hst-one")
         assert tab.page.evaluate("document.activeElement.className") == "hst-id"
         repaired.touch()
         command = tab.text(".hst-todo code")

@@ -20,6 +20,7 @@ SCRIPTS = (
     "elections.md",
     "functions.md",
     "futures.md",
+    "inspecting.md",
     "lab.md",
     "leadership.md",
     "messages.md",

@@ -14,7 +14,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually
-from hustings.history.missing import find_missing, lack_of_voters
+from hustings.insight.problems import Problems, sentence
 from rows import IDS, START_US, Rows, make_rows
 
 
@@ -136,6 +136,27 @@ def test_scores_are_a_history_of_each_node() -> None:
     assert (first.scores[0], first.ranks[0], scores["n5"].ranks[-1]) == (0.9, 0, 4)
 
 
+def find_problems(rows, *gone, voters=5, leader=None):
+    members = [
+        {"id": IDS[name], "name": name, "voter": True, "alive": name not in gone}
+        for name in list(IDS)[:voters]
+    ]
+    status = {
+        "leader_node": leader and IDS[leader],
+        "members": members,
+        "voters": voters,
+        "voters_reachable": voters - len(gone),
+    }
+    problems = Problems()
+    problems.add_rows(hs.EventLog(rows))
+    return problems.verdict(status)["problems"]
+
+
+def missed_since(rows, name):
+    (problem,) = find_problems(rows, name, leader="n4")
+    return [part["at"] - START_US / 1e6 for part in problem["parts"] if "at" in list(part)]
+
+
 def test_whoever_must_come_back_is_named_with_the_time_it_was_last_heard() -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -145,24 +166,13 @@ def test_whoever_must_come_back_is_named_with_the_time_it_was_last_heard() -> No
     rows.add(9.0, "n2", "suspected", "n1", value=0.1, detail="connection refused")
     rows.add(9.1, "n5", "suspected", "n2", value=0.1, detail="silence")
     rows.add(9.2, "n5", "false_suspicion", "n2", value=0.2)
-    missing = find_missing(hs.EventLog(rows))
-    assert {node: m.refuses for node, m in missing.items()} == {IDS["n3"]: True, IDS["n1"]: True}
-    assert missing[IDS["n3"]].since_us == START_US + 500_000
+    assert [missed_since(rows, name) for name in ("n3", "n2")] == [[0.5], []]
 
-    def say(*gone: str, voters: int = 5, leader: str | None = None) -> str:
-        members = [
-            {"id": IDS[name], "name": name, "voter": True, "alive": name not in gone}
-            for name in list(IDS)[:voters]
-        ]
-        status = {
-            "leader_node": leader and IDS[leader],
-            "members": members,
-            "voters": voters,
-            "voters_reachable": voters - len(gone),
-        }
-        return lack_of_voters(status, hs.EventLog(rows))
+    def say(*gone, **options):
+        found = find_problems(rows, *gone, **options)
+        return "".join(sentence(x)[:-1] for x in found if x["kind"] == "no_majority")
 
-    at = time.strftime("%H:%M", time.localtime(START_US / 1e6))
+    at = time.strftime("%a %d %b, %H:%M", time.localtime(START_US / 1e6))
     assert say("n1", "n3", voters=3) == f"n1, n3 refuse connections since {at}; start one of them"
     assert say("n1", "n3", "n4").endswith("n4 do not answer; start one of them")
     assert say("n1", "n3") == say("n1", "n3", "n4", leader="n2") == ""
@@ -172,8 +182,7 @@ def test_a_lost_member_is_missing_since_its_loss_not_since_an_earlier_suspicion(
     rows = Rows()
     rows.campaign(10.0, "n2", 2, "n1", "n3")
     rows.add(85.0, "n2", "member_lost", "n1", value=0.5, detail="n1: its port answers no more")
-    missing = find_missing(hs.EventLog(rows))[IDS["n1"]]
-    assert missing.since_us == START_US + 84_500_000
+    assert missed_since(rows, "n1") == [84.5]
 
 
 def test_a_leader_whose_rows_died_with_it_is_known_by_its_followers() -> None:
@@ -221,7 +230,7 @@ def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
     for log in (reworded, released):
         assert list(log.faults()) == list(run.events.faults())
         assert list(log.failovers()) == list(run.events.failovers())
-        assert find_missing(log) == find_missing(rows)
+        assert find_problems(log, "n1", "n2", "n3") == find_problems(rows, "n1", "n2", "n3")
         assert log.replay().text == run.events.replay().text
     assert [[row[k] for k in typed] for row in released] == [[r[k] for k in typed] for r in rows]
 

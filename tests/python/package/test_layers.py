@@ -20,6 +20,7 @@ LAYERS = [
     "_inspect _serialization",
     "options config loads certs bench_tasks",
     "history",
+    "insight",
     "replay viz.style history.events",  # EventLog.replay() makes a replay of itself
     "_client future tasks",
     "executor",
@@ -28,7 +29,7 @@ LAYERS = [
     "integrations.dashboard integrations.notebook",  # Cluster.serve_page() and watch()
     "cluster",
     "_runner",  # a task submits through a Cluster
-    "context node testing",
+    "context node testing insight.debugging",
     "simulation",
     "scenes viz",
     "__init__",

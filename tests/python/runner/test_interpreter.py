@@ -18,6 +18,7 @@ import pytest
 
 from hustings._runner import messages
 from hustings._runner.interpreter import (
+    breakpoints,
     environment,
     event_loop,
     imports,
@@ -51,6 +52,14 @@ def contract_of_process_state():
     assert signal.getsignal(signal.SIGUSR2) == signal.SIG_DFL
     assert signal.getitimer(signal.ITIMER_REAL) == signal.getitimer(signal.ITIMER_PROF) == (0, 0)
     assert signal.SIGUSR2 not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
+
+
+def contract_of_breakpoints():
+    breakpoints.install()
+    with pytest.raises(Exception, match=r"cluster\.debug"):
+        breakpoint()
+    os.environ["PYTHONBREAKPOINT"] = "builtins.str"
+    assert breakpoint(1) == "1"
 
 
 def contract_of_thread_starts():

@@ -326,6 +326,27 @@ impl ClientService for Service {
         Err(Status::unimplemented("force_new_cluster"))
     }
 
+    async fn describe(
+        &self,
+        _: Request<DescribeRequest>,
+    ) -> Result<Response<DescribeResponse>, Status> {
+        Err(Status::unimplemented("describe"))
+    }
+
+    async fn summarize(
+        &self,
+        _: Request<SummarizeRequest>,
+    ) -> Result<Response<SummarizeResponse>, Status> {
+        Err(Status::unimplemented("summarize"))
+    }
+
+    async fn inspect(
+        &self,
+        _: Request<InspectRequest>,
+    ) -> Result<Response<InspectResponse>, Status> {
+        Err(Status::unimplemented("inspect"))
+    }
+
     async fn undrain(
         &self,
         _: Request<UndrainRequest>,

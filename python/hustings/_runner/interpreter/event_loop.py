@@ -71,3 +71,16 @@ def order_as_completed(callers: type) -> None:
         return original(fs, **options)
 
     vars(sys.modules["asyncio"])["as_completed"] = as_completed
+
+
+@contextlib.contextmanager
+def set_aside() -> Iterator[None]:
+    """Let another event loop run in this thread, whose own loop is blocked meanwhile."""
+    loop = asyncio._get_running_loop()
+    with contextlib.ExitStack() as stack:
+        if loop is not None and (task := asyncio.current_task()) is not None:
+            asyncio._leave_task(loop, task)
+            stack.callback(asyncio._enter_task, loop, task)
+        stack.callback(asyncio._set_running_loop, loop)
+        asyncio._set_running_loop(None)
+        yield

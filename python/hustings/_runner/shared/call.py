@@ -78,6 +78,11 @@ class Call:
         create = functools.partial(self._create_task, self._call(decoded))
         return self._context.run(tracing.within(self.attempt.traceparent, create))
 
+    def tasks(self) -> list[asyncio.Task[Any]]:
+        """Return its task, and those that this has started. Any thread may call it."""
+        task, own = vars(self).get("task"), vars(self).get("_scope")
+        return [] if task is None or own is None else [task, *own.tasks - {task}]
+
     def _create_task(self, coroutine: Any) -> None:
         self.task = asyncio.Task(coroutine, loop=self._runner.loop)
         branches.begin(self.task)

@@ -82,6 +82,9 @@ class Workflow:
             step.may_change_arguments = name is None
             step.check_sources()
         step.place.expected = typed.of_step(step.place.call.name, fn, args)
+        return self._take_step(step, is_async=is_async)
+
+    def _take_step(self, step: Step, *, is_async: bool) -> Any:
         if self.loop is None:
             return step.call()
         if not (is_async or step.place.call.is_awaited):

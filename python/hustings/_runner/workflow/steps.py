@@ -197,6 +197,12 @@ class Step:
             _current.reset(token)
             scope.current.reset(outer)
 
+    def call_unrecorded(self) -> Any:
+        """Call its function, for a debugger. All that follows in this context belongs to it."""
+        _current.set(self)
+        self.run.steps.add(self)
+        return self._fn()
+
     def _needs_thread_ends(self, error: BaseException) -> bool:
         """Return True if threads of a failed attempt could run beside a retry or a handler."""
         is_cut = isinstance(error, (asyncio.CancelledError, TaskTimeoutError))

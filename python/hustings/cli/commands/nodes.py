@@ -237,6 +237,7 @@ def add_places(p: ArgumentParser) -> None:
         "show messages, tracebacks and output of failed tasks also on a page that is open to "
         "other machines, or of a cluster with TLS",
     )
+    add_flag(p, "--http-values", "the page also shows arguments, results and signals")
     p.add_argument(
         "--http-start",
         metavar="COMMAND",

@@ -27,6 +27,8 @@ from ...history.tasks import (
     parse_when,
     show_time,
 )
+from ...insight.arguments import show_call
+from ...insight.description import MAX_TEXT
 from ...options import task_id_bytes
 from .. import table, terminal
 from ..arguments import (
@@ -257,7 +259,7 @@ def _all_about(task: FailedTask, allow_pickle: bool) -> str:
     return "\n".join(lines)
 
 
-def _arguments(task: FailedTask, allow_pickle: bool) -> str:
+def _arguments(task: FailedTask, allow_pickle: bool, most: int = MAX_TEXT) -> str:
     if not task.has_arguments:
         return "not kept"
     size = task.blob_bytes or len(task.payload)
@@ -266,17 +268,15 @@ def _arguments(task: FailedTask, allow_pickle: bool) -> str:
     if task.codec == "pickle" and not allow_pickle:
         return f"{size} bytes, pickled; --allow-pickle shows them"
     try:
-        args, kwargs = task.arguments(allow_pickle)
+        return show_call(task.arguments(allow_pickle), most)
     except Exception as error:  # of another version, or of modules that are not here
         return f"{size} bytes, which cannot be read here: {error}"
-    told = [*map(reprlib.repr, args), *(f"{k}={reprlib.repr(v)}" for k, v in kwargs.items())]
-    return f"({', '.join(told)})"
 
 
 def _failed_row(task: FailedTask, allow_pickle: bool) -> dict[str, Any]:
     row = dataclasses.asdict(task)
     del row["payload"]
-    return {**row, "arguments": _arguments(task, allow_pickle)}
+    return {**row, "arguments": _arguments(task, allow_pickle, 16 * MAX_DOWNLOADED_BYTES)}
 
 
 def _check_retry(arguments: Namespace) -> None:
@@ -311,12 +311,20 @@ def define_signal(parser: ArgumentParser) -> Run:
     parser.add_argument("task_ids", nargs=1, metavar="ID", help=ID_HELP)
     parser.add_argument("name", help="the name in the task's ctx.wait_for(name)")
     parser.add_argument("value", nargs="?", default="null", help="as JSON (default: null)")
-    return connected(parser, signal, lambda x: _signal_value(x.value))
+    add_flag(parser, "--key", "ID is the key of the task")
+    send = connected(parser, signal, lambda x: _signal_value(x.value))
+
+    def call(arguments: Namespace) -> int:
+        arguments.key = arguments.task_ids.pop() if arguments.key else None
+        return send(arguments)
+
+    return call
 
 
 def signal(cluster: Cluster, arguments: Namespace) -> int:
     """Sends a signal to a task."""
-    (task,), name = arguments.task_ids, arguments.name
+    name = arguments.name
+    (task,) = arguments.task_ids or [cluster.find(arguments.key, arguments.timeout)]
     cluster.signal(task, name, _signal_value(arguments.value), timeout=arguments.timeout)
     text = f"{task}  has the signal {escape(name)}"
     return terminal.answer(arguments, {"task_id": task, "signal": name}, text)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import textwrap
 import time
 from argparse import ArgumentParser, Namespace
@@ -14,12 +15,15 @@ from ... import _core
 from ..._client.schedules import Schedule
 from ..._serialization.names import in_one_line
 from ...cluster import Cluster
+from ...errors import HustingsError
 from ...history.events import KINDS, EventLog
 from ...history.members import Member, Snapshot
 from ...history.ordering import natural_order
 from ...history.tasks import (
     describe_evicted,
 )
+from ...insight.problems import Problems, sentence
+from ...insight.stack import show_seconds
 from .. import recovery, table, terminal
 from ..arguments import (
     Run,
@@ -39,6 +43,9 @@ QUIET_S = 0.3
 """So long nothing new must come before what the nodes remember counts as told."""
 LOOK_S = 0.1
 NAME_COLUMNS = 12
+MAX_PROBLEMS = 6
+MAX_LONGEST, LONG_S = 8, 5.0
+"""``status`` lists so many of the tasks that have run for so long."""
 PIPED_COLUMNS = 80
 """Where text is wrapped if the output is no terminal."""
 STEADY = (
@@ -167,17 +174,24 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     now = cluster.snapshot()
     faults = [str(fault) for fault in cluster.faults()]
     leader = now.leader
+    problems, work = _find_problems(cluster, status, tls)
     need = recovery.find_need(cluster, status, tls) if leader is None else recovery.Need("")
     second = recovery.find_second_history(cluster)
     if as_json:
         needed = need._asdict() if need.text else None
+        status["problems"] = [{"kind": x["kind"], "text": sentence(x)} for x in problems]
         print(json.dumps({**status, "needed": needed, "second_history": second or None}))
         return 0 if leader is not None else 1
+    for problem in problems[:MAX_PROBLEMS]:
+        print(_wrap("problem", sentence(problem)))
+        if problem["command"]:
+            print(_wrap("", problem["advice"]))
+            print(" " * 8 + escape(shlex.join(["hustings", *problem["command"]])))
     print(f"leader  {'none' if leader is None else f'{in_one_line(leader.name)}, term {now.term}'}")
     if now.succession:
         print(_wrap("next", ", ".join(now.succession)))
     print(f"quorum  {now.quorum}")
-    if need.text:
+    if need.text and f"{need.text}." not in map(sentence, problems):
         print(_wrap("needed", need.text))
     if need.command:
         print(" " * 8 + escape(need.command))  # never wrapped, since it is copied
@@ -219,9 +233,60 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     if (store := status["store"]) and (store["values"] or store["overfull"]):
         print(_wrap("values", _values(store, now)))
     print("\n" + "\n".join(_member_lines(now)))
+    if work:
+        print("\n" + "\n".join(work))
     if status["limits"]:
         print("\n" + "\n".join(_limit_lines(status)))
     return 0 if leader is not None else 1
+
+
+def _find_problems(
+    cluster: Cluster, status: Mapping[str, Any], tls: str | None
+) -> tuple[list[Any], list[str]]:
+    """Return the problems as the page has them, and a table of the tasks that have run longest."""
+    client, problems, work = cluster._client, Problems(has_tls=tls is not None), []
+    # Only missing nodes need the history, which takes a while.
+    if not status["leader_node"] or not all(member["alive"] for member in status["members"]):
+        problems.add_rows(cluster.events)
+    if status["leader_node"]:
+        try:
+            problems.note_tasks(client.answer_view("trouble", {}))
+            if status["counters"]["assigned"]:
+                work = _longest_lines(json.loads(client.answer_view("runners", {}))["nodes"])
+        except HustingsError as error:
+            terminal.warn(f"the problems of tasks are unknown: {error}")
+    return problems.verdict(status)["problems"], work
+
+
+def _longest_lines(nodes: list[dict[str, Any]]) -> list[str]:
+    running = [
+        (runner["tasks"][0], runner, node["name"])
+        for node in nodes
+        for runner in node["runners"]
+        if runner["tasks"]
+    ]
+    running.sort(key=lambda row: -row[0]["running_s"])
+    rows = [
+        (
+            task["task_id"][-12:],
+            node,
+            show_seconds(task["running_s"]),
+            show_seconds(runner["cpu_s"]),
+            f"{runner['memory'] / 2**20:,.0f}",
+            task["function"],
+        )
+        for task, runner, node in running[:MAX_LONGEST]
+        if task["running_s"] >= LONG_S
+    ]
+    figures = ("runs for", "processor", "MiB")
+    lines = table.lay_out(
+        ("task", "node", *figures, "function"),
+        rows,
+        right=figures,
+        cut=("node", "function"),
+        optional=figures[1:],
+    )
+    return [*lines, "where one stands: hustings stack ID"] if rows else []
 
 
 def _first_expiry(members: list[Member]) -> str:
@@ -271,7 +336,14 @@ def _values(store: Mapping[str, int], now: Snapshot) -> str:
 def _wrap(name: str, text: str) -> str:
     room = max(40, terminal.width() or PIPED_COLUMNS)
     indent = f"{name:<8}"
-    return textwrap.fill(in_one_line(text), room, initial_indent=indent, subsequent_indent=" " * 8)
+    return textwrap.fill(
+        in_one_line(text),
+        room,
+        initial_indent=indent,
+        break_long_words=False,
+        break_on_hyphens=False,
+        subsequent_indent=" " * 8,
+    )
 
 
 def _member_lines(now: Snapshot) -> list[str]:

@@ -6,8 +6,9 @@ import json
 import threading
 from typing import Any, cast
 
-from ..._core import KeptRows
+from ..._core import VIEW_QUESTIONS, KeptRows
 from ...errors import HustingsError
+from ...insight.problems import Problems
 from .controls import Controls
 from .source import DashboardSource
 
@@ -26,6 +27,7 @@ class Feed:
         self.controls = controls
         self._kept = KeptRows()
         self._after = 0
+        self._problems = Problems()
         self._reading = threading.Lock()
 
     def read(self) -> None:
@@ -37,6 +39,7 @@ class Feed:
                 before = self._after
                 self._after, rows = self.cluster._client.records(before, READ_ROWS, True)
                 self._kept.add(rows)
+                self._problems.add_rows(rows)
                 full = self._after - before >= READ_ROWS
 
     def news(self, position: int | None) -> tuple[int, Message]:
@@ -45,9 +48,12 @@ class Feed:
         status = self._status()
         with self._reading:
             end, rows = self._kept.after(position)
-        news = {"first": position is None, "status": status, "rows": rows}
+        news: Message = {"first": position is None, "status": status, "rows": rows}
         if self.controls is not None:
             news["controls"] = self.controls.state()
+        if "error" not in status:
+            apart = news.get("controls", {}).get("apart", ())
+            status["verdict"] = self._problems.verdict(status, apart)
         return end, news
 
     def answer(self, what: object, parameters: Message) -> Message:
@@ -59,9 +65,11 @@ class Feed:
         if what == "about":
             # Whoever has a client may read all, and starts nodes by it.
             return {"start": None, "tls": False, "texts": True}
-        if what in ("trouble", "task"):
+        if what in VIEW_QUESTIONS:
             given = {str(name): str(value) for name, value in parameters.items()}
             told = self.cluster._client.answer_view(str(what), given)
+            if what == "trouble" and not given:
+                self._problems.note_tasks(told)
             return cast("Message", json.loads(told))
         if what == "tasks":
             state = str(parameters.get("state") or "") or None

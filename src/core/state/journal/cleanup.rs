@@ -88,12 +88,12 @@ impl ClusterState {
         out: &mut Vec<Change>,
     ) {
         let Some(id) = self.finishing_id(task, token) else { return };
-        let blobs = &mut self.blobs;
+        let (at_ms, blobs) = (self.call_time_ms(), &mut self.blobs);
         let are_over = self.journals.change(id, |journal| {
             for entry in change.entries.iter().filter(|entry| entry.state != EntryState::Running) {
                 if journal.workflow().is_some_and(|workflow| workflow.running.contains(&entry.key))
                 {
-                    journal.record(entry, blobs);
+                    journal.record(entry, at_ms, blobs);
                 }
             }
             journal.workflow().is_some_and(|workflow| workflow.running.is_empty())

@@ -45,6 +45,9 @@ pub struct Entry {
     pub state: EntryState,
     /// Describes the call of a workflow. Only runners interpret it.
     pub call: Bytes,
+    /// When the call of a workflow was first and last written; 0: unknown.
+    pub began_ms: u64,
+    pub changed_ms: u64,
 }
 
 /// Times are those of the log's clock.
@@ -98,7 +101,7 @@ impl EntryState {
 }
 
 record! {
-    Entry = pb::StepResult { name, position, order, cancelled_ms }
+    Entry = pb::StepResult { name, position, order, cancelled_ms, began_ms, changed_ms }
     write(it) {
         number: if it.key.is_number() { it.key.0 as u32 } else { 0 },
         key: if it.key.is_number() { Bytes::new() } else { it.key.write() },
@@ -150,6 +153,8 @@ impl Entry {
             cancelled_ms: 0,
             state,
             call: Bytes::new(),
+            began_ms: 0,
+            changed_ms: 0,
         }
     }
 

@@ -123,6 +123,11 @@ impl Journal {
         self.open.iter().map(|(_, key)| key).chain(awaited).filter_map(|key| self.get(*key))
     }
 
+    /// The signals that no wait has taken, oldest first.
+    pub fn unread_signals(&self) -> &VecDeque<Signal> {
+        &self.signals
+    }
+
     pub fn has_signal(&self, id: Key) -> bool {
         self.signal_ids.contains(&id)
             || self.predecessors.as_ref().is_some_and(|former| former.signal_ids.contains(&id))

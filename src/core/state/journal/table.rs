@@ -83,6 +83,10 @@ impl Journals {
         self.by_id.get(&id).map(|journal| &**journal)
     }
 
+    pub fn all(&self) -> &SharedMap<TaskId, Arc<Journal>> {
+        &self.by_id
+    }
+
     /// True if there is no journal, and nothing is kept for one.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty() && self.children.is_empty() && self.kept_bytes + self.live_bytes == 0
@@ -103,7 +107,7 @@ impl Journals {
         self.children.get(&task)?.end
     }
 
-    pub(crate) fn done(&self, task: TaskId) -> Option<&Arc<Done>> {
+    pub fn done(&self, task: TaskId) -> Option<&Arc<Done>> {
         self.children.get(&task)?.done.as_ref()
     }
 

@@ -72,9 +72,14 @@ impl Journal {
     }
 
     /// Stores the next state of a call. A result never changes.
-    pub(super) fn record(&mut self, entry: &Entry, blobs: &mut ValueTable) {
-        let known = self.get(entry.key).filter(|known| known.state.value().is_some());
-        let entry = known.unwrap_or(entry).clone();
+    pub(super) fn record(&mut self, entry: &Entry, at_ms: u64, blobs: &mut ValueTable) {
+        let entry = match self.get(entry.key) {
+            Some(known) if known.state.value().is_some() => known.clone(),
+            known => {
+                let began_ms = known.map_or(at_ms, |known| known.began_ms);
+                Entry { began_ms, changed_ms: at_ms, ..entry.clone() }
+            }
+        };
         let Some(workflow) = &mut self.workflow else { return };
         workflow.running.retain(|key| *key != entry.key);
         if entry.state == EntryState::Running {
@@ -84,8 +89,15 @@ impl Journal {
     }
 
     /// Ends a call that is due, with the signal at this index if it is a wait that takes one.
-    pub(super) fn end_call(&mut self, key: Key, signal: Option<usize>, blobs: &mut ValueTable) {
+    pub(super) fn end_call(
+        &mut self,
+        key: Key,
+        signal: Option<usize>,
+        at_ms: u64,
+        blobs: &mut ValueTable,
+    ) {
         let Some(entry) = self.get(key).cloned() else { return };
+        let entry = Entry { changed_ms: at_ms, ..entry };
         let Some(signal) = signal.and_then(|at| self.signals.remove(at)) else {
             return self.put_last(Entry { state: EntryState::Elapsed, ..entry }, blobs);
         };

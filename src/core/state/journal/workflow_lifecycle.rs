@@ -3,6 +3,7 @@
 use super::Journal;
 use super::workflow::Workflow;
 use super::workflow_change::WorkflowChange;
+use crate::feature::Feature;
 use crate::ids::{FencingToken, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
@@ -28,6 +29,11 @@ impl ClusterState {
 
     pub(crate) fn is_paused_workflow(&self, spec: &TaskSpec) -> bool {
         spec.workflow && self.journals.index.paused.contains(&spec.journal())
+    }
+
+    /// The time to write into an entry.
+    pub(super) fn call_time_ms(&self) -> u64 {
+        if self.supports(Feature::CallTimes) { self.clock_ms } else { 0 }
     }
 
     pub(super) fn change_workflow(
@@ -59,17 +65,18 @@ impl ClusterState {
         if let Some((key, child)) = change.joined {
             self.link_child(id, key, 0, self.joined_task(child));
         }
+        let at_ms = self.call_time_ms();
         let (journals, blobs) = (&mut self.journals, &mut self.blobs);
         journals.change(id, |journal| {
             change.unread.iter().for_each(|key| journal.return_signal(*key, blobs));
-            change.entries.iter().for_each(|entry| journal.record(entry, blobs));
+            change.entries.iter().for_each(|entry| journal.record(entry, at_ms, blobs));
         });
         let due = journals
             .get(id)
             .map(|journal| journals.due(journal, change, self.clock_ms))
             .unwrap_or_default();
         journals.change(id, |journal| {
-            due.iter().for_each(|due| journal.end_call(due.key, due.signal, blobs));
+            due.iter().for_each(|due| journal.end_call(due.key, due.signal, at_ms, blobs));
             let Some(workflow) = &mut journal.workflow else { return };
             workflow.awaited = if due.is_empty() { change.awaited.clone() } else { Vec::new() };
             workflow.pauses =
@@ -86,7 +93,7 @@ impl ClusterState {
 
     /// A task that was submitted by name gets the retries of its function here, and keeps them through deploys.
     fn begin_workflow(&mut self, task: TaskId, declared: &Declaration) {
-        let stable_digests = self.supports(crate::feature::Feature::StableDigests);
+        let stable_digests = self.supports(Feature::StableDigests);
         let Some(live) = self.live.get_mut(&task) else { return };
         let id = live.spec.journal();
         if !self.journals.get(id).is_none_or(Journal::is_unused) {

@@ -335,7 +335,7 @@ function terms() {
         if (all.length > 0) write(model, all, 0);
         return;
       }
-      arrange(body, all.map((entry, index) => write(model, all, index)));
+      arrange(body, all.map((_, index) => write(model, all, index)));
       for (const term of lines.keys()) if (!record.known.has(term)) lines.delete(term);
       const earliest = all.at(-1)?.term ?? 1;
       setText(hint, earliest === 1 ? "since the cluster was founded"

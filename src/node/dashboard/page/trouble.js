@@ -1,7 +1,4 @@
-// What is wrong, since when, and what to do about it; the failed tasks, and all about one of them.
-//
-//   who is there (the model), what tasks do (/trouble), how nodes are started (/about)
-//     --findTroubles--> the worst first --> a sentence and a command to copy
+// Shows the problems that `problems/` has found, each with a command to copy, and the failed tasks.
 //
 // This file stands before view.js in one module and uses its functions. What users wrote is shown in text nodes, and a
 // shell takes it as text in every command.
@@ -12,17 +9,7 @@ const STALE_MS = 15_000;
 const SEARCH_AFTER_MS = 300;
 const MAX_SEARCH = 200;
 const QUIET_MS = 3000;
-const TREND_MS = 60_000;
-const TREND_FROM_MS = 10_000;
-const LATE_S = 60;
-const VERY_LATE_S = 300;
-const GOES_ON_S = 120;
-const FORGOTTEN_S = 86_400;
 const MOST_TROUBLES = 5;
-const FEW = 3;
-const MOST_NAMED = 5;
-// Why tasks wait that no node can take.
-const HOPELESS = new Set(["infeasible", "no_node", "out_of_reach"]);
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
 // --- commands --------------------------------------------------------------------------------------------------------
@@ -33,8 +20,8 @@ export function shellWord(text) {
   if (!/[\p{C}\p{Zl}\p{Zp}']/u.test(text)) return `'${text}'`;
   // A terminal acts on control characters that are pasted, and some characters turn the text round that is shown.
   const hex = (byte) => `\\x${byte.toString(16).padStart(2, "0")}`;
-  const escape = (sign) => [...new TextEncoder().encode(sign)].map(hex).join("");
-  const signs = [...text].map((sign) => (/^[A-Za-z0-9 _@%+=:,./-]$/.test(sign) ? sign : escape(sign)));
+  const encode = (sign) => [...new TextEncoder().encode(sign)].map(hex).join("");
+  const signs = [...text].map((sign) => (/^[A-Za-z0-9 _@%+=:,./-]$/.test(sign) ? sign : encode(sign)));
   return `$'${signs.join("")}'`;
 }
 
@@ -86,9 +73,6 @@ function moment(seconds) {
   return at.toDateString() === today.toDateString() ? time : `${date}, ${time}`;
 }
 
-const namesOf = (members) => join([...members.slice(0, MOST_NAMED).map(({ name }) => [quote(name)]),
-  ...(members.length > MOST_NAMED ? [[`${members.length - MOST_NAMED} more`]] : [])]);
-const either = ({ length }, one, many) => (length === 1 ? one : many);
 const sum = (numbers) => numbers.reduce((all, number) => all + number, 0);
 
 /** The option that leads a command to the cluster: the address of a node that answers. */
@@ -97,149 +81,43 @@ function connectTo(model) {
   return node?.address ? ` --connect ${shellWord(node.address)}` : "";
 }
 
-/**
- * All that is wrong, the worst first, each as `{ rank, parts, next, command }`: a sentence in parts, what to do, and
- * the command for it. `seen` is what the panel noticed over time.
- */
+/** The command with these words. Only a new node does not connect as a client. */
+const commandOf = (words, connect) => words && `hustings ${words.map(shellWord).join(" ")}${words[0] === "node" ? "" : connect}`;
+
+/** The problems of the cluster, after those of the page itself. `seen` is what the panel noticed over time. */
 function findTroubles(model, seen) {
   const found = [];
-  const add = (rank, parts, next, command = null) => found.push({ rank, parts, next, command });
   if (seen.silent_since) {
-    add(0, [`This page hears nothing of its node since ${clock(seen.silent_since)}.`],
-      "What it shows is old. If the node is dead, start it again, or open the page of another node.");
+    found.push({ state: "ill", parts: [`This page hears nothing of its node since ${clock(seen.silent_since)}.`],
+      next: "What it shows is old. If the node is dead, start it again, or open the page of another node." });
   }
   if (model.unanswered) {
-    add(1, ["No node says how the cluster is: ", quote(model.unanswered)], "What else is on this page is old.");
-  } else if (model.status) {
-    findTroublesOfNodes(model, seen, add);
-    // Without a leader no trouble of tasks can be mended, and what is known of them is old.
-    if (seen.told && model.leader) findTroublesOfTasks(model, seen, add);
+    return [...found, { state: "ill", parts: ["No node says how the cluster is: ", quote(model.unanswered)],
+      next: "What else is on this page is old." }];
   }
-  return found.sort((a, b) => a.rank - b.rank);
+  const show = (part) => (typeof part === "string" ? part : "at" in part ? moment(part.at) : quote(part.quote));
+  return [...found, ...(model.status?.verdict.problems ?? []).map((problem) => ({
+    state: problem.is_severe ? "ill" : "some", parts: problem.parts.map(show), ...remedyOf(problem, model, seen) }))];
 }
 
-function findTroublesOfNodes(model, { about, broken, leaderless_since, may_act }, add) {
-  const { status } = model;
-  const members = [...model.members.values()].sort(byName);
-  const start = (gone) => gone.map((member) => startCommand(about?.start, member)).find(Boolean) ?? null;
-  const howToStart = may_act ? " \"Heal all\" starts nodes again." : " cluster.restart() in Python starts a node again.";
+function remedyOf({ advice, command, remedy }, model, { about, may_act }) {
+  if (remedy === "heal") {
+    const how = may_act && model.controls ? "The button \"Heal all\"" : "cluster.heal() in Python";
+    return { next: `${how} ends it. ${advice}` };
+  }
+  if (!remedy) return { next: advice, command: commandOf(command, connectTo(model)) };
+  const own = may_act ? " \"Heal all\" starts nodes again." : " cluster.restart() in Python starts a node again.";
   const untold = about?.start ? "" : " Nobody told this page how nodes are started (--http-start).";
-  const missing = model.controls ? howToStart : untold;
-  const need = Math.floor(status.voters / 2) + 1;
-  const heal = may_act && model.controls ? "The button \"Heal all\" ends it." : "cluster.heal() in Python ends it.";
-  const lacking = model.lackOfVoters();
-  if (lacking) {
-    const { parts, gone, cut } = lacking;
-    const first = cut ? `${heal} ` : gone.length === 0 ? "Look at the network between them. " : "";
-    const running = "Voters without a data directory come back empty; then hustings status says what to do.";
-    add(2, parts, `${first}Until then no task is accepted or started. ${
-      first ? "What was accepted is not lost." : running + missing}`, start(gone));
-  } else if (!model.leader) {
-    const voters = `${status.voters_reachable} of ${plural(status.voters, "voter")}`;
-    const though = status.voters_reachable >= need ? `, though ${voters} answer` : "";
-    add(3, [`Nobody leads since ${clock(leaderless_since ?? Date.now())}${though}.`],
-      "An election takes about a second. If this lasts, see what they say:", `hustings events${connectTo(model)}`);
-  } else if (model.problem) {
-    add(3, [model.problem].flat(), "");
-  }
-  for (const [id, { at_us, name, cause, detail }] of broken) {
-    const full = cause === "full";
-    const what = full ? ["its disk is full"] : ["its disk failed: ", quote(detail)];
-    add(4, say`${quote(name)} stopped at ${hourAndMinute(at_us)}: ${what}.`,
-      `${full ? "Make room where its data directory is" : "Look at that disk"}, then start the node again.${missing}`,
-      start([model.members.get(id) ?? { name, address: "" }]));
-  }
-  if (lacking) return;
-  const cut = members.filter((member) => model.standing(member) === "cut off");
-  if (cut.length > 0) {
-    add(6, say`${namesOf(cut)} ${either(cut, "is", "are")} cut off by a partition that was made on purpose.`, heal);
-  }
-  const gone = members.filter((member) => !member.alive && !member.gone_at && !cut.includes(member)
-    && !broken.has(member.id));
-  if (gone.length === 0) return;
-  const lost = gone.map(({ id, silent_us }) => model.missing.get(id)?.since_us ?? silent_us ?? Infinity);
-  const since_us = Math.min(...lost);
-  const since = Number.isFinite(since_us) ? ` since ${hourAndMinute(since_us)}` : "";
-  const risk = gone.some((member) => member.voter) && status.voters_reachable <= need;
-  const effect = risk ? "If one more voter is lost, everything stops." : "The others do the work.";
-  add(risk ? 5 : 10, say`${namesOf(gone)} ${either(gone, "does", "do")} not answer${since}; start ${
-    either(gone, "it", "them")} again.`, `${effect} ${either(gone, "Its log says", "Their logs say")} why.${missing}`,
-  start(gone));
-}
-
-function findTroublesOfTasks(model, { about, told, growth }, add) {
-  const now_s = model.now_us() / 1e6;
-  const connect = connectTo(model);
-
-  /** Starts one more node that has a function, on this machine. */
-  const more = (name) => {
-    const [, module] = /^([A-Za-z]\w*(?:\.[A-Za-z_]\w*)*)\.[A-Za-z_]\w*$/.exec(name) ?? [];
-    const code = module ? `--tasks ${module}` : model.status.allow_pickle ? "--allow-pickle" : null;
-    const { address } = model.leader;
-    if (about?.tls || !address || !code) return null;
-    return `hustings node --listen 127.0.0.1:0 --join ${shellWord(address)} ${code}`;
-  };
-
-  const due = told.failed.groups.filter((group) => group.due > 0);
-  const [present, earlier] = [due.filter((group) => now_s - group.last < GOES_ON_S),
-    due.filter((group) => now_s - group.last >= GOES_ON_S && now_s - group.last < FORGOTTEN_S)];
-  if (present.length > 0) {
-    const [worst, ...others] = present;
-    const rest = others.length === 0 ? "" : either(others, " Another kind fails too.",
-      ` ${others.length} other kinds fail too.`);
-    add(7, say`${quote(worst.function)} fails since ${moment(worst.first)}: ${quote(worst.error)}`,
-      `What the tasks said is below.${rest} ${retryWords(worst)}`, retryCommand(worst, connect));
-  }
-  for (const { kind, sentence, ...task } of told.waiting.kinds) {
-    if (!HOPELESS.has(kind)) continue;
-    // The rest of such a sentence lists what nodes have instead.
-    const [why, ...rest] = sentence.replaceAll("?; ", "? ").split("; ");
-    const [wait, since] = [task.count === 1 ? "waits" : "wait", moment(now_s - task.waited_s)];
-    const words = say`${plural(task.count, "task")} of ${quote(task.function)} ${wait} since ${since}: ${quote(why)}${
-      why.endsWith("?") ? "" : "."}`;
-    const details = rest.length > 0 ? `${rest[0].charAt(0).toUpperCase()}${rest.join("; ").slice(1)}. ` : "";
-    const command = task.lacks_function ? more(task.function) : null;
-    if (command) add(8, words, `${details}Start a node that has it, where its module can be imported:`, command);
-    else add(8, words, `${details}What happened to the first of them:`, `hustings why ${task.task_id}${connect}`);
-  }
-  const { oldest_s } = told.waiting;
-  const full = told.waiting.kinds.find(({ kind }) => kind === "full");
-  if (full && (oldest_s > VERY_LATE_S || (oldest_s > LATE_S && growth > 0))) {
-    const slots = sum([...model.members.values()].map((member) => (member.alive ? member.slots : 0)));
-    add(9, say`The queue ${growth > 0 ? "grows" : "is long"}: since ${moment(now_s - oldest_s)} more tasks came than ${
-      plural(slots, "slot")} could run.`, "It empties by itself when fewer come. To have it go faster, add a node:",
-    more(full.function));
-  }
-  if (earlier.length > 0) {
-    const [one] = earlier;
-    const last = moment(Math.max(...earlier.map((group) => group.last)));
-    const count = plural(sum(earlier.map((group) => group.due)), "task");
-    const which = either(earlier, say` of ${quote(one.function)}`, []);
-    add(11, say`${count}${which} failed, the last at ${last}, and did not run again.`,
-      either(earlier, `What the tasks said is below. ${retryWords(one)}`, "They are below, with the commands for it."),
-      either(earlier, retryCommand(one, connect), null));
-  }
-}
-
-/** Runs the tasks of a group again: few by their ids, many by the name of their function. */
-function retryCommand(group, connect) {
-  if (group.due === 0) return null;
-  const due = group.tasks.filter((task) => !task.retried).map((task) => task.task_id);
-  const named = group.due > FEW || due.length < group.due;
-  return `hustings retry ${named ? `--name=${shellWord(group.function)}` : due.join(" ")}${connect}`;
-}
-
-function retryWords({ due, alone }) {
-  if (due === 0) return "";
-  const which = due === 1 ? "it" : due <= FEW || alone ? "them" : "all failed tasks of that function";
-  return `When the cause is mended, run ${which} again:`;
+  return { next: advice + (model.controls ? own : untold),
+    command: remedy.map((member) => startCommand(about?.start, member)).find(Boolean) };
 }
 
 // --- the panel -------------------------------------------------------------------------------------------------------
 
-function troubles(source) {
-  const seen = { about: null, told: null, told_at: 0, problem: null, silent_since: null, leaderless_since: null,
-    lost_at: null, broken: new Map(), queue: [], growth: 0, may_act: Boolean(source.act) };
+/** `summed` gets the counts of tasks, which come with each answer. */
+function troubles(source, summed) {
+  const seen = { about: null, told: null, told_at: 0, problem: null, silent_since: null, lost_at: null,
+    may_act: Boolean(source.act) };
   let model = null;
   let link = "connecting";
   let asking = false;
@@ -264,9 +142,9 @@ function troubles(source) {
     const { status } = model;
     if (found.length > 0) return found;
     if (!status) return [{ parts: ["Connecting to the cluster."], next: "", state: "unknown" }];
-    if (!seen.told) {
+    if (!seen.told || !status.verdict.knows_tasks) {
       const why = seen.problem ? `Nobody can say how the tasks are: ${seen.problem}` : "Looking at the tasks.";
-      return [{ parts: say`${quote(model.leader.name)} leads. ${why}`, next: "", state: "unknown" }];
+      return [{ parts: say`${quote(model.name(status.leader_node))} leads. ${why}`, next: "", state: "unknown" }];
     }
     const why = "Every node answers, tasks run, and none failed in the last 24 hours that did not run again.";
     return [{ parts: ["All is well."], next: why, state: "well" }];
@@ -276,7 +154,7 @@ function troubles(source) {
     if (!model) return;
     if (Date.now() - seen.told_at > STALE_MS) seen.told = null;
     const [worst, ...more] = judge();
-    verdict.dataset.state = worst.state ?? (worst.rank < 10 ? "ill" : "some");
+    verdict.dataset.state = worst.state;
     setParts(sentenceOf, worst.parts);
     setText(next, worst.next);
     command.set(worst.command);
@@ -305,29 +183,6 @@ function troubles(source) {
     setText(figures, model.status && !model.unanswered ? `${queue}${failed}.` : "");
   }
 
-  /** Notes what only time tells: how long nobody leads, whether the queue grows, whose disk failed. */
-  function notice() {
-    const now = Date.now();
-    const { status } = model;
-    if (!status || model.unanswered) return;
-    seen.leaderless_since = model.leader ? null : seen.leaderless_since ?? now;
-    const waits = (status.counters?.pending ?? 0) - (status.counters?.delayed ?? 0);
-    seen.queue.push({ now, waits });
-    while (now - seen.queue[0].now > TREND_MS) seen.queue.shift();
-    const [first] = seen.queue;
-    seen.growth = now - first.now < TREND_FROM_MS ? 0 : waits - first.waits;
-    for (const row of model.rows) {
-      if (row.kind !== "storage_failed") continue;
-      const known = seen.broken.get(row.node);
-      const { at_us, node_name: name, cause, detail } = row;
-      if (!known || known.at_us < at_us) seen.broken.set(row.node, { at_us, name, cause, detail });
-    }
-    for (const [id, { name }] of seen.broken) {
-      const back = model.byName(name);
-      if (back?.alive || !back) seen.broken.delete(id);
-    }
-  }
-
   async function look() {
     if (asking || document.hidden) return;
     asking = true;
@@ -337,8 +192,9 @@ function troubles(source) {
       const told = await source.ask("trouble", {});
       if (!told.failed || !told.waiting) throw new Error("it does not know this question");
       Object.assign(seen, { told, told_at: Date.now(), problem: null });
+      summed(told.summary);
       const { failed } = asked ? await source.ask("trouble", { search: asked }) : told;
-      failures.show(failed, seen, connectTo(model));
+      failures.show(failed, connectTo(model));
     } catch (error) {
       seen.problem = String(error.message ?? error);
       failures.excuse(seen.problem);
@@ -365,7 +221,6 @@ function troubles(source) {
     update(now) {
       const first = !model;
       model = now;
-      notice();
       show();
       if (first) look();
     },
@@ -393,18 +248,13 @@ function failedTasks(source, find) {
     if (UUID.test(text)) open(text, box);
     else find(text);
   } }, box);
-  const about = make("div", { class: "hst-one", tabindex: -1, role: "region", "aria-label": "one task", hidden: true,
-    onkeydown(event) {
-      if (event.key === "Escape") close();
-    } });
+  const { element: about, open } = taskView(source, () => connect);
   const element = make("section", { class: "hst-panel hst-failures", hidden: true },
     make("div", { class: "hst-title" }, make("h2", { text: "Failed tasks" }), form, hint),
     make("div", { class: "hst-split" }, list, about));
   const lines = new Map();
   let waiting = 0;
-  let opener = null;
   let connect = "";
-  let seen = { about: null };
 
   function line() {
     const count = make("b");
@@ -431,8 +281,8 @@ function failedTasks(source, find) {
       const over = group.count - group.due;
       setParts(when, say`${times}${rate}${group.nodes.length ? " on " : ""}${join(group.nodes.map(quote))}${
         over ? `; ${over} ran again` : ""}`);
-      again.set(retryCommand(group, connect));
-      setText(why, retryWords(group));
+      again.set(commandOf(group.command, connect));
+      setText(why, group.advice ?? "");
       const buttons = group.tasks.map((task) => {
         if (!known.has(task.task_id)) {
           const button = make("button", { type: "button", class: "hst-id", title: task.task_id,
@@ -443,72 +293,8 @@ function failedTasks(source, find) {
       });
       const listed = new Set(group.tasks.map((task) => task.task_id));
       for (const id of known.keys()) if (!listed.has(id)) known.delete(id);
-      arrange(tasks, buttons);
+      keepInOrder(tasks, buttons);
     } };
-  }
-
-  /** Shows these elements in this order. What has the keyboard's place stays where it is. */
-  function arrange(parent, wanted) {
-    for (const old of [...parent.children]) if (!wanted.includes(old)) old.remove();
-    if (parent.contains(document.activeElement)) parent.append(...wanted.filter((one) => one.parentElement !== parent));
-    else wanted.forEach((one, index) => {
-      if (parent.children[index] !== one) parent.insertBefore(one, parent.children[index] ?? null);
-    });
-  }
-
-  /** Shows all about one task, failed or not. */
-  async function open(id, from) {
-    opener = from;
-    for (const chosen of list.querySelectorAll("[aria-current]")) chosen.removeAttribute("aria-current");
-    from.setAttribute("aria-current", "true");
-    about.hidden = false;
-    try {
-      about.replaceChildren(...describe(await source.ask("task", { task: id.toLowerCase() })));
-    } catch (error) {
-      about.replaceChildren(make("p", { text: String(error.message ?? error) }), closer());
-    }
-    about.focus();
-  }
-
-  function close() {
-    about.hidden = true;
-    opener?.removeAttribute("aria-current");
-    opener?.focus();
-  }
-
-  const closer = () => make("button", { type: "button", class: "hst-close", text: "close", onclick: close });
-  const text = (title, words) => (words?.trim() ? [make("h4", { text: title }), make("pre", { tabindex: 0,
-    role: "region", "aria-label": title, class: `hst-${title}`, text: words.trimEnd() })] : []);
-
-  function describe(told) {
-    const { failed } = told;
-    const steps = told.history.map((step) => make("li", {}, make("time", { text: clock(step.at_ms) }),
-      make("span", {}, step.kind.replaceAll("_", " "), ...(step.node_name ? say` on ${quote(step.node_name)}` : []),
-        step.attempt ? `, attempt ${step.attempt}` : "")));
-    const head = make("div", { class: "hst-title" }, make("h3", {}, quote(failed?.function ?? "Task")), closer());
-    const id = make("p", { class: "hst-soft hst-mono", text: told.task_id });
-    const history = [make("h4", { text: "attempts" }), make("ol", { class: "hst-events" }, ...steps)];
-    if (!failed) {
-      return [head, id, make("p", {}, make("b", { text: told.kind.replaceAll("_", " ") }), ` ${told.sentence}`),
-        ...(steps.length ? history : [])];
-    }
-    const facts = [`failed ${moment(failed.failed_at)}`, ...(failed.node ? [say`on ${quote(failed.node)}`] : []),
-      `after ${plural(failed.attempts, "attempt")}`, `submitted ${moment(failed.submitted_at)}`,
-      ...(failed.key ? [say`key ${quote(failed.key)}`] : []),
-      ...(failed.retry_of ? [`it ran ${failed.retry_of} again`] : []),
-      ...(failed.retried_as ? [`ran again as ${failed.retried_as}`] : [])];
-    const again = failed.has_arguments
-      ? [make("p", { text: "When the cause is mended, run it again:" }),
-        commandLine(`hustings retry ${told.task_id}${connect}`).element]
-      : [make("p", { text: "Its arguments are not kept: submit it again from its script." })];
-    const hidden = seen.about?.texts === false
-      ? [make("p", { text: "This page does not show what the exception said. That does:" }),
-        commandLine(`hustings failed ${told.task_id}${connect}`).element] : [];
-    const long = failed.message && !failed.error.endsWith(failed.message);
-    return [head, make("p", { class: "hst-error" }, quote(failed.error)),
-      make("p", {}, ...join(facts.map((fact) => [fact].flat()))), id, ...again, ...hidden,
-      ...(long ? text("message", failed.message) : []), ...text("traceback", failed.traceback),
-      ...text("output", failed.output), ...history];
   }
 
   return {
@@ -516,8 +302,8 @@ function failedTasks(source, find) {
     excuse(problem) {
       setText(hint, problem);
     },
-    show(failed, known, to) {
-      [seen, connect] = [known, to];
+    show(failed, to) {
+      connect = to;
       const searched = box.value.trim() !== "";
       element.hidden = failed.total === 0 && !searched && about.hidden;
       const of = failed.looked_at < failed.total ? ` of the latest ${whole.format(failed.looked_at)}` : "";
@@ -530,7 +316,7 @@ function failedTasks(source, find) {
         return lines.get(key).row;
       });
       for (const [key, { row }] of lines) if (!rows.includes(row)) lines.delete(key);
-      arrange(list, rows);
+      keepInOrder(list, rows);
     },
   };
 }

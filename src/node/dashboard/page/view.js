@@ -14,9 +14,6 @@ const ALIKE_US = 5e6;
 const LOOK_BACK = 60;
 const RIBBON_S = 120;
 const RATE_WINDOW_S = 5;
-const TASKS_EVERY_MS = 2000;
-// So many tasks a source lists at most.
-const LISTED = 100;
 const HUES = 8;
 const TONES = 4;
 const NAME_ROOM = 7;
@@ -110,6 +107,15 @@ function setParts(element, parts) {
   if (element.textContent !== text) element.replaceChildren(...parts);
 }
 
+/** Shows these elements in this order. What has the keyboard's place stays where it is. */
+function keepInOrder(parent, wanted) {
+  for (const old of [...parent.children]) if (!wanted.includes(old)) old.remove();
+  if (parent.contains(document.activeElement)) parent.append(...wanted.filter((one) => one.parentElement !== parent));
+  else wanted.forEach((one, index) => {
+    if (parent.children[index] !== one) parent.insertBefore(one, parent.children[index] ?? null);
+  });
+}
+
 function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
@@ -134,7 +140,6 @@ const plural = (count, one, many) => `${whole.format(count)} ${count === 1 ? one
 const percent = (ratio) => `${Math.round(ratio * 100)} %`;
 const times = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium", hour12: false });
 const clock = (ms) => times.format(ms);
-const hourAndMinute = (us) => clock(us / 1000).slice(0, 5);
 
 function rateText(rate) {
   return rate >= 100 ? whole.format(rate) : rate.toFixed(1);
@@ -205,7 +210,6 @@ function firstSince(records, at_us) {
 export class Model {
   constructor() {
     this.status = null;
-    this.problem = null;
     this.unanswered = null; // why no node told its status
     this.members = new Map();
     this.known = new Map(); // names, including those of former members
@@ -244,7 +248,6 @@ export class Model {
   }
 
   addStatus(status) {
-    this.problem = status.error ?? status.problem ?? null;
     this.unanswered = status.error ?? null;
     if (status.error) return;
     const leaderless = !status.leader_node;
@@ -261,9 +264,7 @@ export class Model {
       const figures = from_leader || !known ? {} : { score: known.score, load: known.load, synthetic: known.synthetic,
         alive: member.alive && (known.alive || leaderless), draining: known.draining, queued: known.queued,
         running: known.running };
-      const now_alive = figures.alive ?? member.alive;
-      const silent_us = now_alive ? undefined : known?.alive ? this.now_us() : known?.silent_us;
-      this.members.set(member.id, { ...known, ...member, ...figures, silent_us });
+      this.members.set(member.id, { ...known, ...member, ...figures });
       this.known.set(member.id, { name: member.name });
     }
     if (this.status?.leader_node !== status.leader_node) this.led_us = this.now_us();
@@ -277,44 +278,6 @@ export class Model {
     }
     this.counted.push({ at: now, counters: status.counters });
     while (this.counted.length > 2 && now - this.counted[1].at > RATE_WINDOW_S) this.counted.shift();
-  }
-
-  /**
-   * Why too few voters hear each other to elect a leader; null if a majority is there. `parts` say it, `gone` are the
-   * members to start, and `cut` is true if the end of a partition is enough.
-   */
-  lackOfVoters() {
-    const { voters, voters_reachable: reachable, leader_node: leader } = this.status;
-    const need = Math.floor(voters / 2) + 1;
-    if (leader || reachable >= need) return null;
-    const all = [...this.members.values()].filter((member) => member.voter).sort(byName);
-    const gone = all.filter((member) => !member.alive && ailment(this, member) !== "cut off");
-    const there = new Set(all.filter((member) => !gone.includes(member)).map(({ name }) => name));
-    const sides = this.sides.map((side) => side.filter((name) => there.has(name))).filter((side) => side.length > 0);
-    if (sides.length > 1 && there.size >= need && sides.every((side) => side.length < need)) {
-      const parts = [`No side of the partition has ${need} of ${plural(voters, "voter")}: `, ...sidesText(sides), "."];
-      return { parts, gone: [], cut: true };
-    }
-    // In the first moments after the loss of a leader, no voter has asked the others yet.
-    if (gone.length === 0 && this.now_us() - this.led_us < PATIENCE_US) return null;
-    const parts = gone.length > 0 ? this.missed(gone, need - reachable)
-      : [`Only ${reachable} of ${plural(voters, "voter")} can be reached, and it takes ${need}.`];
-    return { parts, gone, cut: false };
-  }
-
-  /** Says since when the members `gone` do not answer, and that so many as are `lacking` must be started. */
-  missed(gone, lacking) {
-    const known = gone.map(({ id }) => this.missing.get(id));
-    const since = gone.map((member, index) => known[index]?.since_us ?? member.silent_us);
-    const times = since.map((us) => (us ? ` since ${hourAndMinute(us)}` : ""));
-    const alike = times.every((time) => time === times[0]);
-    const names = join(gone.map(({ name }, index) => say`${quote(name)}${alike ? "" : times[index]}`));
-    const refuse = known.every((missing) => missing?.refuses);
-    const verb = refuse ? (gone.length === 1 ? "refuses connections" : "refuse connections")
-      : (gone.length === 1 ? "does not answer" : "do not answer");
-    const few = `${lacking === 1 ? "one" : lacking} of them`;
-    const some = gone.length === 1 ? "it" : gone.length <= lacking ? "them" : few;
-    return say`${names} ${verb}${alike ? times[0] : ""}; start ${some}.`;
   }
 
   addRow(row) {
@@ -753,7 +716,7 @@ function placeAll(members, { width, height: usual }) {
     positioned ? "near their positions, moved apart" : "in rows: all have the same position");
 }
 
-const stateOf = (member, standing) => (BROKEN.has(standing) ? "gone" : standing === "leader" ? "leads" : "well");
+const stateOf = (standing) => (BROKEN.has(standing) ? "gone" : standing === "leader" ? "leads" : "well");
 
 function nodeFigure(member) {
   const r = 30;
@@ -1000,7 +963,7 @@ function table() {
       paint(dot, member.alive ? member.name : null);
       setText(label, member.name);
       setText(role, standing);
-      row.dataset.state = stateOf(member, standing);
+      row.dataset.state = stateOf(standing);
       bar.value = Math.max(0, Math.min(1, member.score));
       setText(figure, `${member.score.toFixed(2)}${member.synthetic ? " (synthetic)" : ""}`);
       setText(cpu, member.load ? percent(member.load.cpu_available) : "–");
@@ -1067,102 +1030,32 @@ function happenings() {
   return panel;
 }
 
-// --- tasks, and why they are where they are ----------------------------------------------------------------------------
-
-function tasks(source) {
-  const body = make("tbody");
-  const told = make("div", { class: "hst-why", "aria-live": "polite" },
-    make("p", { class: "hst-soft", text: "Choose a task to see why it is where it is." }));
-  const state = make("select", { "aria-label": "state", onchange: () => refresh() },
-    ...STATES.map((text) => make("option", { value: text, text })));
-  const count = make("span", { class: "hst-hint" });
-  const wanted = make("input", { type: "text", placeholder: "task id", "aria-label": "task id", size: 12,
-    spellcheck: "false", maxlength: 36 });
-  const form = make("form", { class: "hst-ask", onsubmit(event) {
-    event.preventDefault();
-    explain(wanted.value.trim());
-  } }, wanted, make("button", { text: "why?" }));
-  const element = make("details", { class: "hst-panel hst-tasks" },
-    make("summary", {}, make("h2", { text: "Tasks, and why" })),
-    make("div", { class: "hst-title" }, state, form, count),
-    make("div", { class: "hst-two" },
-      make("div", { class: "hst-scroll", tabindex: 0, role: "region", "aria-label": "tasks" },
-        make("table", {}, make("thead", {}, make("tr", {},
-          ...["task", "function", "node", "attempt"].map((text) => make("th", { scope: "col", text })))), body)),
-      told));
-  let model = null;
-  let chosen = null;
-  const lines = new Map();
-  element.addEventListener("toggle", () => refresh());
-
-  const line = (task) => make("tr", {},
-    make("td", {}, make("button", { type: "button", class: "hst-id", text: `…${task.task_id.slice(-8)}`,
-      title: task.task_id, onclick: () => explain(task.task_id) })),
-    make("td", { text: task.function }), make("td"), make("td", { class: "hst-right" }));
-
-  async function refresh() {
-    if (!element.open || document.hidden) return;
-    try {
-      const list = await source.ask("tasks", { state: state.value });
-      setText(count, list.tasks.length === 0 ? `none is ${state.value}`
-        : `${list.tasks.length < LISTED ? "" : "the first "}${plural(list.tasks.length, "task")}`);
-      const rows = list.tasks.map((task) => {
-        const row = lines.get(task.task_id) ?? line(task);
-        lines.set(task.task_id, row);
-        row.toggleAttribute("data-chosen", task.task_id === chosen);
-        setText(row.children[2], task.node ? model?.name(task.node) ?? "" : "–");
-        setText(row.children[3], String(task.attempt));
-        return row;
-      });
-      const listed = new Set(list.tasks.map((task) => task.task_id));
-      for (const id of lines.keys()) if (!listed.has(id)) lines.delete(id);
-      for (const gone of [...body.children].filter((row) => !rows.includes(row))) gone.remove();
-      // Unchanged rows are not rebuilt, since the user may be about to click one.
-      rows.forEach((row, index) => {
-        if (body.children[index] !== row) body.insertBefore(row, body.children[index] ?? null);
-      });
-    } catch (error) {
-      setText(count, String(error.message ?? error));
-    }
-  }
-
-  async function explain(id) {
-    chosen = id;
-    try {
-      const why = await source.ask("why", { task: id });
-      const steps = why.history.map((step) => make("li", {},
-        make("time", { text: clock(step.at_ms) }),
-        make("span", {}, step.kind.replaceAll("_", " "), ...(step.node_name ? say` on ${quote(step.node_name)}` : []),
-          step.attempt ? ` (attempt ${step.attempt})` : "")));
-      told.replaceChildren(make("p", { class: "hst-because" }, make("b", { text: why.kind.replaceAll("_", " ") }),
-        ` ${why.sentence}`), make("ol", { class: "hst-events" }, ...steps),
-      make("p", { class: "hst-soft", text: id }));
-    } catch (error) {
-      told.replaceChildren(make("p", { class: "hst-soft", text: String(error.message ?? error) }));
-    }
-  }
-
-  const timer = setInterval(refresh, TASKS_EVERY_MS);
-  return { elements: [element], update: (now) => { model = now; }, end: () => clearInterval(timer) };
-}
-
 // --- all of it -------------------------------------------------------------------------------------------------------
 
 /** Builds the view below `root` and keeps it up to date. Returns a function that stops it. */
 export function mount(root, source) {
   const model = new Model();
   const [top, led, mapped, figures, nodes, happened] = [head(), ribbon(), map(), numbers(), table(), happenings()];
-  const asked = tasks(source);
-  const trouble = troubles(source);
+  const asked = work(source);
+  const trouble = troubles(source, asked.sum);
   const [next, all] = [succession(source), terms()];
   const panels = [top, trouble, next, led, all, mapped, figures, nodes, happened, asked];
   root.classList.add("hst");
-  root.replaceChildren(...top.elements, ...trouble.elements,
-    make("div", { class: "hst-grid" }, ...next.elements,
-      make("div", { class: "hst-main" }, ...mapped.elements, ...figures.elements, ...led.elements, ...all.elements,
-        ...nodes.elements),
-      make("div", { class: "hst-side" }, ...happened.elements)),
-    ...asked.elements);
+  const election = make("div", { class: "hst-grid" }, ...next.elements,
+    make("div", { class: "hst-main" }, ...mapped.elements, ...figures.elements, ...led.elements, ...all.elements,
+      ...nodes.elements),
+    make("div", { class: "hst-side" }, ...happened.elements));
+  const [verdict, failures] = trouble.elements;
+  root.replaceChildren(...top.elements, verdict, ...asked.elements, failures, election);
+  const views = ["Election", "Work"].map((text) => make("button", { type: "button", text, onclick: () => choose(text) }));
+  top.elements[0].firstChild.after(make("nav", { class: "hst-choice hst-views", "aria-label": "view" }, ...views));
+  function choose(view) {
+    for (const button of views) button.setAttribute("aria-pressed", button.textContent === view);
+    election.hidden = view === "Work";
+    asked.show(election.hidden);
+    source.remember?.(view);
+  }
+  choose(source.view ?? "Election");
   mapped.elements[0].addEventListener("click", (event) => next.choose(event.target.closest(".hst-node")?.dataset.name));
   top.link("connecting");
   let due = false;
@@ -1244,6 +1137,8 @@ function pageSource() {
   const key = ownersKey();
   let failures = 0;
   return {
+    view: location.hash === "#work" ? "Work" : null,
+    remember: (view) => history.replaceState(null, "", view === "Work" ? "#work" : location.pathname),
     act: key && (async (action, node) => {
       const headers = { "Content-Type": "application/json", "X-Hustings-Key": key };
       const answer = await fetch("/act", { method: "POST", headers, body: JSON.stringify({ action, node }) });
@@ -1266,7 +1161,7 @@ function pageSource() {
         failures += 1;
         // The first failure is the end of the stream; at the second the node does not answer.
         const next = failures > 1 ? pages.another(location.host) : null;
-        if (next) location.replace(next);
+        if (next) location.replace(next + location.hash);
       };
       return () => events.close();
     },

@@ -1,9 +1,11 @@
 //! The answers of the task loop to questions about its state.
 
+mod description;
 mod figures;
 mod status;
 mod tasks;
 
+pub use description::describe;
 pub(crate) use figures::Figures;
 pub(crate) use figures::LeaderMetrics;
 pub(super) use figures::figures;

@@ -2,6 +2,7 @@
 
 use crate::driver::task_loop::TaskLoop;
 use crate::net::wire;
+use hustings_core::MonotonicTime;
 use hustings_core::ids::TaskId;
 use hustings_core::proto::{self as pb};
 use hustings_core::scheduler::Scheduler;
@@ -47,16 +48,22 @@ impl Listed {
 pub(crate) fn tasks(task_loop: &TaskLoop, listed: &[Listed], explains: bool) -> Vec<pb::TaskInfo> {
     let state = task_loop.host.state.lock();
     let (leader, now) = (task_loop.engine.scheduler(), task_loop.host.clock.now());
-    let row = |task: &Listed| {
-        let info = match task {
-            Listed::Live(live) => live_out(&state, (leader, leader.log_ms(now)), live),
-            Listed::Done(done) => done_out(&state, leader, done),
-        };
-        let explanation =
-            explains.then(|| explanation_out(explain(leader, &state, now, task.acceptance().1)));
-        pb::TaskInfo { state: task.state() as i32, explanation, ..info }
+    listed.iter().map(|task| row(&state, (leader, now), task, explains)).collect()
+}
+
+pub(super) fn row(
+    state: &ClusterState,
+    (leader, now): (&Scheduler, MonotonicTime),
+    task: &Listed,
+    explains: bool,
+) -> pb::TaskInfo {
+    let info = match task {
+        Listed::Live(live) => live_out(state, (leader, leader.log_ms(now)), live),
+        Listed::Done(done) => done_out(state, leader, done),
     };
-    listed.iter().map(row).collect()
+    let explanation =
+        explains.then(|| explanation_out(explain(leader, state, now, task.acceptance().1)));
+    pb::TaskInfo { state: task.state() as i32, explanation, ..info }
 }
 
 pub(crate) fn key_of(spec: &TaskSpec) -> &str {

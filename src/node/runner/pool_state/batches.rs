@@ -123,6 +123,7 @@ impl PoolState {
                 _ => break,
             };
             let Some(next) = following.pop_front() else { break };
+            self.timeline.add(id, &busy.job, &report, (busy.started, now));
             acts.push(busy.job.end(report, Bytes::new(), took));
             (busy.seq, busy.job) = next;
             busy.started = now.before(took);

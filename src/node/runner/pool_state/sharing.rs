@@ -5,6 +5,7 @@
 use super::{KILL_AFTER, LOAD_LIMIT, PoolState, RunnerId, Timer};
 use crate::runner::frame::{self, Frame};
 use crate::runner::output::{AtWork, Tail};
+use crate::runner::slot::Running;
 use crate::runner::slot::{Host, Job, KillReason, Slot};
 use crate::runner::{Act, PoolOptions};
 use bytes::Bytes;
@@ -85,6 +86,17 @@ impl Sharing {
 
     pub(super) fn job(&self, id: RunnerId, seq: u64) -> Option<&Job> {
         Some(&self.groups.get(&id)?.calls.get(&seq)?.job)
+    }
+
+    /// The calls in a runner, oldest first.
+    pub(super) fn calls_in(&self, id: RunnerId) -> impl Iterator<Item = Running<'_>> {
+        let calls = self.groups.get(&id).into_iter().flat_map(|group| &group.calls);
+        calls.map(|(&seq, call)| Running {
+            seq,
+            job: &call.job,
+            started: call.started,
+            output: Some(&call.output),
+        })
     }
 
     /// One of the calls in a runner. All have the same limit of memory.
@@ -223,6 +235,7 @@ impl PoolState {
         }
         self.backoff.reset();
         self.dispatch(now, acts);
+        self.timeline.add(id, &call.job, &report, (call.started, now));
         acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
         self.announce_idle(acts);
     }

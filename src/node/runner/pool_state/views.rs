@@ -2,6 +2,7 @@
 
 use super::{Phase, PoolState, RunnerId};
 use crate::runner::output::AtWork;
+use crate::runner::slot::Running;
 use crate::runner::slot::{Host, Slot};
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId};
@@ -36,6 +37,21 @@ impl PoolState {
     pub(in crate::runner) fn begun(&self) -> Vec<(TaskId, FencingToken)> {
         let busy = self.runners.values().filter_map(|slot| slot.busy.as_ref());
         busy.map(|busy| (busy.job.assignment.spec.id, busy.job.assignment.token)).collect()
+    }
+
+    /// Each runner with its attempts, oldest first.
+    pub(in crate::runner) fn hosts(
+        &self,
+    ) -> impl Iterator<Item = (RunnerId, &Host, Vec<Running<'_>>)> {
+        self.runners.iter().filter_map(|(&id, slot)| {
+            let alone = slot.busy.iter().map(|busy| Running {
+                seq: busy.seq,
+                job: &busy.job,
+                started: busy.started,
+                output: None,
+            });
+            Some((id, slot.host.as_ref()?, alone.chain(self.sharing.calls_in(id)).collect()))
+        })
     }
 
     /// Stores the progress of an attempt.

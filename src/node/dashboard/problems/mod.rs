@@ -1,0 +1,161 @@
+//! Finds what is wrong with a cluster, for the page and for `hustings status`. It reads the JSON that the page gets.
+
+mod history;
+mod nodes;
+mod tasks;
+
+pub(super) use tasks::with_retry;
+
+use crate::clock::Clock;
+use history::History;
+use serde_json::{Value, json};
+
+/// An answer about tasks that is older says nothing about the present.
+const STALE_S: f64 = 15.0;
+
+/// The kinds of problems, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+enum Kind {
+    NoMajority,
+    NoLeader,
+    Disk,
+    LastMajority,
+    CutOff,
+    NotLoaded,
+    Failing,
+    Unplaceable,
+    Paused,
+    Backlog,
+    NodeGone,
+    UnreadSignal,
+    Failed,
+}
+
+struct Problem {
+    kind: Kind,
+    /// The parts of a sentence: text, `{"quote": text of users}` and `{"at": seconds since 1970}`, also in lists.
+    parts: Value,
+    advice: String,
+    /// The words of a command.
+    command: Option<Vec<String>>,
+    /// `"heal"`, or the members to start. Only the reader knows how that is done.
+    remedy: Value,
+}
+
+impl Problem {
+    fn new(kind: Kind, parts: Value, advice: impl Into<String>) -> Self {
+        Problem { kind, parts, advice: advice.into(), command: None, remedy: Value::Null }
+    }
+
+    fn with_command(self, words: &[&str]) -> Self {
+        Problem { command: Some(words.iter().map(|word| word.to_string()).collect()), ..self }
+    }
+}
+
+/// What one reader knows of a cluster.
+#[derive(Default)]
+pub struct Problems {
+    has_tls: bool,
+    history: History,
+    /// When it last saw a leader.
+    led_at: Option<f64>,
+    /// The last answer to the question `trouble`, and its time.
+    tasks: (Value, f64),
+}
+
+impl Problems {
+    /// The kinds of records that it reads.
+    pub const KINDS: [&str; 10] = [
+        "became_leader",
+        "suspected",
+        "false_suspicion",
+        "stepped_down",
+        "followed",
+        "node_started",
+        "member_joined",
+        "member_lost",
+        "storage_failed",
+        "fault",
+    ];
+
+    pub fn new(has_tls: bool) -> Self {
+        Problems { has_tls, ..Default::default() }
+    }
+
+    pub fn add_rows(&mut self, rows: impl IntoIterator<Item = Value>) {
+        self.history.add(rows);
+    }
+
+    pub fn note_tasks(&mut self, trouble: Value) {
+        self.tasks = (trouble, now());
+    }
+
+    /// `problems`, the worst first, and whether they include those of tasks. `apart` names the nodes that the reader
+    /// itself has cut off.
+    pub fn verdict(&mut self, status: &Value, apart: &[String]) -> Value {
+        let has_leader = !status["leader_node"].is_null();
+        self.led_at = has_leader.then(now).or(self.led_at);
+        let mut found = nodes::find(status, &self.history, apart, self.led_at);
+        let knows_tasks = has_leader && now() - self.tasks.1 < STALE_S;
+        if has_leader {
+            let trouble = if knows_tasks { &self.tasks.0 } else { &Value::Null };
+            found.extend(tasks::find(status, trouble, self.has_tls));
+        }
+        found.sort_by_key(|problem| problem.kind);
+        let problems = found.into_iter().map(|it| {
+            json!({
+                "kind": it.kind.into_str(),
+                "is_severe": it.kind < Kind::NodeGone,
+                "parts": flatten(it.parts),
+                "advice": it.advice,
+                "command": it.command,
+                "remedy": it.remedy,
+            })
+        });
+        json!({ "problems": Vec::from_iter(problems), "knows_tasks": knows_tasks })
+    }
+}
+
+fn flatten(parts: Value) -> Vec<Value> {
+    match parts {
+        Value::Array(all) => all.into_iter().flat_map(flatten).collect(),
+        Value::Null => Vec::new(),
+        part => vec![part],
+    }
+}
+
+fn now() -> f64 {
+    Clock::wall_us() as f64 / 1e6
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or_default()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn plural(count: f64, word: &str) -> String {
+    format!("{count} {word}{}", if count == 1.0 { "" } else { "s" })
+}
+
+fn joined(parts: impl IntoIterator<Item = Value>, separator: &str) -> Value {
+    parts.into_iter().flat_map(|part| [json!(separator), part]).skip(1).collect()
+}
+
+/// The first names, and the number of the others.
+fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> Value {
+    const NAMED: usize = 5;
+    let mut all: Vec<_> = all.into_iter().map(|name| json!({ "quote": name })).collect();
+    if all.len() > NAMED {
+        let more = all.drain(NAMED..).count();
+        all.push(json!(format!("{more} more")));
+    }
+    joined(all, ", ")
+}

@@ -1,0 +1,171 @@
+//! The problems of nodes and of the election.
+
+use super::history::{Cut, History, side_of, sides};
+use super::{Kind, Problem, joined, list, names, now, number, plural, text};
+use serde_json::{Value, json};
+
+/// For so long after the loss of a leader, the voters may not have asked each other yet.
+const ELECTION_S: f64 = 3.0;
+const UNTIL_THEN: &str = "Until then no task is accepted or started.";
+
+fn name(member: &Value) -> &str {
+    text(&member["name"])
+}
+
+pub(super) fn find(
+    status: &Value,
+    history: &History,
+    apart: &[String],
+    led_at: Option<f64>,
+) -> Vec<Problem> {
+    let all = list(&status["members"]);
+    let is_alive = |wanted: &str| all.iter().any(|it| name(it) == wanted && it["alive"] == true);
+    let mut members: Vec<_> =
+        all.iter().filter(|it| it["alive"] == true || !is_alive(name(it))).collect();
+    members.sort_by_key(|it| (name(it).len(), name(it)));
+    let others =
+        |one| members.iter().map(|it| name(it).to_owned()).filter(|it| it != one).collect();
+    let own_cuts = apart.iter().map(|one| vec![vec![one.clone()], others(one)]);
+    let sides = sides(&Vec::from_iter(history.cuts.iter().cloned().chain(own_cuts)));
+    let leader = all.iter().find(|it| it["id"] == status["leader_node"]);
+    let missing = |member: &Value| history.missing.get(text(&member["id"]));
+    let is_cut_off = |member: &&Value| {
+        let side = side_of(&sides, name(member)).filter(|_| sides.len() > 1);
+        let is_apart = side.is_some() && leader.is_none_or(|it| side_of(&sides, name(it)) != side);
+        (apart.iter().any(|it| it == name(member)) || (is_apart && member["alive"] != true))
+            && !missing(member).is_some_and(|it| it.1)
+    };
+    let (cut_off, mut gone): (Vec<&Value>, Vec<_>) = members.iter().copied().partition(is_cut_off);
+    gone.retain(|it| it["alive"] != true);
+
+    let failed_disk = |member: &Value| history.failed_disks.get(name(member));
+    let mut found: Vec<_> = gone.iter().filter_map(|it| Some(disk(it, failed_disk(it)?))).collect();
+    let (voters, reachable) = (number(&status["voters"]), number(&status["voters_reachable"]));
+    let lacking = (voters / 2.0).floor() + 1.0 - reachable;
+    if status["leader_node"].is_null() {
+        let is_early = led_at.is_some_and(|at| now() - at < ELECTION_S);
+        if lacking > 0.0
+            && let Some(problem) = no_majority(status, history, (&gone, &sides), is_early)
+        {
+            found.push(problem);
+            return found;
+        }
+        let since = history.missing.values().map(|it| it.0).chain(led_at).reduce(f64::max);
+        let though = (lacking <= 0.0)
+            .then(|| format!(", though {reachable} of {} answer", plural(voters, "voter")));
+        let parts = json!(["Nobody leads", since_part(since), though, "."]);
+        let advice = "An election takes about a second. If this lasts, see what they say:";
+        found.push(Problem::new(Kind::NoLeader, parts, advice).with_command(&["events"]));
+    } else if !status["problem"].is_null() {
+        found.push(Problem::new(Kind::NoLeader, status["problem"].clone(), ""));
+    }
+    if !cut_off.is_empty() {
+        let (who, verb) = (
+            names(cut_off.iter().map(|it| name(it))),
+            if cut_off.len() == 1 { " is" } else { " are" },
+        );
+        let parts = json!([who, verb, " cut off by a partition that was made on purpose."]);
+        found.push(Problem { remedy: json!("heal"), ..Problem::new(Kind::CutOff, parts, "") });
+    }
+    gone.retain(|it| failed_disk(it).is_none());
+    if !gone.is_empty() {
+        let since = since_part(gone.iter().filter_map(|it| Some(missing(it)?.0)).reduce(f64::min));
+        let (verb, them, logs) = if gone.len() == 1 {
+            (" does", "it", "Its log says")
+        } else {
+            (" do", "them", "Their logs say")
+        };
+        let (kind, effect) = match lacking >= 0.0 && gone.iter().any(|it| it["voter"] == true) {
+            true => (Kind::LastMajority, "If one more voter is lost, everything stops."),
+            false => (Kind::NodeGone, "The others do the work."),
+        };
+        let who = names(gone.iter().map(|it| name(it)));
+        let parts = json!([who, verb, " not answer", since, "; start ", them, " again."]);
+        found.push(Problem {
+            remedy: to_start(&gone),
+            ..Problem::new(kind, parts, format!("{effect} {logs} why."))
+        });
+    }
+    found
+}
+
+fn since_part(at: Option<f64>) -> Value {
+    at.map_or(Value::Null, |at| json!([" since ", { "at": at }]))
+}
+
+fn to_start(members: &[&Value]) -> Value {
+    members.iter().map(|it| json!({ "name": it["name"], "address": it["address"] })).collect()
+}
+
+fn disk(member: &Value, row: &Value) -> Problem {
+    let (what, advice) = match text(&row["cause"]) {
+        "full" => (json!("is full"), "Make room where its data directory is"),
+        _ => (json!(["failed: ", { "quote": row["detail"] }]), "Look at that disk"),
+    };
+    let at = json!({ "at": number(&row["at_us"]) / 1e6 });
+    let parts = json!([{ "quote": name(member) }, " stopped at ", at, ": its disk ", what, "."]);
+    Problem {
+        remedy: to_start(&[member]),
+        ..Problem::new(Kind::Disk, parts, format!("{advice}, then start the node again."))
+    }
+}
+
+fn no_majority(
+    status: &Value,
+    history: &History,
+    (gone, sides): (&[&Value], &Cut),
+    is_early: bool,
+) -> Option<Problem> {
+    let (count, reachable) =
+        (number(&status["voters"]), number(&status["voters_reachable"]) as usize);
+    let (need, voters) = (count as usize / 2 + 1, plural(count, "voter"));
+    let gone: Vec<&Value> = gone.iter().copied().filter(|it| it["voter"] == true).collect();
+    let there =
+        list(&status["members"]).iter().filter(|it| it["voter"] == true && !gone.contains(it));
+    let there: Vec<&str> = there.map(name).collect();
+    let sides = sides.iter().map(|side| {
+        Vec::from_iter(side.iter().map(String::as_str).filter(|it| there.contains(it)))
+    });
+    let sides: Vec<_> = sides.filter(|side| !side.is_empty()).collect();
+    let nothing_lost = format!("{UNTIL_THEN} What was accepted is not lost.");
+    if sides.len() > 1 && there.len() >= need && sides.iter().all(|side| side.len() < need) {
+        let sides = joined(sides.into_iter().map(names), " | ");
+        let parts =
+            json!([format!("No side of the partition has {need} of {voters}: "), sides, "."]);
+        return Some(Problem {
+            remedy: json!("heal"),
+            ..Problem::new(Kind::NoMajority, parts, nothing_lost)
+        });
+    }
+    if gone.is_empty() {
+        let sentence = format!("Only {reachable} of {voters} can be reached, and it takes {need}.");
+        let advice = format!("Look at the network between them. {nothing_lost}");
+        return (!is_early).then(|| Problem::new(Kind::NoMajority, json!(sentence), advice));
+    }
+    let known: Vec<_> = gone.iter().map(|it| history.missing.get(text(&it["id"]))).collect();
+    let minute = |at: usize| known[at].map(|it| (it.0 / 60.0) as u64);
+    let is_one_time = (0..gone.len()).all(|at| minute(at) == minute(0));
+    let since =
+        |at: usize, is_shown: bool| since_part(known[at].filter(|_| is_shown).map(|it| it.0));
+    let who = gone
+        .iter()
+        .enumerate()
+        .map(|(at, it)| json!([{ "quote": name(it) }, since(at, !is_one_time)]));
+    let verb = match (known.iter().all(|it| it.is_some_and(|it| it.1)), gone.len()) {
+        (true, 1) => " refuses connections",
+        (true, _) => " refuse connections",
+        (false, 1) => " does not answer",
+        (false, _) => " do not answer",
+    };
+    let which = match need - reachable {
+        _ if gone.len() == 1 => "it".to_owned(),
+        lacking if gone.len() <= lacking => "them".to_owned(),
+        1 => "one of them".to_owned(),
+        lacking => format!("{lacking} of them"),
+    };
+    let parts = json!([joined(who, ", "), verb, since(0, is_one_time), "; start ", which, "."]);
+    let advice = format!(
+        "{UNTIL_THEN} Voters without a data directory come back empty; then hustings status says what to do."
+    );
+    Some(Problem { remedy: to_start(&gone), ..Problem::new(Kind::NoMajority, parts, advice) })
+}

@@ -1,0 +1,215 @@
+//! Answers the questions about work: what all runners do, where one task stands, and which tasks fit a search.
+
+use super::description::describe;
+use super::trouble::{self, Texts};
+use crate::client::Client;
+use crate::client::words::{self, task_text};
+use crate::net::task_filter::TaskFilter;
+use crate::runner::stack::own_frame;
+use futures::future::join_all;
+use hustings_core::error::{Error, Result};
+use hustings_core::ids::TaskId;
+use hustings_core::proto::{self as pb, StackKind};
+use hustings_core::task::id_bytes;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Longest wait for one node among others.
+const NODE_WAIT: Duration = Duration::from_secs(2);
+/// Tasks that a search lists, and the functions whose tasks it looks for.
+const FOUND: u32 = 100;
+const SEARCHED_FUNCTIONS: usize = 5;
+
+fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1_000.0
+}
+
+pub(super) fn runner(runner: &pb::RunnerInfo) -> Value {
+    let attempts = runner.attempts.iter().map(|it| {
+        let (task_id, running_s) = (task_text(&it.task_id), seconds(it.running_ms));
+        json!({ "task_id": task_id, "function": it.function_name, "running_s": running_s })
+    });
+    json!({
+        "runner": runner.runner,
+        "pid": runner.pid,
+        "is_thread": runner.is_thread,
+        "memory": runner.memory_bytes,
+        "cpu_s": seconds(runner.cpu_ms),
+        "tasks": Vec::from_iter(attempts),
+        "task_count": runner.attempt_count,
+    })
+}
+
+/// The runners and the timeline of each node.
+pub(super) async fn nodes(client: &Client, timeout: Duration) -> Result<Value> {
+    let status = client.status(None, timeout).await?;
+    let alive = status.members.iter().filter(|it| it.alive).filter_map(|it| it.member.as_ref());
+    let answers = alive.filter(|member| member.slots > 0).map(|member| async move {
+        let answer = client.inspect(&member.address, Default::default(), NODE_WAIT).await;
+        let problem = answer.as_ref().err().map(Error::to_string);
+        let pb::InspectResponse { runners, timeline, .. } = answer.unwrap_or_default();
+        let spans = timeline.iter().map(|it| {
+            json!({
+                "runner": it.runner,
+                "task_id": task_text(&it.task_id),
+                "function": it.function_name,
+                "began_ago_s": seconds(it.began_ago_ms),
+                "ended_ago_s": seconds(it.ended_ago_ms),
+                "count": it.count,
+                "failed": it.has_failed,
+            })
+        });
+        let (runners, spans) = (Vec::from_iter(runners.iter().map(runner)), Vec::from_iter(spans));
+        json!({ "name": member.name, "problem": problem, "runners": runners, "timeline": spans })
+    });
+    Ok(json!({ "nodes": join_all(answers).await }))
+}
+
+/// The counts by function, and the waits for signals. A leader of an earlier release has none.
+pub(super) async fn summary(client: &Client, (texts, timeout): (Texts, Duration)) -> Result<Value> {
+    let summary = match client.summarize(timeout).await {
+        Err(Error::Config { .. }) => Default::default(),
+        answer => answer?,
+    };
+    let functions = summary.functions.iter().map(|it| {
+        json!({
+            "function": it.function_name,
+            "waiting": it.waiting,
+            "suspended": it.suspended,
+            "assigned": it.assigned,
+            "succeeded": it.succeeded,
+            "failed": it.failed,
+            "cancelled": it.cancelled,
+        })
+    });
+    let waits = summary.waits.iter().map(|it| {
+        json!({
+            "function": it.function_name,
+            "signal": it.signal,
+            "unread": if texts >= Texts::All { &it.unread } else { "" },
+            "count": it.tasks,
+            "task_id": task_text(&it.task_id),
+        })
+    });
+    Ok(json!({ "functions": Vec::from_iter(functions), "waits": Vec::from_iter(waits) }))
+}
+
+async fn stored(
+    client: &Client,
+    task: TaskId,
+    entries: u32,
+    timeout: Duration,
+) -> Result<(pb::TaskInfo, pb::DescribeResponse)> {
+    let request =
+        pb::DescribeRequest { task_id: id_bytes(task.to_bytes()), entries, ..Default::default() };
+    let stored = client.describe(request, timeout).await?;
+    Ok((stored.info.clone().ok_or_else(|| Error::TaskNotFound { task: task.to_string() })?, stored))
+}
+
+async fn inspect(
+    client: &Client,
+    info: &pb::TaskInfo,
+    stack: StackKind,
+    timeout: Duration,
+) -> Result<pb::InspectResponse> {
+    if info.node_address.is_empty() {
+        return Ok(Default::default());
+    }
+    let request = pb::InspectRequest { task_id: info.task_id.clone(), stack: stack.into() };
+    client.inspect(&info.node_address, request, timeout.min(NODE_WAIT)).await
+}
+
+/// The description of a task, with its latest `steps`.
+pub async fn description(
+    client: &Client,
+    (task, steps): (TaskId, u32),
+    (texts, timeout): (Texts, Duration),
+) -> Result<Value> {
+    let (info, stored) = stored(client, task, steps, timeout).await?;
+    let running = inspect(client, &info, StackKind::Unspecified, timeout).await;
+    let mut all = describe(&stored, running.as_ref().ok(), texts).unwrap_or_default();
+    if let (Err(error), Some(missing)) = (running, all["missing"].as_array_mut()) {
+        missing.push(json!(format!("its present output: its node does not answer ({error})")));
+    }
+    Ok(all)
+}
+
+pub(super) async fn stack(
+    client: &Client,
+    task: TaskId,
+    kind: StackKind,
+    (texts, timeout): (Texts, Duration),
+) -> Result<Value> {
+    if texts < Texts::All {
+        return Err(Error::config(
+            "stack",
+            "this page has no --http-failures; use: hustings stack ID",
+        ));
+    }
+    let (info, _) = stored(client, task, 0, timeout).await?;
+    let answer = inspect(client, &info, kind, timeout).await;
+    let why = info.explanation.as_ref().map_or("", |why| &why.sentence);
+    let problem = match &answer {
+        Err(error) => Some(format!("its node {} does not answer: {error}", info.node_name)),
+        Ok(it) if it.runners.is_empty() && info.running => {
+            Some("it is in no runner at this moment".to_owned())
+        }
+        Ok(it) if it.runners.is_empty() => Some(format!("it does not run: {why}")),
+        Ok(it) if it.stack.is_none() => Some(
+            "its runner does not answer; it may be stopped, or get no processor time".to_owned(),
+        ),
+        Ok(_) => None,
+    };
+    let pb::InspectResponse { runners, stack, .. } = answer.unwrap_or_default();
+    let pb::RunnerStack { threads, is_locked } = stack.unwrap_or_default();
+    let threads = threads.iter().map(|thread| {
+        let frames = thread.frames.iter().map(|pb::StackFrame { file, line, function, source }| {
+            json!({ "file": file, "line": line, "function": function, "source": source })
+        });
+        let own = own_frame(&thread.frames);
+        json!({ "name": thread.name, "frames": Vec::from_iter(frames), "own": own })
+    });
+    Ok(json!({
+        "task_id": task_text(&info.task_id),
+        "function": info.function_name,
+        "node": info.node_name,
+        "runner": runners.first().map(runner),
+        "threads": Vec::from_iter(threads),
+        "holds_lock": is_locked,
+        "problem": problem,
+    }))
+}
+
+/// The tasks in `state` whose key is `text`, whose id ends with it, or whose function's name has it.
+pub(super) async fn search(
+    client: &Client,
+    (text, state): (&str, &str),
+    (texts, timeout): (Texts, Duration),
+) -> Result<Value> {
+    let state = (!state.is_empty()).then(|| words::state(state)).transpose()?;
+    let (lower, all) = (text.to_lowercase(), TaskFilter::default);
+    let mut filters = Vec::from_iter(
+        (text.is_empty() || texts >= Texts::All)
+            .then(|| TaskFilter { key: text.to_owned(), ..all() }),
+    );
+    if !text.is_empty() {
+        let id_suffix = lower.replace('-', "");
+        if id_suffix.len() >= 4 && id_suffix.chars().all(|digit| digit.is_ascii_hexdigit()) {
+            filters.push(TaskFilter { id_suffix, ..all() });
+        }
+        let names =
+            client.summarize(timeout).await?.functions.into_iter().map(|it| it.function_name);
+        let names = names.filter(|name| name.to_lowercase().contains(&lower));
+        filters.extend(
+            names.take(SEARCHED_FUNCTIONS).map(|function| TaskFilter { function, ..all() }),
+        );
+    }
+    let mut tasks = Vec::<pb::TaskInfo>::new();
+    for only in filters {
+        let mut found = client.find_tasks(state, &only, (FOUND, false), timeout).await?.tasks;
+        found.retain(|new| tasks.iter().all(|old| old.task_id != new.task_id));
+        tasks.extend(found);
+    }
+    let rows = tasks.iter().take(FOUND as usize).map(|task| trouble::listed(task, texts));
+    Ok(json!({ "tasks": Vec::from_iter(rows) }))
+}

@@ -1,0 +1,85 @@
+//! The call of a task as the cluster stores it, for decoding or running it in a client.
+
+use super::attempt::Attempt;
+use super::buffers::Buffer;
+use super::client::Home;
+use super::errors;
+use super::journal::JournalEntry;
+use bytes::Bytes;
+use hustings_core::ids::BlobRef;
+use hustings_core::messages::Assignment;
+use hustings_core::proto::{self as pb, function::Source};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+use std::sync::Arc;
+
+#[pyclass(frozen, module = "hustings._core")]
+pub(super) struct StoredTask {
+    home: Arc<Home>,
+    assignment: Assignment,
+    stored: pb::DescribeResponse,
+}
+
+impl StoredTask {
+    /// `None` if its arguments are not kept.
+    pub(super) fn new(home: Arc<Home>, mut stored: pb::DescribeResponse) -> Option<Self> {
+        let (task, attempt) =
+            (stored.task.take().filter(|_| stored.has_arguments), stored.info.as_ref()?.attempt);
+        let assignment =
+            Assignment::from_proto(pb::Assignment { task, attempt, ..Default::default() }).ok()?;
+        Some(StoredTask { home, assignment, stored })
+    }
+
+    fn download(&self, blob: BlobRef) -> PyResult<Bytes> {
+        self.home.backend.get_blob(blob, self.assignment.spec.id)
+    }
+}
+
+#[pymethods]
+impl StoredTask {
+    /// Bytes of its large arguments and of a large function.
+    #[getter]
+    fn large_bytes(&self) -> u64 {
+        let spec = &self.assignment.spec;
+        let own =
+            spec.blobs().filter(|blob| Some(*blob) != spec.bundle_blob()).map(|blob| blob.size);
+        match self.stored.function.as_ref().and_then(|it| it.source.as_ref()) {
+            Some(Source::Stored(blob)) => own.sum::<u64>() + blob.size,
+            _ => own.sum(),
+        }
+    }
+
+    /// Downloads the arguments. Returns them with an `Attempt`, as a runner gets both.
+    fn call<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Bound<'py, PyAny>)> {
+        let payload = PyBytes::new(py, &self.assignment.spec.payload);
+        let large = |blob, _: &Bytes, _| Buffer::writable(py, Some(blob), &self.download(blob)?);
+        let Attempt { payload, info, .. } =
+            Attempt::with_values(py, &self.assignment, payload, "", large)?;
+        Ok((payload, info))
+    }
+
+    /// The reference or the pickle of its function; neither if nodes have registered it.
+    fn source(&self) -> PyResult<(Option<String>, Option<Bytes>)> {
+        Ok(match self.stored.function.clone().and_then(|it| it.source) {
+            Some(Source::Reference(text)) => (Some(text), None),
+            Some(Source::Pickled(body)) => (None, Some(body)),
+            Some(Source::Stored(blob)) => {
+                let blob =
+                    BlobRef::from_proto(&blob).map_err(|text| errors::config("function", text))?;
+                (None, Some(self.download(blob)?))
+            }
+            None => (None, None),
+        })
+    }
+
+    /// The id of its workflow's run, whether that has stable digests, and the entries.
+    fn journal(&self) -> (Bytes, bool, Vec<JournalEntry>) {
+        let (stored, task) = (&self.stored, self.assignment.spec.id);
+        let entries = stored.entries.iter().cloned().map(|entry| JournalEntry {
+            home: self.home.clone(),
+            task,
+            entry,
+        });
+        (stored.run.clone(), stored.stable_digests, entries.collect())
+    }
+}

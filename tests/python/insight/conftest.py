@@ -1,0 +1,38 @@
+import pytest
+
+import hustings as hs
+from harness import eventually, run_command
+
+
+@pytest.fixture(scope="module")
+def nodes():
+    config = hs.Config(profile="ci", limits=hs.Limits(crash_budget=1))
+    with hs.Cluster.local(
+        3, slots=2, tasks=["stuck_tasks"], config=config, on_exit="cancel"
+    ) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def plain(nodes):
+    with hs.Cluster.connect(*(node.address for node in nodes.nodes)) as connected:
+        yield connected
+
+
+@pytest.fixture
+def stuck(nodes):
+    """Submit a task, and wait until its stack has a text."""
+    futures = []
+
+    def submit(task, text, *args):
+        futures.append(future := nodes.submit(task, *args))
+        return future, eventually(lambda: text in str(stack := future.stack()) and stack)
+
+    yield submit
+    for future in futures:
+        future.cancel(kill=True)
+
+
+@pytest.fixture
+def command(nodes):
+    return lambda *words: run_command(*words, HUSTINGS_CONNECT=nodes.nodes[0].address)

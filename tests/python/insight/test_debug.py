@@ -1,0 +1,79 @@
+"""`Cluster.debug` runs a failed call in this process."""
+
+import asyncio
+import sys
+
+import pytest
+
+import hustings as hs
+import stuck_tasks
+
+
+@pytest.fixture(params=["nodes", "plain"])
+def client(request):
+    stuck_tasks.calls.clear()
+    return request.getfixturevalue(request.param)
+
+
+def fail(client, *call):
+    future = client.submit(*call)
+    assert future.exception(60)
+    return future.task_id
+
+
+def test_the_exception_has_the_frames_of_the_call(client):
+    task = fail(
+        client, stuck_tasks.divide, client.submit(stuck_tasks.divide, float("inf")), bytes(1 << 20)
+    )
+    with pytest.raises(ZeroDivisionError) as caught:
+        client.debug(task)
+    assert caught.traceback[-1].locals == {"x": 0, "_": (bytes(1 << 20),)}
+    assert client.debug(task, lambda x, data: len(data)) == 1 << 20
+
+
+def test_children_run_inline_also_inside_of_an_event_loop(client):
+    async def in_notebook():
+        with pytest.raises(ZeroDivisionError):
+            client.debug(task)
+        await asyncio.sleep(0)
+
+    task, before = fail(client, stuck_tasks.parent, 0), client.metrics()
+    asyncio.run(in_notebook())
+    assert client.metrics() == before
+
+
+@pytest.mark.parametrize("workflow", [stuck_tasks.buy, stuck_tasks.buy_async])
+def test_of_a_workflow_only_the_failed_step_runs(client, workflow, tmp_path):
+    task = fail(client, workflow, str(tmp_path / "card"))
+    key, steps = (tmp_path / "card.key").read_text(), client.describe(task).steps
+    with pytest.raises(FileNotFoundError) as caught:
+        client.debug(task)
+    assert "charge" in [frame.name for frame in caught.traceback]
+    (tmp_path / "card").write_text("valid")
+    assert client.debug(task) == "valid"
+    assert stuck_tasks.calls == [key, key]
+    assert client.describe(task).steps == steps
+
+
+def test_a_workflow_that_fails_between_steps_is_replayed(client):
+    with pytest.raises(LookupError, match="in the body"):
+        client.debug(fail(client, stuck_tasks.many_steps, 3, 1))
+
+
+def test_a_breakpoint_names_debug_which_stops_there(nodes, monkeypatch):
+    future, stops = nodes.submit(stuck_tasks.stop_here), []
+    assert f"cluster.debug({future.task_id!r})" in str(future.exception(60))
+    monkeypatch.setattr(
+        sys, "breakpointhook", lambda: stops.append(sys._getframe(1).f_code.co_name)
+    )
+    nodes.debug(future)
+    assert stops == ["stop_here"]
+
+
+def test_what_cannot_be_debugged_says_why(nodes, plain):
+    with pytest.raises(hs.ConfigError, match="has not failed"):
+        nodes.debug(nodes.submit(stuck_tasks.echo))
+    with pytest.raises(hs.ConfigError, match="keep_arguments=False"):
+        nodes.debug(fail(nodes, stuck_tasks.divide.options(keep_arguments=False), 0))
+    with pytest.raises(hs.CodecRefusedError):
+        plain.debug(fail(nodes, stuck_tasks.divide, 0))

@@ -1,0 +1,91 @@
+"""Stacks and profiles of running tasks, and the stacks that dead runners leave."""
+
+import json
+import os
+import signal
+import traceback
+
+import pytest
+
+import hustings as hs
+import stuck_tasks
+from harness import eventually
+
+
+def functions(thread):
+    return [frame["function"] for frame in thread["frames"]]
+
+
+def test_a_deadlock_shows_its_line_and_its_runner(stuck):
+    future, stack = stuck(stuck_tasks.deadlock, "lock.acquire()")
+    assert list(map(functions, stack.threads)) == [["deadlock"]]
+    assert stack.runner["memory"] > 1 << 20
+    assert stack.runner["cpu_s"] > 0
+    eventually(lambda: future.describe().output == "taking it twice\n")
+
+
+def test_native_code_that_holds_the_lock_has_a_stack(stuck, command):
+    future, _ = stuck(stuck_tasks.backtrack, "re.match(")
+    eventually(lambda: future.stack().holds_lock)
+    assert "return re.match(" in command("stack", future.task_id[-8:]).stdout
+
+
+@pytest.mark.parametrize("holds_lock", [False, True])
+def test_a_stack_interrupts_no_system_call(stuck, holds_lock):
+    future, _ = stuck(stuck_tasks.native_sleep, ".sleep(3)", holds_lock)
+    eventually(lambda: future.stack() and future.done())
+    assert (future.result(), future.attempt) == (0, 1)
+    assert future.stack().problem.startswith("it does not run: succeeded")
+
+
+@pytest.mark.parametrize("task", [stuck_tasks.shared, stuck_tasks.alone])
+def test_a_coroutine_shows_what_it_awaits_and_no_other_call(stuck, task):
+    one, _ = stuck(task, "Event().wait()", "first")
+    _, other = stuck(task, "in wait", "second")
+    assert list(map(functions, one.stack().threads)) == [[task.__name__, "first", "wait"]]
+    assert list(map(functions, other.threads)) == [[task.__name__, "second"], ["first", "wait"]]
+
+
+def test_a_task_in_a_thread_has_a_stack(stuck, gate):
+    _, stack = stuck(stuck_tasks.wait_for.options(run_in="thread"), "time.sleep", gate.path)
+    assert stack.runner["is_thread"]
+    assert list(map(functions, stack.threads)) == [["wait_for"]]
+    gate.open()
+
+
+def test_a_stopped_runner_is_reported_and_answers_again(stuck, command):
+    future, stack = stuck(stuck_tasks.deadlock, "lock.acquire()")
+    os.kill(stack.runner["pid"], signal.SIGSTOP)
+    said = command("stack", future.task_id)
+    os.kill(stack.runner["pid"], signal.SIGCONT)
+    assert (said.returncode, "its runner does not answer" in said.stdout) == (1, True)
+    eventually(lambda: future.stack().threads == stack.threads)
+
+
+@pytest.mark.slow
+def test_a_profile_finds_the_line_that_computes_and_the_growth(stuck, command):
+    future, _ = stuck(stuck_tasks.compute_and_leak, "in compute_and_leak")
+    found = json.loads(command("profile", future.task_id, "--seconds", "3", "--json").stdout)
+    assert "sum(range(100_000))" in [line["source"] for line in found["lines"]]
+    assert sum(line["self"] for line in found["lines"]) == pytest.approx(1)
+    assert found["memory_growth"] > 0
+    assert future.task_id[-12:] in eventually(
+        lambda: "runs for" in (text := command("status").stdout) and text
+    )
+
+
+def test_a_crash_keeps_its_place_and_the_output_among_many_threads(nodes):
+    future = nodes.submit(stuck_tasks.crash, 60)
+    error = future.exception(60)
+    assert f"(SIGSEGV) in crash ({stuck_tasks.__file__}:" in str(error)
+    assert "in string_at" in str(error.__cause__)
+    assert future.output().startswith("decoding\n")
+
+
+def test_a_kill_at_the_timeout_keeps_the_stack(nodes):
+    def add_all():
+        return sum(range(10**13))
+
+    error = nodes.options(timeout=0.5).submit(add_all).exception(60)
+    assert isinstance(error, hs.TaskTimeoutError)
+    assert "in add_all" in "".join(traceback.format_exception(error))
