@@ -33,6 +33,7 @@ mod runtime;
 mod safe;
 mod scheduler_simulation;
 mod shared_runner;
+mod signal_timer;
 mod simulation;
 mod stacks;
 mod stored_task;
@@ -78,6 +79,7 @@ mod _core {
         share_arenas, shared_folder,
         shared_runner::{NodeLine, SharedRun, end_descendants},
         shutdown,
+        signal_timer::SignalTimer,
         simulation::{run_hours, run_simulation, run_sweep},
         stored_task::StoredTask,
         stream::ItemReader,

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
+from .._core import SignalTimer
+
 CUT_SHORT = 3
 """The exit code of a process that did not finish what it had."""
 CAUGHT = (signal.SIGTERM, signal.SIGINT)
@@ -111,7 +113,7 @@ class SignalWaiter:
 
 
 def on_step_timeout(handler: Callable[..., None]) -> Callable[[], object]:
-    """Handle the signal of ``send_step_timeout``; return what restores the earlier handler.
+    """Handle the signal of ``start_step_timer``; return what restores the earlier handler.
 
     SIGALRM belongs to the timeout of the task, and Go's runtime sends itself SIGURG. Python ignores
     SIGXFSZ, so it may come late.
@@ -120,9 +122,12 @@ def on_step_timeout(handler: Callable[..., None]) -> Callable[[], object]:
     return lambda: set_handler(signal.SIGXFSZ, before or signal.SIG_IGN)
 
 
-def send_step_timeout(thread: int) -> None:
-    """Interrupt the main thread, also in a system call."""
-    signal.pthread_kill(thread, signal.SIGXFSZ)
+def start_step_timer(seconds: float, abort_after_s: float | None, reason: str) -> SignalTimer:
+    """Interrupt this thread after so long, also in a system call; later, abort the process."""
+    stages: list[tuple[float, int, str]] = [(seconds, signal.SIGXFSZ, "")]
+    if abort_after_s is not None:
+        stages.append((abort_after_s, signal.SIGABRT, f"{reason}\n"))
+    return SignalTimer(native("get_ident")(), stages)
 
 
 def native(name: str) -> Any:

@@ -2,7 +2,10 @@
 
 import asyncio
 import contextlib
+import hashlib
+import itertools
 import os
+import re
 import socket
 import time
 from pathlib import Path
@@ -129,6 +132,27 @@ def test_a_step_that_hangs_is_retried(own, options, ignored):
 
     with hs.Cluster.local(1, slots=1, config=hs.Config.ci()):
         assert hs.workflow(body, **options).submit().result(60) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("hang", "error"),
+    [
+        (lambda: re.match("(a+)+b", "a" * 60), hs.TaskTimeoutError),
+        (lambda: hashlib.pbkdf2_hmac("sha1", b"", b"", 2**31 - 1), hs.TaskTimeoutError),
+        (lambda: 0 in itertools.repeat(1), hs.TaskLostError),
+    ],
+)
+def test_a_step_in_native_code_ends_and_says_where(hang, error):
+    def body():
+        hs.get_context().options(timeout=0.2).named_step("hang", hang)
+
+    with hs.Cluster.local(1, config=hs.Config(profile="ci", limits=hs.Limits(crash_budget=2))):
+        future = hs.workflow(body).submit()
+        assert isinstance(future.exception(60), error)
+        text = str(future.describe())
+    assert "longer than the timeout of 0.2 s" in text
+    assert "in <lambda>" in text
 
 
 @pytest.mark.slow

@@ -14,6 +14,8 @@ from ...errors import TaskTimeoutError
 
 KILL_AFTER_S = 2.0
 """A step that still runs so long after its timeout is in native code, or has caught it."""
+_ABORT_AFTER_S = 5.0
+"""Native code that holds the interpreter's lock lets no thread record the timeout."""
 
 
 def call_within(
@@ -30,30 +32,44 @@ def call_within(
     until_end.acquire()
     by_signal = HAS_PROCESSES and threading.current_thread() is threading.main_thread()
     programs: list[tuple[int, int]] = []
-    runs = True
+    runs, timer = True, None
+
+    def fire() -> None:
+        nonlocal has_fired
+        has_fired = True
+        programs.extend(_core.find_programs(time.monotonic() - began) if give_up else ())
 
     def on_signal(*_: object) -> None:
-        if runs and has_fired:
+        if runs and not has_fired and (timer is None or timer.has_fired):
+            fire()
             raise error
 
     def watch() -> None:
-        nonlocal has_fired
         until_end.acquire(timeout=seconds)
         with lock:
             if not runs:
                 return
-            has_fired = True
-            programs.extend(_core.find_programs(time.monotonic() - began) if give_up else ())
-            _interrupt(thread, by_signal=by_signal)
+            if not by_signal:
+                fire()
+                ctypes.pythonapi.PyThreadState_SetAsyncExc(
+                    ctypes.c_ulong(thread), ctypes.py_object(TaskTimeoutError)
+                )
         if give_up is not None and not until_end.acquire(timeout=KILL_AFTER_S):
             with lock:
                 if runs:
+                    if timer is not None:
+                        timer.cancel()
                     give_up()
 
     restore = signals.on_step_timeout(on_signal) if by_signal else None
     try:
         try:
             signals.native("start_new_thread")(watch, ())
+            if by_signal:
+                reason = f"{error}, in native code that cannot be interrupted"
+                timer = signals.start_step_timer(
+                    seconds, _ABORT_AFTER_S if give_up else None, reason
+                )
             return fn()
         finally:
             runs = False
@@ -62,18 +78,11 @@ def call_within(
             raised.args = error.args
         raise
     finally:
+        if timer is not None:
+            timer.cancel()
         with lock:
             until_end.release()
         if restore is not None:
             restore()
         if programs:
             _core.end_programs(time.monotonic() - began, programs)
-
-
-def _interrupt(thread: int, *, by_signal: bool) -> None:
-    if by_signal:
-        signals.send_step_timeout(thread)
-    else:
-        ctypes.pythonapi.PyThreadState_SetAsyncExc(
-            ctypes.c_ulong(thread), ctypes.py_object(TaskTimeoutError)
-        )

@@ -9,6 +9,7 @@ import inspect
 import logging
 import os
 import random
+import sys
 import threading
 import time
 import traceback
@@ -16,7 +17,7 @@ import uuid
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from types import CoroutineType
+from types import CoroutineType, TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._inspect.digests.released.digest import hash_of
@@ -199,6 +200,10 @@ class Step:
 
     def call_unrecorded(self) -> Any:
         """Call its function, for a debugger. All that follows in this context belongs to it."""
+        if self.run.log.state(self.place.key) == "raised":  # its children get their last ids
+            self.place.call = self.place.call._replace(
+                failures=max(self.place.call.failures - 1, 0)
+            )
         _current.set(self)
         self.run.steps.add(self)
         return self._fn()
@@ -233,9 +238,20 @@ class Step:
             if self.is_withdrawn:
                 self.run.ask(Change([self.place.record("cancelled")]), ends_step=True)
             else:
-                self._end(None, error or self._timeout_error())
+                self._end(
+                    None, error or self._timeout_error().with_traceback(self._present_frames())
+                )
         finally:
             os._exit(1)
+
+    def _present_frames(self) -> TracebackType | None:
+        trace, frame = None, sys._current_frames().get(self.run.thread)
+        while frame is not None and frame.f_code is not call_within.__code__:
+            trace, frame = (
+                TracebackType(trace, frame, frame.f_lasti, frame.f_lineno or 0),
+                frame.f_back,
+            )
+        return trace
 
     async def attempt_async(self) -> None:
         """Run one attempt of an ``async def`` function, in a task of its own."""

@@ -6,7 +6,9 @@ mod os;
 
 use super::System;
 pub(super) use os::group_of;
-pub use os::{Channel, Home, NodeWatch, descriptor, own_output, take_channel, wait_readable};
+pub use os::{
+    Channel, Home, NodeWatch, descriptor, own_output, signal_thread, take_channel, wait_readable,
+};
 pub(crate) use os::{describe, has_unread, send, signal, spawn, wait_for_any, wait_unreaped};
 
 /// The reading ends of a runner's stdout and stderr. Reads never block.

@@ -120,6 +120,12 @@ pub(crate) fn signal(process: u32, signal: Signal) {
     };
 }
 
+/// Signals a running thread of this process.
+pub fn signal_thread(thread: usize, signal: i32) {
+    // SAFETY: the thread has not ended, so its id is valid.
+    unsafe { libc::pthread_kill(thread as libc::pthread_t, signal) };
+}
+
 /// The process group of a process.
 pub(in crate::platform) fn group_of(process: u32) -> Option<u32> {
     // SAFETY: a plain system call. rustix's version does not expect the group 0, which kernel threads have.

@@ -44,6 +44,8 @@ pub fn descriptor(_: &Channel) -> i32 {
 
 pub(crate) fn signal(_process: u32, _: Signal) {}
 
+pub fn signal_thread(_thread: usize, _signal: i32) {}
+
 pub(in crate::platform) fn group_of(_process: u32) -> Option<u32> {
     None
 }
