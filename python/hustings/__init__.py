@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     )
     from ._base.random_failures import RandomFailures as RandomFailures
     from ._client.cache import CachedResult as CachedResult
+    from ._client.insight.description import TaskDescription as TaskDescription
+    from ._client.insight.stack import TaskStack as TaskStack
     from ._client.schedules import Schedule as Schedule
     from ._client.stream import Stream as Stream
     from ._inspect.objects import mark_client as mark_client
@@ -80,8 +82,6 @@ if TYPE_CHECKING:
         FailedTasks as FailedTasks,
         TaskEvent as TaskEvent,
     )
-    from .insight.description import TaskDescription as TaskDescription
-    from .insight.stack import TaskStack as TaskStack
     from .node import Node as Node
     from .node.group import NodeGroup as NodeGroup
     from .node.leadership import Leadership as Leadership
@@ -125,8 +125,8 @@ _NAMES = {
     "history.members": "Leader Member Snapshot StealCounts",
     "history.summary": "LeadershipStats Summary",
     "history.tasks": "Explanation FailedGroup FailedTask FailedTasks TaskEvent",
-    "insight.description": "TaskDescription",
-    "insight.stack": "TaskStack",
+    "_client.insight.description": "TaskDescription",
+    "_client.insight.stack": "TaskStack",
     "node": "Leadership Node NodeGroup",
     "options": "Limit",
     "simulation": "LeaderChange Run Simulation SimulationResult Sweep TaskRun TaskSimulation "

@@ -12,10 +12,10 @@ from typing_extensions import Self, disjoint_base
 
 from ._base.attempt import Attempt
 from ._base.durations import Duration
+from ._client.insight.description import TaskDescription
+from ._client.insight.stack import TaskStack
 from .context import Progress
 from .history.tasks import Explanation, TaskEvent
-from .insight.description import TaskDescription
-from .insight.stack import TaskStack
 
 _R = TypeVar("_R")
 _Answer = tuple[Any, ...]
@@ -259,6 +259,13 @@ def set_codec_hooks(
 
 def mentions(body: bytes, word: bytes) -> bool:
     """Whether ``word`` is somewhere in ``body``; much faster than ``in`` where that is large."""
+
+@final
+class SignalTimer:
+    def __new__(cls, thread: int, stages: list[tuple[float, int, str]]) -> SignalTimer: ...
+    @property
+    def has_fired(self) -> bool: ...
+    def cancel(self) -> None: ...
 
 def find_programs(seconds: float) -> list[tuple[int, int]]:
     """The programs that this process has started within the last ``seconds``, whole trees: their

@@ -340,7 +340,7 @@ impl Future {
     ) -> PyResult<Bound<'py, PyAny>> {
         let arguments =
             (Client::of(self.home()), self.known_id(), timeout, steps, self.home.allow_pickle);
-        py.import("hustings.insight.description")?.call_method1("describe", arguments)
+        py.import("hustings._client.insight.description")?.call_method1("describe", arguments)
     }
 
     /// Where the running task stands; returns a `TaskStack`.
@@ -353,7 +353,7 @@ impl Future {
         if self.home.backend.is_inline() {
             return Err(raise(Error::config("stack", "an inline cluster has no runners")));
         }
-        py.import("hustings.insight.stack")?
+        py.import("hustings._client.insight.stack")?
             .call_method1("take", (Client::of(self.home()), self.known_id(), timeout))
     }
 

@@ -13,7 +13,7 @@ from playwright import sync_api
 
 from harness import eventually
 from hustings import _core
-from hustings.insight.problems import Problems
+from hustings._client.insight.problems import Problems
 from rows import IDS, START_US, Rows
 from skips import program
 

@@ -9,6 +9,9 @@ from contextlib import suppress
 from types import TracebackType
 
 _PLACE = r'(?m)^([ |]*)File "(.*)", line (\d+), in (.*)\n'
+_LINK = r"\n    (?:The above exception was the direct|During handling of the above) .*"
+_ERROR = r"(?m)^    ([\w.<>]+)(?:: (.*))?$"
+_OURS = r"[/\\]hustings[/\\](_|context\.py)"
 
 
 def known_source(file: str, line: int) -> str:
@@ -30,16 +33,35 @@ def with_source(text: str) -> str:
 
 
 def exception_for_log(type_name: str, message: str, text: str) -> BaseException:
-    """Return an exception with this class, message and frames. Nothing is imported or unpickled."""
-    trace = None
-    last = text.rpartition("\n    Traceback (most recent call last):")[2]
-    code = compile("frame()", "", "eval")
-    for _, file, line, function in reversed(re.findall(_PLACE, last)):
+    """Return an exception with this class, message, frames and causes. Nothing is imported or
+    unpickled."""
+    *earlier, last = re.split(_LINK, text)
+    chain = [(type_name, message, re.findall(_PLACE, last))]
+    for part in reversed(earlier):
+        if found := re.search(_ERROR, re.split(_PLACE, part)[-1]):
+            name = found[1] if "." in found[1] else f"builtins.{found[1]}"
+            chain.append((name, found[2] or "", re.findall(_PLACE, part)))
+    # The exception of a step or a child is raised again by its caller, with its text as a cause.
+    merged: dict[tuple[str, str], tuple[BaseException, list[tuple[str, ...]]]] = {}
+    for name, words, places in chain:
+        key = name.rpartition(".")[2], words.partition("\n")[0]
+        merged.setdefault(key, (_instance(name, words), []))[1].extend(places)
+    cause = None
+    for error, places in reversed(merged.values()):
+        BaseException.__setattr__(error, "__cause__", cause)
+        cause = error.with_traceback(_traceback(places))
+    return error
+
+
+def _traceback(places: list[tuple[str, ...]]) -> TracebackType | None:
+    trace, code = None, compile("frame()", "", "eval")
+    names = {"frame": sys._getframe, "__name__": None}  # without a name, Sentry reads no source
+    for _, file, line, function in reversed([x for x in places if not re.search(_OURS, x[1])]):
         with suppress(ValueError, OverflowError):
             # Python makes a frame only by running code.
             named = code.replace(co_filename=file, co_name=function, co_firstlineno=int(line))
-            trace = TracebackType(trace, eval(named, {"frame": sys._getframe}, {}), -1, int(line))
-    return _instance(type_name, message).with_traceback(trace)
+            trace = TracebackType(trace, eval(named, names, {}), -1, int(line))
+    return trace
 
 
 def _instance(type_name: str, message: str) -> BaseException:

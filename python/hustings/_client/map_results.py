@@ -14,8 +14,8 @@ from .._base.tracebacks import add_note
 from .._core import CompletionQueue, Future
 from .._serialization.names import INDEX_IN_CHUNK
 from ..errors import ConfigError, QueueFullError
-from ..insight.arguments import Arguments, show_call
 from .bars import CallsBar
+from .insight.arguments import Arguments, show_call
 from .room import RoomInTask, pause_for
 from .waiting import Deadline, arrivals_of, await_until, completions_of, mark_refusals_seen
 

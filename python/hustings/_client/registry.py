@@ -124,7 +124,7 @@ def _tasks_behind(name: str) -> list[tuple[str, str]]:
     before = set(sys.modules)
     module = _import(name)
     # Also what it imports by name at run time, as frameworks do that look for tasks themselves.
-    fresh = [m for n, m in list(sys.modules.items()) if n not in before and _is_a(m, ModuleType)]
+    fresh = [m for n, m in sys.modules.copy().items() if n not in before and _is_a(m, ModuleType)]
     holders = {id(m): m for m in (*fresh, *_reached(module)) if not _is_ours(m)}
     # Its own names win.
     holders.pop(id(module), None)

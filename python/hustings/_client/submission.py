@@ -24,13 +24,13 @@ from ..errors import (
 )
 from ..future import gather
 from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
-from ..insight import arguments
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import offload, parent
 from .binding import CALL_CARRIED as CALL_CARRIED, Bound, NamedCall, Send as Send, Shipping
 from .cache import CachedResult, ProjectCode, list_cache
 from .earlier_work import EarlierWork
+from .insight import arguments
 from .map_results import Results, check_map, chunks
 from .option_types import CallOptions, MapOptions, Unpack
 from .prepared import MAX_CACHED as MAX_CACHED, Prepared
@@ -39,7 +39,7 @@ from .stream import Stream, check_stream
 from .waiting import Deadline
 
 if TYPE_CHECKING:
-    from ..insight.description import TaskDescription
+    from .insight.description import TaskDescription
 
 R = TypeVar("R")
 
@@ -419,7 +419,7 @@ class BaseCluster:
         Raises:
             TaskNotFoundError: The cluster does not hold the task.
         """
-        from ..insight.description import describe
+        from .insight.description import describe
 
         seconds = as_seconds("timeout", timeout)
         return describe(self._client, self._id_bytes(task), seconds, steps, self._allow_pickle)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import linecache
 import sys
 import threading
 import time
 from time import sleep  # before gevent replaces it
-from types import FrameType
+from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any
 
 from . import coroutine
@@ -16,6 +17,11 @@ Line = tuple[str, int, str, str]
 """File, line, function and source."""
 _Places = list[tuple[FrameType, int]]
 
+_FRAME_AND_AWAITED: dict[type, tuple[str, str]] = {
+    CoroutineType: ("cr_frame", "cr_await"),
+    GeneratorType: ("gi_frame", "gi_yieldfrom"),
+    AsyncGeneratorType: ("ag_frame", "ag_await"),
+}
 _MAX_COROUTINES = 20
 _SAMPLE_SWITCH_S = 0.000_2
 
@@ -33,9 +39,21 @@ def read(thread: int, seq: int | None, is_sample: bool) -> list[tuple[str, list[
         name = names.get(ident, f"{ident:#x}")
         is_ours = name.startswith("hustings") or places[0][0].f_code is read.__code__
         # A pool's threads wait for work in this function.
-        if not is_ours and places[-1][0].f_code.co_name != "_worker":
+        if not is_ours and places[-1][0].f_code.co_name != "_worker" and _belongs_to(seq, places):
             found.append((f"thread {name}", places))
     return [(name, [_line(*place) for place in places]) for name, places in found]
+
+
+def _belongs_to(seq: int | None, places: _Places) -> bool:
+    """Return False if a thread works for another call of a shared runner."""
+    call = getattr(_variable(places, "_call_in", "scope"), "call", None)
+    return call is None or bool(call.seq == seq)
+
+
+def _variable(places: _Places, function: str, name: str) -> Any:
+    """Return a variable of a running function of asyncio or of this package."""
+    frames = (x for x, _ in places[::-1] if x.f_code.co_name == function and _is_ours(x))
+    return next((x.f_locals.get(name) for x in frames), None)
 
 
 def _wait_for_random_moment() -> None:
@@ -51,7 +69,11 @@ def _of_attempt(thread: int, seq: int | None, of_thread: _Places) -> list[tuple[
     call = None if shared is None else shared.calls.get(seq)
     tasks = coroutine.tasks_in(thread) if call is None else call.tasks()
     if not tasks:
-        return [("thread", of_thread)]
+        loop = _variable(of_thread, "run_forever", "self")  # that of its own `asyncio.run`
+        own = [] if loop is None or shared else list(sys.modules["asyncio"].all_tasks(loop))
+        return [("thread", of_thread)] + [
+            ("coroutine", _awaited(x.get_coro())) for x in own[:_MAX_COROUTINES]
+        ]
     running = sys.modules["asyncio"].current_task(tasks[0].get_loop())
     waiting = [_awaited(x.get_coro()) for x in tasks[:_MAX_COROUTINES] if x is not running]
     found = [("coroutine", x) for x in waiting if not all(_is_ours(frame) for frame, _ in x)]
@@ -75,11 +97,15 @@ def _callers(frame: FrameType | None) -> _Places:
 
 
 def _awaited(waiter: Any) -> _Places:
-    places = []
-    while frame := getattr(waiter, "cr_frame", None) or getattr(waiter, "gi_frame", None):
+    places: _Places = []
+    while True:
+        if type(waiter).__name__.startswith("async_generator_"):  # no attribute has the generator
+            waiter = gc.get_referents(waiter)[0]
+        names = _FRAME_AND_AWAITED.get(type(waiter))
+        if names is None or (frame := getattr(waiter, names[0])) is None:
+            return places
         places.append((frame, frame.f_lineno))
-        waiter = getattr(waiter, "cr_await", None) or getattr(waiter, "gi_yieldfrom", None)
-    return places
+        waiter = getattr(waiter, names[1])
 
 
 def _line(frame: FrameType, line: int | None) -> Line:

@@ -147,7 +147,7 @@ def sentinel_name(value: object) -> tuple[str, str] | None:
     """Returns module and name of a global such as ``MISSING = object()``, or ``None``."""
     known = _sentinels.get(id(value))
     if known is None:
-        modules = [("__main__", main_module()), *list(sys.modules.items())]
+        modules = [("__main__", main_module()), *sys.modules.copy().items()]
         names = (
             (module, name)
             for module, found in modules

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from .. import _core
+from .._client.insight.problems import Problems, sentence
 from ..cluster import Cluster
 from ..cluster.deployment import LaunchedDeployment
 from ..config import Config
 from ..errors import ConfigError, HustingsError
 from ..history.missing import describe_clusters
 from ..history.ordering import natural_order
-from ..insight.problems import Problems, sentence
 from . import terminal
 
 _POLL_S = 0.1

@@ -49,7 +49,7 @@ pub fn describe(
     Some(json!({
         "task_id": row["task_id"],
         "function": row["function"],
-        "state": if runner.is_some() { json!("running") } else { row["state"].clone() },
+        "state": if runner.is_some() && outcome.result.is_none() { json!("running") } else { row["state"].clone() },
         "why": why.sentence,
         "key": row["key"],
         "node": row["node_name"],

@@ -213,6 +213,10 @@ fn error_of(task: &FailedTask, texts: Texts) -> String {
             let class = &failure.type_name;
             class.strip_prefix("builtins.").unwrap_or(class).to_owned()
         }
+        // The place of a crash is part of its traceback.
+        None if texts == Texts::Classes => {
+            task.error.split(" in ").next().unwrap_or_default().to_owned()
+        }
         _ => task.error.clone(),
     }
 }

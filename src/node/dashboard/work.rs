@@ -67,10 +67,11 @@ pub(super) async fn nodes(client: &Client, timeout: Duration) -> Result<Value> {
 
 /// The counts by function, and the waits for signals. A leader of an earlier release has none.
 pub(super) async fn summary(client: &Client, (texts, timeout): (Texts, Duration)) -> Result<Value> {
-    let summary = match client.summarize(timeout).await {
+    let mut summary: pb::SummarizeResponse = match client.summarize(timeout).await {
         Err(Error::Config { .. }) => Default::default(),
         answer => answer?,
     };
+    summary.functions.sort_by_key(|it| it.failed == 0);
     let functions = summary.functions.iter().map(|it| {
         json!({
             "function": it.function_name,

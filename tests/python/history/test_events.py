@@ -14,7 +14,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually
-from hustings.insight.problems import Problems, sentence
+from hustings._client.insight.problems import Problems, sentence
 from rows import IDS, START_US, Rows, make_rows
 
 

@@ -1,6 +1,7 @@
 """`Cluster.debug` runs a failed call in this process."""
 
 import asyncio
+import os
 import sys
 
 import pytest
@@ -77,3 +78,31 @@ def test_what_cannot_be_debugged_says_why(nodes, plain):
         nodes.debug(fail(nodes, stuck_tasks.divide.options(keep_arguments=False), 0))
     with pytest.raises(hs.CodecRefusedError):
         plain.debug(fail(nodes, stuck_tasks.divide, 0))
+
+
+@pytest.mark.parametrize("kind", [hs.task, hs.workflow])
+def test_finished_steps_stay_finished_and_children_keep_their_keys(nodes, kind, tmp_path):
+    def note(name):
+        with open(tmp_path / name, "a") as file:
+            print(hs.get_context().idempotency_key, file=file)
+
+    def send():
+        hs.current_cluster().submit(note, "child").result()
+        raise KeyError("address")
+
+    def order():
+        hs.get_context().step(note, "step")
+        hs.get_context().step(send)
+
+    with pytest.raises(KeyError):
+        nodes.debug(fail(nodes, kind(order)))
+    assert len((tmp_path / "step").read_text().split()) == 1
+    first, second = (tmp_path / "child").read_text().split()
+    assert first == second
+
+
+def test_a_call_that_has_killed_its_runner_needs_its_function(nodes):
+    task = fail(nodes, os._exit, 3)
+    with pytest.raises(hs.ConfigError, match="may kill this process"):
+        nodes.debug(task)
+    assert nodes.debug(task, abs) == 3

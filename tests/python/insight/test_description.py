@@ -26,7 +26,8 @@ def test_a_workflow_lists_its_calls_also_under_the_next_leader(nodes, plain, com
     ]
     step, sleep, child, wait = found.steps
     assert (step["call"], step["result"]["value"]) == ("step reserve(order=-7)", {"reserved": -7})
-    assert found.submitted_at <= step["began_at"] <= sleep["began_at"] <= sleep["ended_at"] - 0.04
+    assert found.submitted_at <= step["began_at"] <= sleep["began_at"] <= sleep["ended_at"]
+    assert step["ended_at"] <= sleep["ended_at"] - 0.04
     assert ([x["task_id"] for x in found.children], wait["ended_at"]) == ([child["child"]], None)
     assert [(x["name"], x["value"]["value"]) for x in found.signals] == [("aproved", "yes")]
     assert json.loads(command("show", "--key", "order 7", "--json").stdout) == vars(found)

@@ -5,6 +5,7 @@ import linecache
 import logging
 import subprocess
 import sys
+import traceback
 import uuid
 
 import pytest
@@ -124,3 +125,20 @@ def test_status_begins_with_a_broken_deploy(tmp_path):
     first = " ".join(text.partition("leader")[0].split())
     assert first.startswith("problem n1 cannot load app.run: ")
     assert f"{tmp_path}/app.py, line 1" in first
+
+
+def test_the_logged_exception_has_the_frames_of_its_step_and_its_cause(nodes, caplog):
+    def tax():
+        try:
+            return {}["VAT"]
+        except KeyError as error:
+            raise ValueError("no rate") from error
+
+    def order():
+        hs.get_context().step(tax)
+
+    task_id = nodes.submit(hs.workflow(order)).task_id
+    records = eventually(lambda: [x for x in caplog.records if vars(x).get("task_id") == task_id])
+    _, error, trace = records[0].exc_info
+    assert [x.name for x in traceback.extract_tb(trace)] == ["order", "tax"]
+    assert repr(error.__cause__) == "KeyError('VAT')"

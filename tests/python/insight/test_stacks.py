@@ -1,8 +1,10 @@
 """Stacks and profiles of running tasks, and the stacks that dead runners leave."""
 
+import asyncio
 import json
 import os
 import signal
+import time
 import traceback
 
 import pytest
@@ -89,3 +91,43 @@ def test_a_kill_at_the_timeout_keeps_the_stack(nodes):
     error = nodes.options(timeout=0.5).submit(add_all).exception(60)
     assert isinstance(error, hs.TaskTimeoutError)
     assert "in add_all" in "".join(traceback.format_exception(error))
+
+
+def test_a_stack_reaches_into_an_own_event_loop_and_its_generators(stuck):
+    async def rows():
+        yield await asyncio.Event().wait()
+
+    async def main():
+        async for _ in rows():
+            pass
+
+    _, stack = stuck(lambda: asyncio.run(main()), "in wait")
+    assert functions(stack.threads[1]) == ["main", "rows", "wait"]
+
+
+def test_a_shared_runner_shows_no_thread_of_another_call(stuck, tmp_path):
+    def wait():
+        while not (tmp_path / "end").exists():
+            time.sleep(0.05)
+
+    @hs.task(concurrency=5)
+    async def in_thread():
+        await asyncio.to_thread(wait)
+
+    stacks = [stuck(in_thread, "in wait")[1] for _ in range(7)]
+    (tmp_path / "end").touch()
+    assert max(x.runner["task_count"] for x in stacks) > 1
+    assert {len(x.threads) for x in stacks} == {2}
+
+
+def test_a_cancelled_workflow_shows_its_running_step_and_its_cleanup(stuck, tmp_path):
+    def wait():
+        while not (tmp_path / "end").exists():
+            time.sleep(0.05)
+
+    future, _ = stuck(hs.workflow(lambda: hs.get_context().step(wait)), "in wait")
+    future.cancel(kill=True)
+    found = eventually(lambda: "its cleanup" in (x := future.describe()).why and x)
+    assert (found.state, found.steps[0]["state"]) == ("cancelled", "running")
+    eventually(lambda: "in wait" in str(future.stack()))
+    (tmp_path / "end").touch()

@@ -20,7 +20,7 @@ LAYERS = [
     "_inspect _serialization",
     "options config loads certs bench_tasks",
     "history",
-    "insight",
+    "_client.insight",
     "replay viz.style history.events",  # EventLog.replay() makes a replay of itself
     "_client future tasks",
     "executor",
@@ -29,7 +29,7 @@ LAYERS = [
     "integrations.dashboard integrations.notebook",  # Cluster.serve_page() and watch()
     "cluster",
     "_runner",  # a task submits through a Cluster
-    "context node testing insight.debugging",
+    "context node testing _client.insight.debugging",
     "simulation",
     "scenes viz",
     "__init__",

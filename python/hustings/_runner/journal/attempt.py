@@ -52,11 +52,11 @@ class Inside:
 class Journal:
     """The journal as one attempt sees it."""
 
-    def __init__(self, attempt: Attempt) -> None:
+    def __init__(self, attempt: Attempt, entries: list[JournalEntry] | None = None) -> None:
         self._attempt = attempt
         self.storage = storage.Storage(attempt)
-        has_entries = attempt.number > 1 or attempt.is_replay
-        self._matcher = Matcher(self.storage.ask() if has_entries else ())
+        must_ask = entries is None and (attempt.number > 1 or attempt.is_replay)
+        self._matcher = Matcher(self.storage.ask() if must_ask else entries or ())
         self.failures = Failures(attempt.ensure("failed_children", []))
         self._main = branches.Branch()
         self._lock = threading.Lock()

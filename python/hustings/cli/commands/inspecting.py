@@ -8,10 +8,10 @@ import math
 from argparse import ArgumentParser, Namespace
 from typing import Any
 
+from ..._client.insight import stack
+from ..._client.insight.arguments import show_value
+from ..._client.insight.description import MAX_TEXT, describe
 from ...cluster import Cluster
-from ...insight import stack
-from ...insight.arguments import show_value
-from ...insight.description import MAX_TEXT, describe
 from ..arguments import FAILED, OK, Run, add_flag, add_time, duration, whole
 from .connection import about_one_task
 

@@ -14,6 +14,8 @@ from typing import Any
 from ... import _core
 from ..._base.durations import as_seconds
 from ..._client import selection
+from ..._client.insight.arguments import show_call
+from ..._client.insight.description import MAX_TEXT
 from ..._client.schedules import find_schedule
 from ..._client.selection import MAX_LISTED
 from ...cluster import Cluster
@@ -27,8 +29,6 @@ from ...history.tasks import (
     parse_when,
     show_time,
 )
-from ...insight.arguments import show_call
-from ...insight.description import MAX_TEXT
 from ...options import task_id_bytes
 from .. import table, terminal
 from ..arguments import (

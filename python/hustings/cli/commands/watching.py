@@ -12,6 +12,8 @@ from datetime import datetime, timezone
 from typing import Any
 
 from ... import _core
+from ..._client.insight.problems import Problems, sentence
+from ..._client.insight.stack import show_seconds
 from ..._client.schedules import Schedule
 from ..._serialization.names import in_one_line
 from ...cluster import Cluster
@@ -22,8 +24,6 @@ from ...history.ordering import natural_order
 from ...history.tasks import (
     describe_evicted,
 )
-from ...insight.problems import Problems, sentence
-from ...insight.stack import show_seconds
 from .. import recovery, table, terminal
 from ..arguments import (
     Run,
@@ -176,6 +176,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     leader = now.leader
     problems, work = _find_problems(cluster, status, tls)
     need = recovery.find_need(cluster, status, tls) if leader is None else recovery.Need("")
+    if need.command:  # all voters run, so it would not help to start one
+        problems = [x for x in problems if x["kind"] != "no_majority"]
     second = recovery.find_second_history(cluster)
     if as_json:
         needed = need._asdict() if need.text else None

@@ -6,9 +6,9 @@ import json
 import threading
 from typing import Any, cast
 
+from ..._client.insight.problems import Problems
 from ..._core import VIEW_QUESTIONS, KeptRows
 from ...errors import HustingsError
-from ...insight.problems import Problems
 from .controls import Controls
 from .source import DashboardSource
 

@@ -35,6 +35,12 @@ impl ClusterState {
         self.journals.get(self.finishing_id(task, token)?)
     }
 
+    /// The unfinished cleanup of a cancelled task, and the attempt whose steps it waits for.
+    pub fn cleanup_of(&self, task: TaskId) -> Option<(&TaskSpec, Option<Holder>)> {
+        let spec = &self.live.get(&cleanup_id(task))?.spec;
+        Some((spec, self.journal_of(spec).and_then(|it| it.workflow()?.finishing)))
+    }
+
     fn finishing_id(&self, task: TaskId, token: FencingToken) -> Option<TaskId> {
         let id = self.live.get(&cleanup_id(task))?.spec.journal();
         (self.journals.get(id)?.workflow()?.finishing?.token == token).then_some(id)

@@ -5,11 +5,11 @@ use hustings_core::Convert;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::TaskId;
 use hustings_core::proto as pb;
+use hustings_core::proto::Message;
 use hustings_core::scheduler::Scheduler;
 use hustings_core::state::ClusterState;
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::Key;
-use prost::Message;
 use std::cmp::Reverse;
 
 /// Children and unread signals that are listed.
@@ -25,14 +25,23 @@ pub fn describe(
     let mut answer = pb::DescribeResponse::default();
     let Some(listed) = id_of(state, request).and_then(|id| find(state, id)) else { return answer };
     let id = listed.acceptance().1;
-    let failed = state.failures().get(id);
+    let (failed, cleanup) = (state.failures().get(id), state.cleanup_of(id));
     let (spec, output, result) = match &listed {
-        Listed::Live(live) => (Some(&live.spec), &live.output, None),
-        Listed::Done(done) => {
-            (failed.map(|it| &it.spec), &done.finished.output, Some(done.finished.outcome.write()))
-        }
+        Listed::Live(live) => (Some(&*live.spec), &live.output, None),
+        Listed::Done(done) => (
+            failed.map(|it| &*it.spec).or(cleanup.map(|it| it.0)),
+            &done.finished.output,
+            Some(done.finished.outcome.write()),
+        ),
     };
-    answer.info = Some(row(state, (leader, now), &listed, true));
+    let info = answer.info.insert(row(state, (leader, now), &listed, true));
+    if let (Some((cleanup, holder)), Some(why)) = (cleanup, &mut info.explanation) {
+        why.sentence += &format!("; its cleanup, task {}, has not ended", cleanup.id);
+        if let Some(member) = holder.and_then(|it| state.members().get(&it.node)) {
+            (info.node_name, info.node_address) =
+                (member.name.clone(), member.address_for_clients().to_owned());
+        }
+    }
     answer.outcome = Some(pb::Outcome { output: output.clone(), result, ..Default::default() });
     answer.retried_as = failed.and_then(|it| it.retried_as).write();
     answer.is_journal_gone = failed.is_some_and(|it| !it.is_resumable);
@@ -65,7 +74,7 @@ fn id_of(state: &ClusterState, request: &pb::DescribeRequest) -> Option<TaskId> 
         return TaskId::from_bytes(&request.task_id).map(|id| state.joined_task(id));
     }
     let failed = || state.failures().latest().find(|it| key_of(&it.spec) == request.key);
-    state.holder_of(&request.key).or_else(|| Some(failed()?.spec.id))
+    state.holder_of(&request.key).or_else(|| failed().map(|it| it.retried_as.unwrap_or(it.spec.id)))
 }
 
 fn find(state: &ClusterState, id: TaskId) -> Option<Listed> {

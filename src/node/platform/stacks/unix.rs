@@ -82,7 +82,7 @@ impl Dumper {
     }
 
     /// If the task continues at this moment, the handler may read a frame that is gone. So on Linux it runs in a child
-    /// that shares the memory, and whose crash the task survives.
+    /// with a copy of the memory. A copy would delay a large process, so there the child shares the memory, and may crash.
     fn call(&self) {
         #[cfg(target_os = "linux")]
         if is_linux() {
@@ -98,8 +98,11 @@ impl Dumper {
                 0
             }
             let mut stack = vec![0_u128; 16 << 10];
+            const MAX_COPIED_BYTES: u64 = 1 << 30;
+            let bytes = crate::platform::process_tree::own_memory(std::process::id());
+            let memory = if bytes > Some(MAX_COPIED_BYTES) { libc::CLONE_VM } else { 0 };
             // Without an exit signal, a `wait` of the task does not see the child.
-            let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_FILES;
+            let flags = memory | libc::CLONE_VFORK | libc::CLONE_FILES;
             let (top, dumper) = (stack.as_mut_ptr_range().end, std::ptr::from_ref(self).cast_mut());
             // SAFETY: this thread waits until the child has ended, and the handler is async-signal-safe.
             unsafe {

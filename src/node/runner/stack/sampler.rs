@@ -5,20 +5,21 @@ use crate::platform::lock;
 use crate::platform::stacks::Dumper;
 use hustings_core::proto::{RunnerStack, StackFrame, ThreadStack};
 use std::io::{BufRead, BufReader};
-use std::sync::{Mutex, mpsc};
-use std::thread::{Builder, JoinHandle};
+use std::sync::Mutex;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread::Builder;
 use std::time::Duration;
 
 /// Python code releases the interpreter's lock within 5 ms.
-const LOCK_WAIT: Duration = Duration::from_millis(250);
+const LOCK_WAIT: Duration = Duration::from_millis(200);
 const MAX_THREADS: usize = 32;
 /// Bytes of a line of source.
 const MAX_SOURCE: usize = 300;
 
 pub struct Sampler {
     dumper: Option<Dumper>,
-    /// A thread that did not get the interpreter's lock in time.
-    late: Mutex<Option<JoinHandle<()>>>,
+    /// The answer of a thread that did not get the interpreter's lock in time.
+    late: Mutex<Option<Receiver<Option<Vec<ThreadStack>>>>>,
 }
 
 impl Sampler {
@@ -34,11 +35,14 @@ impl Sampler {
     ) -> Option<RunnerStack> {
         let mut late = lock(&self.late);
         let mut answer = None;
-        if late.as_ref().is_none_or(JoinHandle::is_finished) {
+        if late
+            .as_ref()
+            .is_none_or(|it| it.recv_timeout(LOCK_WAIT) != Err(RecvTimeoutError::Timeout))
+        {
             let (sender, receiver) = mpsc::channel();
-            let asking = Builder::new().spawn(move || drop(sender.send(ask()))).ok()?;
+            Builder::new().spawn(move || drop(sender.send(ask()))).ok()?;
             answer = receiver.recv_timeout(LOCK_WAIT).ok();
-            *late = answer.is_none().then_some(asking);
+            *late = answer.is_none().then_some(receiver);
         }
         let is_locked = answer.is_none();
         let mut threads = answer.unwrap_or_else(|| self.dump(thread))?;

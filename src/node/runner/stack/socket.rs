@@ -2,8 +2,8 @@
 
 use crate::platform::random::random_u64;
 use crate::platform::stacks;
+use hustings_core::proto::Message;
 use hustings_core::proto::RunnerStack;
-use prost::Message;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 

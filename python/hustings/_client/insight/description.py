@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from .. import _core
-from .._base.tracebacks import with_source
-from .._serialization import attempts
-from .._serialization.names import in_one_line
-from ..history.tasks import build_history, show_time
-from ..options import task_id_bytes
+from ... import _core
+from ..._base.tracebacks import with_source
+from ..._serialization import attempts
+from ..._serialization.names import in_one_line
+from ...history.tasks import build_history, show_time
+from ...options import task_id_bytes
 from . import arguments
 from .stack import Printed, show_runner, show_seconds
 

@@ -8,17 +8,19 @@ from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
-from .. import _core
-from .._base.attempt import Attempt
-from .._client.registry import imported_tasks, search_folder
-from .._client.submission import BaseCluster
-from .._runner import coroutine, execution, loading, running
-from .._runner.interpreter import event_loop
-from .._runner.workflow import failed_step
-from .._serialization.names import find, unwrap
-from .._serialization.portable import entered
-from ..errors import CodecRefusedError, ConfigError
-from ..testing import InlineCluster
+from ... import _core
+from ..._base.attempt import Attempt
+from ..._base.tracebacks import add_note
+from ..._runner import coroutine, execution, loading, running
+from ..._runner.interpreter import event_loop
+from ..._runner.journal.attempt import Journal
+from ..._runner.workflow import failed_step
+from ..._serialization.names import find, unwrap
+from ..._serialization.portable import entered
+from ...errors import CodecRefusedError, ConfigError
+from ...testing import InlineCluster
+from ..registry import imported_tasks, search_folder
+from ..submission import BaseCluster
 from . import arguments
 from .description import describe
 
@@ -63,6 +65,11 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
         raise ConfigError(
             f"debug: task {failed.task_id} never ran; its inputs are {', '.join(failed.inputs)}"
         )
+    if fn is None and failed.error.startswith("TaskLostError") and not failed.traceback:
+        raise ConfigError(
+            f"debug: the call may kill this process too ({failed.error}). `hustings show` has its "
+            "last stack; to run it here anyway, pass its function: cluster.debug(id, fn)"
+        )
     function = (
         unwrap(fn)
         if fn is not None
@@ -85,6 +92,7 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
                     log = failed_step.StoredLog(client, *stored.journal())
                     ends.append(failed_step.run(attempt, log, call, failed.traceback))
                 else:
+                    attempt.journal = Journal(attempt, stored.journal()[2])
                     ends.append((_complete(call()), None))
         except BaseException as error:
             ends.append((None, error))
@@ -96,6 +104,8 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
         session.submit(_ROOT).exception()
     value, error = ends[-1]
     if error is not None:
+        for child in (x for x in failed.children if is_workflow and x["error"] == failed.error):
+            add_note(error, f"a child has failed with this: cluster.debug({child['task_id']!r})")
         raise error
     return value
 
@@ -106,6 +116,7 @@ def _inherit(earlier: Attempt) -> Attempt:
     for name in _INHERITED:
         setattr(attempt, name, getattr(earlier, name))
     attempt.first_id = earlier.first_id or earlier.task_id
+    attempt.journal_id = earlier.journal_id or earlier.task_id
     return attempt
 
 

@@ -6,11 +6,11 @@ import pickle
 import reprlib
 from typing import Any
 
-from .. import _core
-from .._serialization import attempts, future_arguments, typed
-from .._serialization.names import in_one_line
-from .._serialization.portable import load
-from ..errors import HustingsError
+from ... import _core
+from ..._serialization import attempts, future_arguments, typed
+from ..._serialization.names import in_one_line
+from ..._serialization.portable import load
+from ...errors import HustingsError
 
 MAX_DOWNLOADED = 16 << 20
 """Bytes of large arguments that are downloaded in order to show them."""

@@ -8,12 +8,14 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 from typing import Any
 
-from .. import _core
-from .._base.tracebacks import known_source
-from .._serialization.names import in_one_line
+from ... import _core
+from ..._base.tracebacks import known_source
+from ..._serialization.names import in_one_line
 
 SAMPLE_PAUSE_S = 0.01
 _LISTED_LINES = 15
+_SILENCE_S = 3.0
+"""A profile ends if the runner has not answered for so long."""
 
 
 class Printed:
@@ -44,7 +46,9 @@ class TaskStack(Printed):
     def __str__(self) -> str:
         lines = self._heading()
         if self.holds_lock:
-            lines.append("  the interpreter's lock is not released, as in a long native call")
+            lines.append(
+                "  the interpreter's lock is not released: a long native call, or busy threads"
+            )
         stacks = Counter((x["name"], *map(_frame_lines, x["frames"])) for x in self.threads)
         for (name, *frames), count in stacks.items():
             lines.append(f"{f'{count} x ' * (count > 1)}{name} (most recent call last):")
@@ -105,7 +109,9 @@ def show_runner(runner: dict[str, Any]) -> str:
     """Return the process of a task with its figures."""
     whose = " of the node" if runner["is_thread"] else ""
     calls = f" with {runner['task_count']} calls" if runner["task_count"] > 1 else ""
-    figures = f"{runner['memory'] / 2**20:,.0f} MiB, {runner['cpu_s']:.1f} s of processor time"
+    figures = (
+        f"{runner['memory'] / 2**20:,.0f} MiB, {runner['cpu_s']:.1f} s of processor time in all"
+    )
     return f"process {runner['pid']}{whose}{calls}: {figures}"
 
 
@@ -132,6 +138,8 @@ def profile(client: _core.Client, task_id: str, seconds: float, timeout: float) 
         time.sleep(SAMPLE_PAUSE_S)
         stack = take(client, task_id, timeout, is_sample=True)
         is_other = stack.node != first.node or _figure(stack, "pid") != _figure(first, "pid")
+        if stack.problem and not is_other and time.monotonic() - now < _SILENCE_S:
+            continue
         if problem := stack.problem or ("its attempt has ended" if is_other else None):
             break
         # A call that keeps the lock delays its sample, which therefore counts for more.
