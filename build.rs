@@ -66,5 +66,6 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let messages = messages.boxed(".hustings.v1.AssignTaskRequest.failed");
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
     let messages = messages.boxed(".hustings.v1.Command.command.change_workflow");
+    let messages = messages.boxed(".hustings.v1.Command.command.store_step");
     Ok(messages.bytes(".").compile_fds(descriptors)?)
 }

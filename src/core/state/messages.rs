@@ -181,7 +181,7 @@ oneof! {
 fn journal_case(task_id: Bytes, change: &JournalChange) -> Case {
     match change {
         JournalChange::Store(token, entry) => {
-            Case::StoreStep(pb::StoreStep { task_id, token: token.0, step: entry.write() })
+            Case::StoreStep(pb::StoreStep { task_id, token: token.0, step: entry.write() }.into())
         }
         JournalChange::Blame(token, blame) => {
             Case::StoreBlame(pb::StoreBlame { task_id, token: token.0, blame: blame.write() })
