@@ -82,7 +82,7 @@ compile-slow-tests:
 OUTER_VERSIONS = $(firstword $(VERSIONS)) $(lastword $(VERSIONS))
 VERSION_TESTS := $(patsubst %,tests/python/%,capture cache insight runner workflows)
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
-	matplotlib pandas polars psutil pyarrow scikit-learn tqdm uvloop
+	matplotlib pandas polars psutil pyarrow scikit-learn sentry-sdk tqdm uvloop
 
 .PRECIOUS: target/python/%/bin/pytest
 target/python/%/bin/pytest: tests/tests.mk

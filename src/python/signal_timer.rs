@@ -24,7 +24,7 @@ impl Drop for SignalTimer {
 
 #[pymethods]
 impl SignalTimer {
-    /// Each stage has the seconds since the one before, a signal, and a text for stderr. Cancel it before `thread` ends.
+    /// Each stage has the seconds since the last, a signal, and a text for stderr. Cancel it before `thread` ends.
     #[new]
     fn new(thread: usize, stages: Vec<(f64, i32, String)>) -> PyResult<Self> {
         let (sender, receiver) = mpsc::channel();

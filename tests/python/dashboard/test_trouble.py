@@ -165,7 +165,14 @@ def test_what_tasks_suffer_is_told_with_names_as_text(browser: Any) -> None:
     view = OnCall(browser, answer, None, width=390, scheme="dark")
     view.tell(Rows(), make_status("n1", 1), 1.0)
     command = shlex.split(view.verdict(f"{MARKUP} fails since"))
-    assert command == ["hustings", "retry", f"--name={MARKUP}", "--connect", "127.0.0.1:7400"]
+    assert command == [
+        "hustings",
+        "retry",
+        "--resume",
+        f"--name={MARKUP}",
+        "--connect",
+        "127.0.0.1:7400",
+    ]
     others = view.page.locator(".hst-others li:visible").all_inner_texts()
     begins = ["4 tasks of app.encode wait", "The queue is long", "7 tasks of app.old failed"]
     assert all(text.startswith(begin) for text, begin in zip(others, begins, strict=True)), others
@@ -196,7 +203,7 @@ def test_where_texts_are_hidden_the_page_names_the_command_that_shows_them(brows
     view.page.wait_for_selector(".hst-one h3")
     shown = view.page.locator(".hst-one code").all_inner_texts()
     there = "--connect 127.0.0.1:7400"
-    assert shown == [f"hustings {what} {identity} {there}" for what in ("retry", "show")]
+    assert shown == [f"hustings {what} {identity} {there}" for what in ("retry --resume", "show")]
     assert view.page.locator(".hst-one pre").count() == 0
     assert view.complaints == []
 

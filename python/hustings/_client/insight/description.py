@@ -60,7 +60,7 @@ class TaskDescription(Printed):
     retry_of: str | None
     retried_as: str | None
     children: list[Fields]
-    """At most 100, unfinished ones first, as in ``Cluster.tasks``."""
+    """At most 100, failed and unfinished ones first, as in ``Cluster.tasks``."""
     steps: list[Fields]
     """Its latest steps, sleeps, waits and children: ``kind``, ``name``, ``call``, ``state``,
     ``began_at``, ``ended_at``, ``until``, ``attempts``, ``result``, ``error``, ``traceback`` and

@@ -215,7 +215,7 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
         for group in found.groups():
             _print_group(group)
         print(
-            "more about one: hustings failed ID; run again: hustings retry ID, or --name NAME"
+            "more about one: hustings failed ID; run again: hustings retry --resume ID"
             if found
             else "no failed tasks"
         )

@@ -74,11 +74,12 @@ function taskView(source, connect) {
   }
 
   function describe(task, stack) {
-    const command = (text, name) => [make("p", { text }), commandLine(commandOf([name, task.task_id], connect())).element];
+    const command = (text, ...words) =>
+      [make("p", { text }), commandLine(commandOf([...words, task.task_id], connect())).element];
     return [make("p", { class: "hst-because" }, make("b", { text: task.state }), ": ", quote(task.why)),
       ...(task.error && !task.why.includes(task.error) ? [make("p", { class: "hst-error" }, quote(task.error))] : []),
       factList(task, show), stack,
-      ...(task.error && task.arguments ? command("When the cause is fixed, run it again:", "retry") : []),
+      ...(task.error && task.arguments ? command("When the cause is fixed, run it again:", "retry", "--resume") : []),
       ...titledList("signals that no wait has taken",
         task.signals.map(({ at, name, value }) => timed(at, "raised", quote(name), ": ", quote(value.text)))),
       ...titledList("steps", task.steps.map((step) => stepItem(step, show))),

@@ -154,7 +154,8 @@ fn retry(group: &Value) -> (String, Option<Vec<String>>) {
     if is_by_name {
         words = vec![format!("--name={}", text(&group["function"]))];
     }
-    words.insert(0, "retry".to_owned());
+    // Without `--resume`, finished steps would run again.
+    words.splice(..0, ["retry", "--resume"].map(str::to_owned));
     let which = match due {
         0.0 => return Default::default(),
         _ if is_by_name && group["alone"] != true => "all failed tasks of that function",

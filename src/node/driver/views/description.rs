@@ -47,9 +47,11 @@ pub fn describe(
     answer.is_journal_gone = failed.is_some_and(|it| !it.is_resumable);
 
     let children = state.known_children(spec.map_or(id, |spec| spec.journal()));
-    let (unfinished, finished): (Vec<TaskId>, _) =
-        children.iter().partition(|id| state.live().contains_key(*id));
-    let known = unfinished.into_iter().chain(finished).filter_map(|id| find(state, id));
+    let mut sorted = Vec::from_iter(&children);
+    sorted.sort_by_cached_key(|id| {
+        (state.failures().get(**id).is_none(), !state.live().contains_key(*id))
+    });
+    let known = sorted.into_iter().filter_map(|id| find(state, *id));
     answer.children =
         known.take(MAX_LISTED).map(|child| row(state, (leader, now), &child, false)).collect();
     answer.child_count = children.len() as u32;

@@ -82,7 +82,7 @@ impl Dumper {
     }
 
     /// If the task continues at this moment, the handler may read a frame that is gone. So on Linux it runs in a child
-    /// with a copy of the memory. A copy would delay a large process, so there the child shares the memory, and may crash.
+    /// with a copy of the memory. A copy would delay a large process, so there the child shares it, and may crash.
     fn call(&self) {
         #[cfg(target_os = "linux")]
         if is_linux() {
