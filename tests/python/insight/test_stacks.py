@@ -114,7 +114,7 @@ def test_a_shared_runner_shows_no_thread_of_another_call(stuck, tmp_path):
     async def in_thread():
         await asyncio.to_thread(wait)
 
-    stacks = [stuck(in_thread, "in wait")[1] for _ in range(7)]
+    stacks = [stuck(in_thread, "time.sleep(0.05)")[1] for _ in range(7)]
     (tmp_path / "end").touch()
     assert max(x.runner["task_count"] for x in stacks) > 1
     assert {len(x.threads) for x in stacks} == {2}
@@ -125,7 +125,7 @@ def test_a_cancelled_workflow_shows_its_running_step_and_its_cleanup(stuck, tmp_
         while not (tmp_path / "end").exists():
             time.sleep(0.05)
 
-    future, _ = stuck(hs.workflow(lambda: hs.get_context().step(wait)), "in wait")
+    future, _ = stuck(hs.workflow(lambda: hs.get_context().step(wait)), "time.sleep(0.05)")
     future.cancel(kill=True)
     found = eventually(lambda: "its cleanup" in (x := future.describe()).why and x)
     assert (found.state, found.steps[0]["state"]) == ("cancelled", "running")
