@@ -101,7 +101,10 @@ def test_a_stack_reaches_into_an_own_event_loop_and_its_generators(stuck):
         async for _ in rows():
             pass
 
-    _, stack = stuck(lambda: asyncio.run(main()), "in wait")
+    def run():
+        asyncio.run(main())
+
+    _, stack = stuck(run, "await fut")
     assert functions(stack.threads[1]) == ["main", "rows", "wait"]
 
 
@@ -125,7 +128,11 @@ def test_a_cancelled_workflow_shows_its_running_step_and_its_cleanup(stuck, tmp_
         while not (tmp_path / "end").exists():
             time.sleep(0.05)
 
-    future, _ = stuck(hs.workflow(lambda: hs.get_context().step(wait)), "time.sleep(0.05)")
+    @hs.workflow
+    def order():
+        hs.get_context().step(wait)
+
+    future, _ = stuck(order, "time.sleep(0.05)")
     future.cancel(kill=True)
     found = eventually(lambda: "its cleanup" in (x := future.describe()).why and x)
     assert (found.state, found.steps[0]["state"]) == ("cancelled", "running")
