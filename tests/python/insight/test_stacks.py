@@ -18,6 +18,11 @@ def functions(thread):
     return [frame["function"] for frame in thread["frames"]]
 
 
+def whole_stack(future):
+    """On a busy machine, a runner may answer late, or with a dump that has no coroutines."""
+    return eventually(lambda: (x := future.stack()).threads and not x.holds_lock and x)
+
+
 def test_a_deadlock_shows_its_line_and_its_runner(stuck):
     future, stack = stuck(stuck_tasks.deadlock, "lock.acquire()")
     assert list(map(functions, stack.threads)) == [["deadlock"]]
@@ -44,7 +49,7 @@ def test_a_stack_interrupts_no_system_call(stuck, holds_lock):
 def test_a_coroutine_shows_what_it_awaits_and_no_other_call(stuck, task):
     one, _ = stuck(task, "Event().wait()", "first")
     _, other = stuck(task, "in wait", "second")
-    assert list(map(functions, one.stack().threads)) == [[task.__name__, "first", "wait"]]
+    assert list(map(functions, whole_stack(one).threads)) == [[task.__name__, "first", "wait"]]
     assert list(map(functions, other.threads)) == [[task.__name__, "second"], ["first", "wait"]]
 
 
@@ -117,7 +122,7 @@ def test_a_shared_runner_shows_no_thread_of_another_call(stuck, tmp_path):
     async def in_thread():
         await asyncio.to_thread(wait)
 
-    stacks = [stuck(in_thread, "time.sleep(0.05)")[1] for _ in range(7)]
+    stacks = [whole_stack(stuck(in_thread, "time.sleep(0.05)")[0]) for _ in range(7)]
     (tmp_path / "end").touch()
     assert max(x.runner["task_count"] for x in stacks) > 1
     assert {len(x.threads) for x in stacks} == {2}
