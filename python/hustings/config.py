@@ -50,6 +50,8 @@ _INTERNAL = (
     "STREAM_LIMITS",
     "BLOCKED_LOOP",
     "NODE_PID",
+    "STACK_SOCKET",
+    "LOG_LEVELS",
     "NODE_NAME",
     "TASKS",
     "FOLDER",

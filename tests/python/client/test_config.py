@@ -106,6 +106,8 @@ def test_a_bad_variable_is_refused(
 
 
 RUNNER_VARIABLES = {
+    "HUSTINGS_STACK_SOCKET": "name 1",
+    "HUSTINGS_LOG_LEVELS": "30 root",
     "HUSTINGS_BLOCKED_LOOP": "10",
     "HUSTINGS_PAYLOAD_LIMIT": "1000000",
     "HUSTINGS_NODE_PID": "4711",
