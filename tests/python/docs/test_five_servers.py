@@ -43,10 +43,15 @@ def test_the_client_and_the_notebook_work_under_random_failures(addresses, monke
     with hs.Cluster.connect(*addresses, timeout=60) as cluster:
         assert cluster.metrics()["accepted"] == 40
         eventually(lambda: any(x.what == "killed" for x in cluster.events.faults()), 120)
-    run(sys.executable, "-m", "pytest", "-p", "kernels", "--nbmake", "plots.ipynb")
-    saved = hs.EventLog.load("run/events.csv")
-    assert "killed" in {fault.what for fault in saved.faults()}
-    assert saved.nodes
+
+    def saves_a_kill():
+        run(sys.executable, "-m", "pytest", "-p", "kernels", "--nbmake", "plots.ipynb")
+        saved = hs.EventLog.load("run/events.csv")
+        assert saved.nodes
+        return "killed" in {fault.what for fault in saved.faults()}
+
+    # Only a server itself knows that its failure was injected, and it may be down again.
+    eventually(saves_a_kill, 150)
 
 
 @pytest.mark.slow
