@@ -424,8 +424,11 @@ def full(gate: Any) -> Iterator[hs.Cluster]:
     """A cluster that has no room for tasks until the gate opens."""
     config = hs.Config.ci(limits=hs.Limits(queued_tasks=10))
     with hs.Cluster.local(1, config=config) as cluster:
-        held = [cluster.submit(sample_tasks.pass_gate, gate.path) for _ in range(10)]
-        assert all(future.accepted(30) for future in held)
+        held = []
+        for _ in range(10):
+            # The leader may count a task twice until it has answered its submission.
+            held.append(cluster.submit(sample_tasks.pass_gate, gate.path))
+            assert held[-1].accepted(30)
         yield cluster
         gate.open()
         hs.gather(held)

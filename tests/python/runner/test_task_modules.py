@@ -75,7 +75,8 @@ if __name__ == "__main__":
         str(app),
     )
     assert done.stdout.splitlines()[-1:] == ["2"], done.stderr
-    assert "1 could not load its function; n: builtins.OSError: no database, tried" in done.stdout
+    error = f"builtins.OSError: no database ({app}/late.py, line 3, in <module>)"
+    assert f"1 could not load its function; n: {error}, tried" in done.stdout
     assert "could not be loaded" in done.stderr
 
 
