@@ -1,4 +1,4 @@
-"""What an open page costs the leader that serves it, with many waiting tasks.
+"""Measures the processor time of a leader that serves a page, with many waiting tasks.
 
 python benches/open_page.py [TASKS]
 """
@@ -41,7 +41,7 @@ def main(count: int, folder: str) -> None:
             executable_path=shutil.which("chromium"), args=["--disable-gpu"]
         )
         page = browser.new_page()
-        time.sleep(10)
+        time.sleep(10)  # the submissions must not count for the first figure
         shares["closed"] = process.cpu_percent(SECONDS)
         page.goto(f"http://{address}/")
         shares["election"] = process.cpu_percent(SECONDS)

@@ -110,7 +110,7 @@ pub struct Handle {
     own: bool,
     joined: OnceLock<TaskId>,
     accepted: AtomicU8,
-    /// What the script knows of the outcome: the flags above.
+    /// The flags above, about the outcome.
     known: AtomicU8,
     settled: OnceLock<Settled>,
     /// See [`Future::is_awaited`].

@@ -76,7 +76,7 @@ pub fn describe(
     }))
 }
 
-/// What the description lacks, and why.
+/// The missing parts, each with its reason.
 fn missing(stored: &pb::DescribeResponse, texts: Texts) -> Vec<String> {
     let drops = stored.task.as_ref().map(|spec| spec.drop_arguments);
     let (is_gone, is_retried) = (stored.is_journal_gone, !stored.retried_as.is_empty());

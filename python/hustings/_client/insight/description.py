@@ -47,7 +47,7 @@ class TaskDescription(Printed):
     runner: Fields | None
     """While it runs: ``pid``, ``memory`` in bytes, and ``cpu_s``."""
     options: Fields | None
-    """Those that differ from their defaults."""
+    """The options that differ from their defaults."""
     arguments: Fields | None
     """A stored value, whose ``value`` has ``args`` and ``kwargs``."""
     inputs: list[str]
@@ -66,9 +66,9 @@ class TaskDescription(Printed):
     ``began_at``, ``ended_at``, ``until``, ``attempts``, ``result``, ``error``, ``traceback`` and
     ``child``. Only those of a workflow have times."""
     signals: list[Fields]
-    """Those that no wait has taken: ``name``, ``at`` and ``value``."""
+    """The signals that no wait has taken: ``name``, ``at`` and ``value``."""
     missing: list[str]
-    """What the description lacks, and why."""
+    """The missing parts, each with its reason."""
 
     def __str__(self) -> str:
         age, progress = show_seconds(time.time() - self.submitted_at), self.progress

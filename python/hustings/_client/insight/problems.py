@@ -1,4 +1,4 @@
-"""What is wrong with a cluster. ``src/node/dashboard/problems/`` decides that."""
+"""The problems of a cluster, as ``src/node/dashboard/problems/`` finds them."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ impl Problem {
     }
 }
 
-/// What one reader knows of a cluster.
+/// The facts about a cluster that one reader has collected.
 #[derive(Default)]
 pub struct Problems {
     has_tls: bool,
