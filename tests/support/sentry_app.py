@@ -7,9 +7,15 @@ import os
 import sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration
 
+import hustings as hs
 from stuck_tasks import divide
 
 __all__ = ["divide"]
+
+
+@hs.task
+def log_error():
+    logging.getLogger("shop").error("no stock")
 
 
 class Recording(sentry_sdk.Transport):
@@ -19,6 +25,7 @@ class Recording(sentry_sdk.Transport):
                 print(json.dumps(event, default=str), file=file)
 
 
+logging.basicConfig()
 sentry_sdk.init(
     "http://key@127.0.0.1/1",
     transport=Recording,

@@ -44,7 +44,8 @@ def deliver(rows: list[Row], dropped: int) -> None:
         if said_by is not None and "exception" in said_by:
             _log_failure(logger, _record(logger, level, text, at_s, said_by))
         elif said_by is not None and not logger.hasHandlers():
-            _print(name, text, said_by)
+            if _tasks.propagate:
+                _print(name, text, said_by)
         elif logger.isEnabledFor(level):
             logger.handle(_record(logger, level, text, at_s, said_by or {}))
     if dropped:
@@ -72,6 +73,15 @@ def _log_failure(logger: logging.Logger, record: logging.LogRecord) -> None:
         logger.handle(record)
     finally:
         logger.removeHandler(silent)
+
+
+def leave_task_records_to_runners() -> None:
+    """For a node whose runners import all its modules. If these have set up Sentry, it has seen the
+    records of tasks there, with their exceptions and tags."""
+    if (sentry := sys.modules.get("sentry_sdk.integrations.logging")) is not None:
+        for name in ("ignore_logger", "ignore_logger_for_events"):  # the latter since Sentry 3
+            if hasattr(sentry, name):
+                getattr(sentry, name)("hustings.task.*")
 
 
 def levels_for_runners() -> str:

@@ -82,6 +82,7 @@ def _serve(
     _warn_of_memory(arguments)
     node.notify_failure(waiter.descriptor)
     logs.prints_failures = True
+    logs.leave_task_records_to_runners()
     node.enter()
     if arguments.json:
         print(json.dumps(_ready(node)), flush=True)
