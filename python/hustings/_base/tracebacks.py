@@ -10,6 +10,8 @@ from types import TracebackType
 
 _PLACE = r'(?m)^([ |]*)File "(.*)", line (\d+), in (.*)\n'
 _LINK = r"\n    (?:The above exception was the direct|During handling of the above) .*"
+_MEMBER = r"\n +\+[-+]+ \d+ -+"
+_BARS = r"(?m)^ +\| "
 _ERROR = r"(?m)^    ([\w.<>]+)(?:: (.*))?$"
 _OURS = r"[/\\]hustings[/\\](_|context\.py)"
 
@@ -35,7 +37,9 @@ def with_source(text: str) -> str:
 def exception_for_log(type_name: str, message: str, text: str) -> BaseException:
     """Return an exception with this class, message, frames and causes. Nothing is imported or
     unpickled."""
+    text, *members = (re.sub(_BARS, "    ", part) for part in re.split(_MEMBER, text))
     *earlier, last = re.split(_LINK, text)
+    earlier += members[::-1]  # the members of a group become its causes
     chain = [(type_name, message, re.findall(_PLACE, last))]
     for part in reversed(earlier):
         if found := re.search(_ERROR, re.split(_PLACE, part)[-1]):

@@ -102,6 +102,10 @@ pub(super) fn explain_counting(
         if let Some(cancelled) = live.spec.lineage().cancelled {
             answer.sentence += &format!("; it is the cleanup of task {cancelled}");
         }
+        if !live.last_error.is_empty() && !live.is_suspended {
+            answer.sentence += &format!("; its last error was {}", live.last_error);
+            answer.facts.push(("last_error", Fact::Text(live.last_error.clone())));
+        }
         answer.progress = leader.progress_of(state, task);
         ask.tell(&live.story, &mut answer);
         return answer;

@@ -55,12 +55,14 @@ pub struct Activity {
     /// A failure that the history does not show: of the step that waits for its retry, or of the task that this one
     /// runs again.
     pub(crate) other_failure: Option<FailedOn>,
+    /// The exception that it or its step is retried for, in one line; empty if there is none.
+    pub last_error: String,
 }
 
 record! {
     Activity = pb::UnfinishedTask {
         holder, copy, attempts as attempt, steals, deaths, joined, failures, crashes, reported,
-        output, polls, is_suspended
+        output, polls, is_suspended, last_error
     }
     write(it) {
         replaced_task: it.replaced.as_ref().map(|it| it.0).write(),
@@ -100,6 +102,7 @@ static NO_ACTIVITY: Activity = Activity {
     is_suspended: false,
     replaced: None,
     other_failure: None,
+    last_error: String::new(),
 };
 
 /// `None` stands for [`NO_ACTIVITY`].

@@ -111,12 +111,14 @@ impl ClusterState {
                 self.finish(task, Outcome::Value(payload.clone()), out);
             }
             Report::Failure(failure) if failure.retry == Retry::Suspended => {
+                live.last_error = failure.reason_for_retry();
                 live.other_failure =
                     failure.is_of_step().then_some(FailedOn { node, at_ms: self.clock_ms });
                 self.requeue(task, token, RequeueReason::Suspended, Retry::default(), out);
             }
             Report::Failure(failure) | Report::NotLoaded(failure) => {
                 live.failures += 1;
+                live.last_error = failure.reason_for_retry();
                 live.polls += u32::from(counts_polls && matches!(failure.retry, Retry::In(_)));
                 let is_final = live.failures > live.spec.retries || failure.retry == Retry::Never;
                 self.fail_journal(task, token);
@@ -130,6 +132,7 @@ impl ClusterState {
             }
             Report::TimedOut(after_ms) => {
                 live.failures += 1;
+                live.last_error = Outcome::TimedOut(*after_ms).error().unwrap_or_default();
                 let retry = live.spec.retry_after_timeout();
                 let is_final = live.failures > live.spec.retries || retry == Retry::Never;
                 self.fail_journal(task, token);

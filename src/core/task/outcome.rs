@@ -49,25 +49,50 @@ impl Failure {
 
     /// Class and message, with the last place of the traceback that is in no library.
     pub fn with_place(&self) -> String {
-        let places = self
-            .traceback
-            .lines()
-            .filter_map(|line| line.strip_prefix("  File \"")?.split_once('"'));
-        let error = format!("{}: {}", self.type_name, self.message);
-        match places.rev().find(|(file, _)| !is_library_file(file)) {
-            Some((file, line)) => format!("{error} ({file}{line})"),
-            None => error,
+        format!("{}: {}{}", self.type_name, self.message, self.place())
+    }
+
+    fn place(&self) -> String {
+        let lines = self.traceback.lines().rev().map(|line| line.trim_start_matches([' ', '|']));
+        let mut places = lines.filter_map(|line| line.strip_prefix("File \"")?.split_once('"'));
+        let own = places.find(|(file, _)| !is_library_file(file));
+        own.map_or_else(String::new, |(file, line)| format!(" ({}{})", cut(file), cut(line)))
+    }
+
+    /// Class and first line of the message, truncated. A group of exceptions also names its last member.
+    pub(crate) fn in_short(&self) -> String {
+        let line = cut(self.message.lines().next().unwrap_or_default());
+        let class = cut(self.type_name.strip_prefix("builtins.").unwrap_or(&self.type_name));
+        match self.last_member() {
+            Some(member) => format!("{class}: {line}: {}", cut(member)),
+            None if line.is_empty() => class,
+            None => format!("{class}: {line}"),
         }
     }
 
-    /// Class and first line of the message, truncated.
-    pub(crate) fn in_short(&self) -> String {
-        const LONGEST: usize = 200;
-        let line = self.message.lines().next().unwrap_or_default();
-        let class = self.type_name.strip_prefix("builtins.").unwrap_or(&self.type_name);
-        let cut = if line.chars().nth(LONGEST).is_some() { "..." } else { "" };
-        let line: String = line.chars().take(LONGEST).collect();
-        if line.is_empty() { class.to_owned() } else { format!("{class}: {line}{cut}") }
+    /// Python prints each member of a group behind bars, with its indented frames before its class.
+    fn last_member(&self) -> Option<&str> {
+        let (_, group) = self.traceback.split_once("+ Exception Group Traceback")?;
+        let lines = group.lines().rev().map(str::trim_start);
+        let drawn = lines.take_while(|line| line.starts_with(['|', '+']));
+        let texts = drawn.filter_map(|line| line.strip_prefix("| "));
+        texts.take_while(|text| !text.starts_with(' ')).last()
+    }
+
+    /// One line with the place. Empty if the task only waits, or has asked for another attempt.
+    pub(crate) fn reason_for_retry(&self) -> String {
+        match self.type_name.as_str() {
+            "" | "hustings.errors.Retry" => String::new(),
+            _ => self.in_short() + &self.place(),
+        }
+    }
+}
+
+fn cut(text: &str) -> String {
+    const LONGEST: usize = 200;
+    match text.char_indices().nth(LONGEST) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
     }
 }
 

@@ -38,6 +38,15 @@ pub fn describe(
     let mut entries: Vec<_> = stored.entries.iter().collect();
     entries.sort_by_key(|entry| (entry.began_ms, entry.order, entry.number));
     let shows_calls = texts >= Texts::Values && spec.is_some_and(|spec| !spec.drop_arguments);
+    let children = Vec::from_iter(stored.children.iter().map(|it| trouble::listed(it, texts)));
+    let steps = Vec::from_iter(entries.into_iter().map(|entry| {
+        let mut step = step(entry, texts, shows_calls);
+        let child = children.iter().find(|child| child["task_id"] == step["child"]);
+        if let Some(child) = child.filter(|child| child["error"].is_string()) {
+            (step["state"], step["error"]) = (json!("raised"), child["error"].clone());
+        }
+        step
+    }));
     let signals = stored.signals.iter().filter(|_| has_texts).map(|signal| {
         let value = signal.value.as_ref().map(|value| values::show(value, texts));
         json!({ "name": signal.name, "at": seconds(signal.at_ms), "value": value })
@@ -69,8 +78,8 @@ pub fn describe(
         "parent": spec.and_then(|spec| task_text(&spec.parent.as_ref()?.task_id)),
         "retry_of": spec.and_then(|spec| task_text(&spec.renews)),
         "retried_as": task_text(&stored.retried_as),
-        "children": Vec::from_iter(stored.children.iter().map(|it| trouble::listed(it, texts))),
-        "steps": Vec::from_iter(entries.into_iter().map(|it| step(it, texts, shows_calls))),
+        "children": children,
+        "steps": steps,
         "signals": Vec::from_iter(signals),
         "missing": missing(stored, texts),
     }))

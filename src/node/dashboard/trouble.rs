@@ -313,13 +313,13 @@ pub(crate) fn hide(why: &mut ExplainResponse, texts: Texts) {
     if texts >= Texts::All {
         return;
     }
+    why.facts.retain(|fact| !["difference", "last_error"].contains(&fact.name.as_str()));
     if why.kind == "limited" {
         why.sentence = "it waits for its limit".to_owned();
         return why.facts.retain(|fact| fact.name != "limit");
     }
-    why.facts.retain(|fact| fact.name != "difference");
-    if let Some(at) = why.sentence.find(", since the function fails only there") {
-        why.sentence.truncate(at);
+    for start in [", since the function fails only there", "; its last error was "] {
+        why.sentence.truncate(why.sentence.find(start).unwrap_or(usize::MAX));
     }
     let mark = match why.kind.as_str() {
         "finished" => ": ",

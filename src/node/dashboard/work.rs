@@ -10,7 +10,7 @@ use futures::future::join_all;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use hustings_core::proto::{self as pb, StackKind};
-use hustings_core::task::id_bytes;
+use hustings_core::task::{id_bytes, is_library_file};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -73,6 +73,7 @@ pub(super) async fn summary(client: &Client, (texts, timeout): (Texts, Duration)
     };
     summary.functions.sort_by_key(|it| it.failed == 0);
     let functions = summary.functions.iter().map(|it| {
+        let class = it.last_error.split([':', ' ']).next();
         json!({
             "function": it.function_name,
             "waiting": it.waiting,
@@ -81,6 +82,9 @@ pub(super) async fn summary(client: &Client, (texts, timeout): (Texts, Duration)
             "succeeded": it.succeeded,
             "failed": it.failed,
             "cancelled": it.cancelled,
+            "retrying": it.retrying,
+            "retrying_task": task_text(&it.retrying_task),
+            "last_error": if texts >= Texts::All { Some(&*it.last_error) } else { class },
         })
     });
     let waits = summary.waits.iter().map(|it| {
@@ -168,7 +172,8 @@ pub(super) async fn stack(
             json!({ "file": file, "line": line, "function": function, "source": source })
         });
         let own = own_frame(&thread.frames);
-        json!({ "name": thread.name, "frames": Vec::from_iter(frames), "own": own })
+        let in_library = thread.frames.iter().all(|frame| is_library_file(&frame.file));
+        json!({ "name": thread.name, "frames": Vec::from_iter(frames), "own": own, "in_library": in_library })
     });
     Ok(json!({
         "task_id": task_text(&info.task_id),

@@ -48,6 +48,13 @@ fn count(state: &Replica) -> SummarizeResponse {
     for task in live.values() {
         let name = task.spec.function.name.as_str();
         let counts = functions.entry(name).or_default();
+        if !task.last_error.is_empty() {
+            if counts.retrying == 0 {
+                counts.last_error = task.last_error.clone();
+                counts.retrying_task = id_bytes(task.spec.id.to_bytes());
+            }
+            counts.retrying += 1;
+        }
         if task.holder.is_some() {
             counts.assigned += 1;
         } else if !task.is_suspended {

@@ -61,6 +61,18 @@ def test_a_workflow_that_fails_between_steps_is_replayed(client):
         client.debug(fail(client, stuck_tasks.many_steps, 3, 1))
 
 
+def test_the_failed_child_of_a_workflow_is_entered(nodes):
+    task = fail(nodes, hs.workflow(lambda: hs.gather(map(stuck_tasks.divide.submit, [1, 0]))))
+    found = nodes.describe(task)
+    assert [x["state"] for x in found.children] == ["failed", "succeeded"]
+    assert [x["error"] for x in found.steps if x["state"] == "raised"] == [found.error]
+    stuck_tasks.calls.clear()
+    with pytest.raises(ZeroDivisionError) as caught:
+        nodes.debug(task)
+    assert caught.traceback[-1].locals["x"] == 0
+    assert stuck_tasks.calls == [("divide", 0)]
+
+
 def test_a_breakpoint_names_debug_which_stops_there(nodes, monkeypatch):
     future, stops = nodes.submit(stuck_tasks.stop_here), []
     assert f"cluster.debug({future.task_id!r})" in str(future.exception(60))

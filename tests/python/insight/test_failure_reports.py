@@ -1,5 +1,6 @@
 """Failures reach logs, Sentry and `status`, and say where they were."""
 
+import asyncio
 import json
 import linecache
 import logging
@@ -28,8 +29,11 @@ def test_sentry_and_the_log_of_its_node_get_the_last_failure_once(tmp_path):
         assert cluster.submit(stuck_tasks.divide, 1).result(60) == 1
         eventually(lambda: events.exists() and events.read_text().endswith("\n"))
         (event,) = map(json.loads, events.read_text().splitlines())
+        cluster.submit("sentry_app.log_error").result(60)
         worker.terminate()
         worker.wait()
+    logged = map(json.loads, events.read_text().splitlines())
+    assert [x["logger"] for x in logged if "no stock" in x["logentry"]["message"]] == ["shop"]
     (error,) = event["exception"]["values"]
     assert (event["level"], error["type"], event["extra"]["attempt"]) == (
         "error",
@@ -142,3 +146,36 @@ def test_the_logged_exception_has_the_frames_of_its_step_and_its_cause(nodes, ca
     _, error, trace = records[0].exc_info
     assert [x.name for x in traceback.extract_tb(trace)] == ["order", "tax"]
     assert repr(error.__cause__) == "KeyError('VAT')"
+
+
+def test_a_task_that_is_still_retried_names_its_error(nodes, command):
+    future = nodes.options(retries=1, backoff=600).submit(stuck_tasks.divide, 0)
+    error = eventually(lambda: future.why().facts.get("last_error"))
+    assert error.startswith(f"ZeroDivisionError: division by zero ({stuck_tasks.__file__}, line ")
+    assert error in str(future.describe())
+    expected = {"kind": "retrying", "text": f"Retrying 1 task of stuck_tasks.divide after {error}"}
+    eventually(lambda: expected in json.loads(command("status", "--json").stdout)["problems"])
+    future.cancel()
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs asyncio.TaskGroup")
+def test_a_group_of_exceptions_names_its_member(nodes, caplog):
+    async def fetch():
+        raise ConnectionError("refused\ntwice")
+
+    async def fetch_all():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fetch())
+
+    task_id = nodes.submit(fetch_all).task_id
+    records = eventually(lambda: [x for x in caplog.records if vars(x).get("task_id") == task_id])
+    assert repr(records[0].exc_info[1].__cause__) == "ConnectionError('refused')"
+    assert nodes.describe(task_id).error.endswith("(1 sub-exception): ConnectionError: refused")
+
+
+def test_the_lines_of_tasks_can_be_left_out():
+    code = (
+        "import logging, hustings as hs\nlogging.getLogger('hustings.task').propagate = False\n"
+        "with hs.Cluster.local(1) as c: c.submit(print, 'x').result()"
+    )
+    assert subprocess.check_output([sys.executable, "-c", code], timeout=60) == b""

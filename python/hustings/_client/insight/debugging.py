@@ -10,7 +10,6 @@ from typing import Any
 
 from ... import _core
 from ..._base.attempt import Attempt
-from ..._base.tracebacks import add_note
 from ..._runner import coroutine, execution, loading, running
 from ..._runner.interpreter import event_loop
 from ..._runner.journal.attempt import Journal
@@ -54,7 +53,7 @@ class _Session(InlineCluster):
 def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any:
     """See ``Cluster.debug``."""
     client, identity = cluster._client, cluster._id_bytes(task)
-    failed = describe(client, identity, _TIMEOUT_S, 0, False)
+    failed = describe(client, identity, _TIMEOUT_S, _ALL_ENTRIES, False)
     if failed.error is None:
         raise ConfigError(f"debug: task {failed.task_id} has not failed: {failed.why}")
     stored = client.stored(identity, _ALL_ENTRIES, _TIMEOUT_S)
@@ -78,6 +77,9 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
     payload, earlier = stored.call()
     if earlier.codec == "pickle" and not cluster._allow_pickle:
         raise CodecRefusedError("debug: its arguments are pickled; connect with allow_pickle=True")
+    for step in failed.steps if fn is None else ():
+        if step["kind"] == "child" and step["child"] and step["error"] == failed.error:
+            return debug(cluster, step["child"], None)
     ends: list[tuple[Any, BaseException | None]] = []
 
     def root() -> None:
@@ -104,8 +106,6 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
         session.submit(_ROOT).exception()
     value, error = ends[-1]
     if error is not None:
-        for child in (x for x in failed.children if is_workflow and x["error"] == failed.error):
-            add_note(error, f"a child has failed with this: cluster.debug({child['task_id']!r})")
         raise error
     return value
 

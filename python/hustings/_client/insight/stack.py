@@ -37,7 +37,8 @@ class TaskStack(Printed):
     threads: list[dict[str, Any]]
     """The task's thread or coroutine, and then the others that it may wait for. Each has a ``name``
     and ``frames``, the innermost last, with ``file``, ``line``, ``function`` and ``source``.
-    ``own`` is the index of the innermost frame that is in no library."""
+    ``own`` is the index of the innermost frame that is in no library; ``in_library`` is true if
+    there is none."""
     holds_lock: bool
     """The interpreter's lock was not released in time, as during a long call of native code."""
     problem: str | None
@@ -144,7 +145,8 @@ def profile(client: _core.Client, task_id: str, seconds: float, timeout: float) 
             break
         # A call that keeps the lock delays its sample, which therefore counts for more.
         before, now, last, samples = now, time.monotonic(), stack, samples + 1
-        stacks = [([tuple(x.items()) for x in one["frames"]], one["own"]) for one in stack.threads]
+        threads = stack.threads[:1] + [x for x in stack.threads[1:] if not x["in_library"]]
+        stacks = [([tuple(x.items()) for x in one["frames"]], one["own"]) for one in threads]
         for frame in {frames[own] for frames, own in stacks if frames}:
             times[frame]["self"] += now - before
         for frame in dict.fromkeys(frame for frames, _ in stacks for frame in frames):

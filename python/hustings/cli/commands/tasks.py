@@ -421,6 +421,8 @@ def print_output(cluster: Cluster, arguments: Namespace) -> int:
     if failed := cluster.failed(*arguments.task_ids, timeout=arguments.timeout):
         output = failed[0].output
     elif (future := _finished(cluster, arguments)) is None:
+        if not arguments.json and (output := cluster.describe(*arguments.task_ids, steps=0).output):
+            terminal.show(output.removesuffix("\n"))
         return 3
     elif not future.cancelled() and isinstance(error := future.exception(), TaskNotFoundError):
         raise error

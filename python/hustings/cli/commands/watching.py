@@ -216,7 +216,9 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(_wrap("job", f"{status['me']['name']}: {in_one_line(status['callback_error'])}"))
     for one in status["avoided_nodes"]:
         how = "cannot load" if one["cannot_load"] else "keeps failing"
-        print(_wrap("avoided", f"{one['node']} {how} {one['function']}: {one['error']}"))
+        is_printed = any(one["error"] in sentence(x) for x in problems if x["kind"] == "not_loaded")
+        error = "" if is_printed else f": {one['error']}"
+        print(_wrap("avoided", f"{one['node']} {how} {one['function']}{error}"))
     for name, count in status["evicted_failures"].items():
         print(_wrap("evicted", f"{name or 'other functions'}: {describe_evicted(count)}"))
     for name, count in status["paused_functions"].items():

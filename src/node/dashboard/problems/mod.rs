@@ -29,6 +29,7 @@ enum Kind {
     Backlog,
     NodeGone,
     UnreadSignal,
+    Retrying,
     Failed,
 }
 

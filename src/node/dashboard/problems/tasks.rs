@@ -74,6 +74,15 @@ pub(super) fn find(status: &Value, trouble: &Value, has_tls: bool) -> Vec<Proble
             );
         }
     }
+    let functions = list(&trouble["summary"]["functions"]).iter();
+    let retried = functions.filter(|it| number(&it["retrying"]) > 0.0);
+    found.extend(retried.max_by_key(|it| it["retrying"].as_u64()).map(|it| {
+        let who =
+            json!([plural(number(&it["retrying"]), "task"), " of ", { "quote": it["function"] }]);
+        let parts = json!(["Retrying ", who, " after ", { "quote": it["last_error"] }]);
+        Problem::new(Kind::Retrying, parts, "One of them:")
+            .with_command(&["show", text(&it["retrying_task"])])
+    }));
     found
 }
 
