@@ -28,7 +28,7 @@ def main():
 
 def run(arguments, rules):
     """Returns the number of programs that went wrong."""
-    from workflow_trials import endings, run_on_processes, simulate
+    from workflow_trials import endings, predict, run_on_processes, simulate
 
     failures, first_real, strict = 0, arguments.seed + arguments.simulated, rules == "workflows"
     with tempfile.TemporaryDirectory() as folder:
@@ -37,6 +37,10 @@ def run(arguments, rules):
                 failures += 1
                 print(f"seed {seed}: {'; '.join(found)}", flush=True)
         print(f"{arguments.simulated} simulated {rules}, {failures} wrong", flush=True)
+        if strict:
+            answers = Counter(predict(x, folder) for x in range(arguments.seed, first_real, 3))
+            print(f"predicted and real differences: {dict(answers)}", flush=True)
+            failures += answers[True, False] + answers[False, True]
         if arguments.real:
             seeds = range(first_real, first_real + arguments.real)
             wrong, kills = run_on_processes(seeds, folder, strict=strict)

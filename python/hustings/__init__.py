@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         testing as testing,
         viz as viz,
     )
+    from ._base.around import Work as Work, around as around
     from ._base.random_failures import RandomFailures as RandomFailures
     from ._client.cache import CachedResult as CachedResult
     from ._client.insight.description import TaskDescription as TaskDescription
@@ -112,6 +113,7 @@ _NAMES = {
     "_client.stream": "Stream",
     "_inspect.objects": "mark_client",
     "_local.scoring": "NodeLoad",
+    "_base.around": "Work around",
     "_runner.per_runner": "per_runner",
     "cluster": "Cluster current_cluster",
     "config": "Config ElectionConfig Limits ScoreWeights StealPolicy",

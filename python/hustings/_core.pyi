@@ -221,7 +221,7 @@ def end_descendants(process: int) -> None:
     """Kill the programs that a process has started, with all their descendants."""
 
 def safe_dumps(
-    value: Any, name: str, limit: int, describe: Callable[[Any, bool], Any] | None = None
+    value: Any, name: str, limit: int, describe: Callable[[Any], Any] | None = None
 ) -> bytes:
     """``value`` in the codec ``"safe"``, in at most ``limit`` bytes; errors call it ``name``.
 
@@ -234,7 +234,7 @@ def safe_dumps_call(
     args: tuple[Any, ...],
     kwargs: dict[str, Any],
     limit: int,
-    describe: Callable[[Any, bool], Any] | None = None,
+    describe: Callable[[Any], Any] | None = None,
 ) -> bytes:
     """The arguments of a call, as ``safe_dumps``."""
 
@@ -360,6 +360,8 @@ class Node:
     def declare(self, name: str, codec: str, payload: bytes, options: str, pace: str) -> None:
         """Its code declares a schedule of a registered task: its codec, its encoded arguments, its
         options as fields of ``TaskSpec``, and the rest as fields of ``Schedule``, as JSON."""
+    def keep_only(self, functions: Sequence[str], schedules: Sequence[str]) -> None: ...
+    def restart_runners(self) -> None: ...
     def load_to_score(self) -> dict[str, Any] | None:
         """The last load of a node with ``own_score``; ``None`` before the first measurement."""
     def set_score(self, score: float) -> None:
@@ -587,6 +589,7 @@ class Client:
         watch: bool = True,
         tls: str | os.PathLike[str] | None = None,
         door: str | None = None,
+        wait: bool = True,
     ) -> Client:
         """Connects. ``tls``: the folder with this client's certificate. Raises ``AuthError``,
         ``NoQuorumError``, ``TlsConfigError``.
@@ -663,7 +666,9 @@ class Client:
         number is the version of the digests of its children; see ``_serialization.calls``."""
     def workflow(
         self, task_id: bytes, token: int, change: object
-    ) -> tuple[str, list[JournalEntry], tuple[bytes, int, int, _Retries, bool, int, bool] | None]:
+    ) -> tuple[
+        str, list[JournalEntry], tuple[bytes, int, int, _Retries, bool, int, bool, int] | None
+    ]:
         """Like ``journal``, with a ``Change`` of ``_runner.workflow.log``. Also returns the fields
         of ``WorkflowStatus``."""
     def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:
@@ -712,14 +717,21 @@ class Client:
         """Downloads a large value of a task, as a writable buffer."""
     def describe(self, task_id: bytes, steps: int, pickles: bool, timeout: float) -> str: ...
     def stored(self, task_id: bytes, entries: int, timeout: float) -> StoredTask | None: ...
+    def saved_calls(self, timeout: float) -> Iterable[bytes]: ...
+    def load_call(self, saved: bytes) -> StoredTask: ...
     def find(self, key: str, timeout: float) -> str | None: ...
     def answer_view(self, what: str, parameters: dict[str, str], timeout: float = ...) -> str:
         """What a node's page answers to its view, as JSON: ``what`` is ``"trouble"`` (parameters
         ``search``, ``name``, ``node``, ``since_ms``, ``until_ms``) or ``"task"`` (``task``)."""
     def retry(
-        self, filter: dict[str, Any], timeout: float = ..., resume: bool = False
-    ) -> list[tuple[str | None, str | None, str]]:
-        """Runs failed tasks again. Of each its id, that of the new task, and why there is none."""
+        self,
+        filter: dict[str, Any],
+        timeout: float = ...,
+        resume: bool = False,
+        force: bool = False,
+        current_options: bool = False,
+    ) -> list[tuple[str | None, str | None, str, list[str], int, list[str]]]:
+        """Runs failed tasks again. Returns the fields of ``Retried`` for each."""
     def requeue(self, task_id: bytes, timeout: float) -> bool: ...
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
     def undrain(self, address: str, timeout: float) -> None: ...
@@ -908,7 +920,7 @@ class Future(Generic[_R]):
     def history_async(self, timeout: Duration = 5.0) -> Coroutine[Any, Any, list[TaskEvent]]:
         """``history``, without blocking the event loop."""
     @property
-    def _is_inline(self) -> bool: ...
+    def _inline(self) -> Any: ...
     def accepted_async(self, timeout: Duration | None = None) -> AsyncioFuture[bool]:
         """``accepted`` for a coroutine; cancelling it only ends the wait."""
     @property
@@ -992,7 +1004,9 @@ class StoredTask:
     def large_bytes(self) -> int: ...
     def call(self) -> tuple[Any, Attempt]: ...
     def source(self) -> tuple[str | None, bytes | None]: ...
-    def journal(self) -> tuple[bytes, bool, list[JournalEntry]]: ...
+    def journal(self) -> tuple[bytes, bool, list[JournalEntry], int]: ...
+    def heading(self) -> tuple[str, str, str, str, bool]: ...
+    def future(self, task_id: bytes) -> Future[Any]: ...
 
 @final
 class Problems:

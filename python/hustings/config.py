@@ -59,6 +59,8 @@ _INTERNAL = (
     "GPUS",
     "INITIALIZER",
     "AHEAD",
+    "HOOKS",
+    "RELOADS",
     "TASK_DOOR",
     "TASK_NODE",
     "LAUNCHED",

@@ -225,7 +225,8 @@ class TaskContext:
 
     def patched(self, name: str) -> bool:
         """In a workflow, returns ``False`` for runs that got past this place before the code had
-        the patch, and ``True`` for all others. A run keeps its first answer for each name."""
+        the patch, and ``True`` for all others. A run keeps its first answer for each name. If the
+        patch came later than its change, a run whose calls fit only the change gets ``True``."""
         _check_name("ctx.patched", name, "a patch")
         return not self._attempt.began_as_task and self._require_workflow("patched").patched(name)
 
@@ -233,7 +234,7 @@ class TaskContext:
         """Waits as :meth:`sleep` does until the task has a signal of this name, and returns its
         value; in a coroutine, ``await`` it. Each call takes one signal, the oldest.
 
-        Without pickle, ``type`` says how to build a dataclass, an enum or a model in the value.
+        ``type`` says how to build a dataclass, an enum or a model in the value, also from JSON.
 
         Raises:
             WaitTimeoutError: None came within ``timeout``.

@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::CallTimes.level();
+pub const LATEST_LEVEL: u32 = Feature::ForcedResumes.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -60,6 +60,12 @@ pub enum Feature {
     CallTimes,
     /// A node logs the failures that the leader sends it.
     LoggedFailures,
+    /// A workflow can be resumed after the calls of its handlers, and a retry can take the current options.
+    ForcedResumes,
+    /// A run records its feature level. Such runs build JSON signals, and the enums of exceptions.
+    RunLevels,
+    /// A task that is retried keeps its last error.
+    LastErrors,
 }
 
 impl Feature {
@@ -81,6 +87,7 @@ impl Feature {
             LateInputs => 13,
             StableDigests | ExplicitFields => 14,
             CallTimes | LoggedFailures => 15,
+            ForcedResumes | RunLevels | LastErrors => 16,
         }
     }
 

@@ -275,6 +275,21 @@ impl Node {
         Ok(())
     }
 
+    /// Ends a reload of its code: forgets all other functions and schedules.
+    pub fn keep_only(&self, functions: &[String], schedules: &[String]) {
+        self.parts().functions.keep_only(
+            functions,
+            schedules,
+            crate::clock::Clock::wall_us() / 1_000,
+        );
+        self.parts().driver.handle(Event::RegistryChanged);
+    }
+
+    /// Replaces its runners. Running tasks finish first.
+    pub fn restart_runners(&self) {
+        self.parts().pool.renew();
+    }
+
     /// Registers a function together with its own task options.
     pub fn register_with(
         &self,

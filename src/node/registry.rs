@@ -19,7 +19,7 @@ pub struct OwnFunctions {
     by_name: Mutex<BTreeMap<String, Arc<Function>>>,
     schedules: Mutex<Vec<Arc<Schedule>>>,
     /// When this node's code was loaded, in milliseconds since 1970.
-    since_ms: u64,
+    since_ms: Mutex<u64>,
     options: Mutex<BTreeMap<String, Declaration>>,
     allow_pickle: bool,
 }
@@ -27,7 +27,7 @@ pub struct OwnFunctions {
 impl OwnFunctions {
     /// An empty registry. With `allow_pickle`, the node also runs functions that clients send.
     pub fn new(allow_pickle: bool, since_ms: u64) -> Self {
-        OwnFunctions { since_ms, allow_pickle, ..OwnFunctions::default() }
+        OwnFunctions { since_ms: since_ms.into(), allow_pickle, ..OwnFunctions::default() }
     }
 
     /// True if the node runs pickled functions and arguments of clients.
@@ -65,8 +65,19 @@ impl OwnFunctions {
             return Err(invalid(format!("this node declares {MAX_SCHEDULES} already")));
         }
         schedules.retain(|known| known.name != schedule.name);
-        schedules.push(Arc::new(Schedule { declared_ms: self.since_ms, ..schedule }));
+        schedules.push(Arc::new(Schedule { declared_ms: *lock(&self.since_ms), ..schedule }));
         Ok(())
+    }
+
+    /// The code was loaded again, and has only the functions and schedules with these names.
+    pub(crate) fn keep_only(&self, functions: &[String], schedules: &[String], now_ms: u64) {
+        lock(&self.by_name).retain(|name, _| functions.contains(name));
+        lock(&self.options).retain(|name, _| functions.contains(name));
+        lock(&self.schedules).retain_mut(|schedule| {
+            Arc::make_mut(schedule).declared_ms = now_ms;
+            schedules.contains(&schedule.name)
+        });
+        *lock(&self.since_ms) = now_ms;
     }
 
     /// Sets the task options that a function declares for itself.
@@ -96,7 +107,7 @@ impl OwnFunctions {
         };
         Registry::new(functions.collect(), self.allow_pickle)
             .with_modules(own.values().filter_map(module).collect())
-            .declaring(schedules, self.since_ms)
+            .declaring(schedules, *lock(&self.since_ms))
             .with_options(options)
     }
 }

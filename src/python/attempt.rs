@@ -81,6 +81,7 @@ impl<'py> Attempt<'py> {
             spec.concurrency,
             spec.workflow,
         ))?;
+        info.setattr(intern!(py, "name"), &spec.function.name)?;
         if let Some(dedup_key) = &spec.dedup_key {
             info.setattr(intern!(py, "key"), &dedup_key.key)?;
         }
@@ -110,9 +111,6 @@ impl<'py> Attempt<'py> {
         let (has_gpus, slots) = (!gpus.is_empty(), spec.needs.as_ref().map_or(1, |n| n.slots));
         if has_gpus {
             info.setattr(intern!(py, "gpus"), gpus)?;
-        }
-        if spec.codec == Codec::Safe {
-            info.setattr(intern!(py, "name"), &spec.function.name)?;
         }
         if let Some(call) = &spec.cache {
             info.setattr(intern!(py, "keyed_modules"), PyBytes::new(py, &call.modules))?;

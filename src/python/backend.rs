@@ -37,6 +37,10 @@ pub(super) trait Backend: Send + Sync {
     fn is_inline(&self) -> bool {
         false
     }
+    /// The object of `hustings.testing` that runs its tasks, until that is closed.
+    fn driver(&self, _py: Python<'_>) -> Option<Py<PyAny>> {
+        None
+    }
     /// Explains the present state of a task.
     fn explain(&self, task: TaskId, timeout: Duration) -> PyResult<ExplainResponse>;
     fn describe(&self, request: DescribeRequest, timeout: Duration) -> PyResult<DescribeResponse>;

@@ -14,6 +14,7 @@ use super::parts::{self, Part};
 use super::records::{Dict, Json, explanation_dict, failed_dict, record_dicts, schedule_dict};
 use super::resolver::Job;
 use super::runtime::{self, Live, Resident, parse_seconds, process};
+use super::saved_calls::SavedCalls;
 use super::stored_task::StoredTask;
 use super::task_list::TaskList;
 use super::workflow;
@@ -100,8 +101,8 @@ fn failed_filter(given: &Dict<'_>) -> PyResult<FailedFilter> {
     })
 }
 
-/// A failed task, the task that runs it again, and why there is none.
-type RetriedTask = (Option<String>, Option<String>, String);
+/// A failed task, the task that runs it again, and the other fields of `Retried`.
+type RetriedTask = (Option<String>, Option<String>, String, Vec<String>, u32, Vec<String>);
 
 /// A connection to a cluster. Follows the leader, reconnects, and sends or follows tasks again after a failure.
 #[pyclass(frozen, weakref, module = "hustings._core")]
@@ -149,7 +150,7 @@ impl Client {
 impl Client {
     #[new]
     #[pyo3(signature = (addresses, *, allow_pickle=false, timeout=Timeout::s(10), pinned=false,
-                        watch=true, tls=None, door=None))]
+                        watch=true, tls=None, door=None, wait=true))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn new(
         py: Python<'_>,
@@ -160,11 +161,16 @@ impl Client {
         watch: bool,
         tls: Option<std::path::PathBuf>,
         door: Option<String>,
+        wait: bool,
     ) -> PyResult<Self> {
         let process = process(py)?;
         let options = ClientOptions { pinned, timeout: timeout.0, watch, tls, door };
-        let client = process
-            .block_on(py, async move { client::Client::connect(&addresses, options).await })?;
+        let client = process.block_on(py, async move {
+            match wait {
+                true => client::Client::connect(&addresses, options).await,
+                false => client::Client::connect_later(&addresses, options),
+            }
+        })?;
         Client::with_home(py, client, allow_pickle)
     }
 
@@ -474,6 +480,17 @@ impl Client {
         Ok(StoredTask::new(self.home.clone(), self.home.backend.describe(request, timeout.0)?))
     }
 
+    /// The unfinished tasks and the schedules, each encoded for `load_call`.
+    fn saved_calls(&self, timeout: Timeout) -> SavedCalls {
+        SavedCalls::new(self.home.clone(), timeout.0)
+    }
+
+    /// For the client of an inline cluster, which then knows the outcomes of the call's children.
+    fn load_call(&self, saved: Bytes) -> PyResult<StoredTask> {
+        StoredTask::load(self.home.clone(), saved)
+            .ok_or_else(|| super::errors::config("check", "a record is damaged"))
+    }
+
     /// The id of the unfinished task that holds a key, or else of the last that has failed with it.
     fn find(&self, key: String, timeout: Timeout) -> PyResult<Option<String>> {
         let stored =
@@ -496,17 +513,26 @@ impl Client {
     }
 
     /// Runs failed tasks again. Returns for each its id and that of the new task, or the reason why there is none.
-    #[pyo3(signature = (filter, timeout=Timeout::s(30), resume=false))]
+    #[pyo3(signature = (filter, timeout=Timeout::s(30), resume=false, force=false, current_options=false))]
     fn retry(
         &self,
         filter: &Dict<'_>,
         timeout: Timeout,
         resume: bool,
+        force: bool,
+        current_options: bool,
     ) -> PyResult<Vec<RetriedTask>> {
         let filter = failed_filter(filter)?;
-        let retried = ask!(self.retry(filter, resume, timeout.0))?;
+        let retried = ask!(self.retry(filter, (resume, force, current_options), timeout.0))?;
         let told = |one: Retried| {
-            (words::task_text(&one.task_id), words::task_text(&one.new_id), one.refused)
+            (
+                words::task_text(&one.task_id),
+                words::task_text(&one.new_id),
+                one.refused,
+                one.repeated_steps,
+                one.repeated_count,
+                one.other_options,
+            )
         };
         Ok(retried.into_iter().map(told).collect())
     }

@@ -586,8 +586,10 @@ impl Future {
         this.check()?;
         let asyncio = py.import(intern!(py, "asyncio"))?;
         let event_loop = asyncio.call_method0(intern!(py, "get_running_loop"))?;
+        if this.home.backend.is_inline() && !this._is_settled() {
+            return Self::in_python(&slf, "await_inline")?.call0()?.call_method0("__await__");
+        }
         let waiter = event_loop.call_method0(intern!(py, "create_future"))?;
-        this._finish()?;
         if this.handle.settled().is_some() {
             this.fill_asyncio(py, &waiter)?;
         } else {
@@ -660,8 +662,8 @@ impl Future {
 
     /// True if its cluster runs in the calling thread.
     #[getter]
-    fn _is_inline(&self) -> bool {
-        self.home.backend.is_inline()
+    fn _inline(&self, py: Python<'_>) -> Option<Py<PyAny>> {
+        self.home.backend.driver(py)
     }
 
     /// The display in notebooks.

@@ -65,9 +65,8 @@ impl Inline {
         }
     }
 
-    fn driver(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let driver = lock(&self.driver).as_ref().map(|driver| driver.clone_ref(py));
-        driver.ok_or_else(|| raise(Error::Stopped { what: "inline cluster".into() }))
+    fn open_driver(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        self.driver(py).ok_or_else(|| raise(Error::Stopped { what: "inline cluster".into() }))
     }
 
     fn cancel_now(&self, tasks: &[TaskId], kill: bool) -> Result<Vec<TaskId>, Error> {
@@ -80,7 +79,7 @@ impl Inline {
 
 impl Backend for Inline {
     fn run(&self) -> PyResult<()> {
-        Python::attach(|py| self.driver(py)?.call_method0(py, "_run").map(drop))
+        Python::attach(|py| self.open_driver(py)?.call_method0(py, "_run").map(drop))
     }
 
     fn advance(&self, timeout: Option<Duration>, is_over: &dyn Fn() -> bool) -> PyResult<bool> {
@@ -88,7 +87,7 @@ impl Backend for Inline {
         let mut waited = 0.0;
         while !is_over() && left.is_none_or(|left| left > 0.0) {
             let passed: f64 = Python::attach(|py| {
-                self.driver(py)?.call_method1(py, "_pass", (left,))?.extract(py)
+                self.open_driver(py)?.call_method1(py, "_pass", (left,))?.extract(py)
             })?;
             left = left.map(|left| left - passed);
             waited += passed;
@@ -99,6 +98,10 @@ impl Backend for Inline {
             }
         }
         Ok(true)
+    }
+
+    fn driver(&self, py: Python<'_>) -> Option<Py<PyAny>> {
+        lock(&self.driver).as_ref().map(|driver| driver.clone_ref(py))
     }
 
     fn is_inline(&self) -> bool {

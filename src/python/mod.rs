@@ -31,6 +31,7 @@ mod runner;
 mod runner_values;
 mod runtime;
 mod safe;
+mod saved_calls;
 mod scheduler_simulation;
 mod shared_runner;
 mod signal_timer;

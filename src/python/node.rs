@@ -148,6 +148,15 @@ impl Node {
         load.map(|load| load_dict(py, &load)).transpose()
     }
 
+    /// Forgets all other functions and declared schedules.
+    fn keep_only(&self, functions: Vec<String>, schedules: Vec<String>) -> PyResult<()> {
+        self.running().map(|node| node.keep_only(&functions, &schedules))
+    }
+
+    fn restart_runners(&self, py: Python<'_>) -> PyResult<()> {
+        self.running().map(|node| py.detach(|| node.restart_runners()))
+    }
+
     /// Sets the score of a node with `own_score`, before smoothing.
     fn set_score(&self, score: f64) {
         self.own_score.iter().for_each(|own| own.set(score));

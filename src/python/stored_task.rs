@@ -1,14 +1,16 @@
 //! The call of a task as the cluster stores it, for decoding or running it in a client.
 
+use super::arguments::parse_id;
 use super::attempt::Attempt;
 use super::buffers::Buffer;
 use super::client::Home;
 use super::errors;
+use super::future::Future;
 use super::journal::JournalEntry;
 use bytes::Bytes;
-use hustings_core::ids::BlobRef;
+use hustings_core::ids::{BlobRef, FunctionHash};
 use hustings_core::messages::Assignment;
-use hustings_core::proto::{self as pb, function::Source};
+use hustings_core::proto::{self as pb, Message, function::Source};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use std::sync::Arc;
@@ -18,6 +20,8 @@ pub(super) struct StoredTask {
     home: Arc<Home>,
     assignment: Assignment,
     stored: pb::DescribeResponse,
+    /// The rest of a saved call.
+    saved: pb::SavedCall,
 }
 
 impl StoredTask {
@@ -27,16 +31,45 @@ impl StoredTask {
             (stored.task.take().filter(|_| stored.has_arguments), stored.info.as_ref()?.attempt);
         let assignment =
             Assignment::from_proto(pb::Assignment { task, attempt, ..Default::default() }).ok()?;
-        Some(StoredTask { home, assignment, stored })
+        Some(StoredTask { home, assignment, stored, saved: Default::default() })
+    }
+
+    pub(super) fn load(home: Arc<Home>, encoded: Bytes) -> Option<Self> {
+        let mut saved = pb::SavedCall::decode(encoded).ok()?;
+        let call = pb::DescribeResponse { has_arguments: true, ..saved.call.take()? };
+        saved.children.sort_by(|a, b| a.task_id.cmp(&b.task_id));
+        Some(StoredTask { saved, ..Self::new(home, call)? })
     }
 
     fn download(&self, blob: BlobRef) -> PyResult<Bytes> {
-        self.home.backend.get_blob(blob, self.assignment.spec.id)
+        match self.assignment.spec.blobs().zip(&self.saved.contents).find(|(it, _)| *it == blob) {
+            Some((_, content)) => Ok(content.clone()),
+            None => self.home.backend.get_blob(blob, self.assignment.spec.id),
+        }
     }
 }
 
 #[pymethods]
 impl StoredTask {
+    /// Its id, its function, the name of its schedule, why a saved call is incomplete, and whether a client has sent
+    /// the function.
+    fn heading(&self) -> (String, &str, &str, &str, bool) {
+        let spec = &self.assignment.spec;
+        let is_sent = spec.function.hash != FunctionHash(0);
+        (spec.id.to_string(), &spec.function.name, &self.stored.schedule, &self.saved.gap, is_sent)
+    }
+
+    /// The future of a child of a saved call. No cluster is asked for it.
+    fn future(&self, task_id: &[u8]) -> PyResult<Future> {
+        let (client, children) = (&self.home.client, &self.saved.children);
+        let handle = client.future(parse_id(task_id)?).map_err(errors::raise)?;
+        client.take_wishes();
+        let at = children.binary_search_by(|child| child.task_id[..].cmp(task_id)).ok();
+        let outcomes = Vec::from_iter(at.map(|at| children[at].clone()));
+        client.hear(Default::default(), pb::OutcomesResponse { outcomes, ..Default::default() });
+        Ok(Future::by_id(handle, self.home.clone()))
+    }
+
     /// Bytes of its large arguments and of a large function.
     #[getter]
     fn large_bytes(&self) -> u64 {
@@ -72,14 +105,14 @@ impl StoredTask {
         })
     }
 
-    /// The id of its workflow's run, whether that has stable digests, and the entries.
-    fn journal(&self) -> (Bytes, bool, Vec<JournalEntry>) {
+    /// The id of its workflow's run, whether that has stable digests, the entries, and its feature level.
+    fn journal(&self) -> (Bytes, bool, Vec<JournalEntry>, u32) {
         let (stored, task) = (&self.stored, self.assignment.spec.id);
         let entries = stored.entries.iter().cloned().map(|entry| JournalEntry {
             home: self.home.clone(),
             task,
             entry,
         });
-        (stored.run.clone(), stored.stable_digests, entries.collect())
+        (stored.run.clone(), stored.stable_digests, entries.collect(), stored.run_level)
     }
 }

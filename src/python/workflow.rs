@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// `retries`, `backoff_ms`, `max_backoff_ms`, `retry_on` and `no_retry_on`.
 type Retries = (u32, u64, u64, Vec<String>, Vec<String>);
 /// The fields of `WorkflowStatus` in `proto/`, and `stable_digests` of its response.
-type Status = (Bytes, u32, u64, Retries, bool, u64, bool);
+type Status = (Bytes, u32, u64, Retries, bool, u64, bool, u32);
 pub(super) type Answer = (&'static str, Vec<JournalEntry>, Option<Status>);
 
 /// The fields of `WorkflowChange` in `proto/`, and `suspends` of its request.
@@ -30,6 +30,7 @@ pub(super) struct Change<'py> {
     difference: String,
     repeated: Bytes,
     has_compensated: bool,
+    handler_calls: Bytes,
     unread: Bytes,
     joined: Bytes,
     suspends: bool,
@@ -69,6 +70,7 @@ pub(super) fn ask(
         difference: change.difference,
         repeated: change.repeated,
         has_compensated: change.has_compensated,
+        handler_calls: change.handler_calls,
         unread: change.unread,
         joined: change.joined,
     });
@@ -87,6 +89,7 @@ pub(super) fn ask(
             status.is_sent,
             status.cleanup_grace_ms,
             last.stable_digests,
+            status.run_level,
         )
     });
     Ok((standing, entries, status))

@@ -170,6 +170,32 @@ def simulate(seed, folder, *, strict=False):
             tasks.before_and_after_effects.clear()
 
 
+def predict(seed, folder):
+    """Deploys under a waiting workflow. Returns whether `check` finds a difference, and whether the
+    next replay does; ``None`` if the workflow does not wait."""
+    program, chance = generate(seed), random.Random(seed)
+    world, signals = _begin(folder, program, pause=100)
+    with InlineCluster() as cluster, warnings.catch_warnings():
+        warnings.filterwarnings("ignore", tasks.EXPECTED_WARNING)
+        future = workflow_strict.submit(cluster, world, program)
+        cluster.advance(chance.choice((0, 60, 150, 400)))
+        if future.done():
+            return None
+        world.deployed.touch()
+        before = Path(world.path).read_text()
+        report = hs.testing.check(cluster, tasks=["workflow_strict"])
+        assert Path(world.path).read_text().count("ran ") == before.count("ran ")
+        Path(world.path).write_text(before)
+        found = [x for x in report.findings if x.effect != "unchecked"]
+        assert all((x.effect, x.examples) == ("pause", [future.task_id]) for x in found), report
+        while signals and not future.done():
+            cluster.signal(future, *signals.pop())
+        cluster.advance(30_000)
+        if not world.count("began", "edited"):
+            return None
+        return bool(found), "replay of a workflow differs" in str(_outcome(future))
+
+
 # --- real
 
 

@@ -19,6 +19,10 @@ PICKLED = ("task_id", "first_id", "journal_id", "scheduled_for_ms", "knows_cance
 """The fields that a copy of a task's context keeps."""
 
 
+class Suspended(BaseException):
+    """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
+
+
 class Host(Protocol):
     """Runs an attempt: a runner process, a call of a shared runner, or a thread of a node."""
 
@@ -49,9 +53,9 @@ class Attempt:
     has_retries: bool = False
     concurrency: int = 0
     is_workflow: bool = False
+    name: str = ""
     key: str | None = None
     traceparent: str | None = None
-    name: str = ""  # only with the codec "safe"
     shared: list[Any] | None = None  # the buffers of its shared parts
     inputs: Sequence[tuple[int, str, str, Any]] = ()  # position, name, codec and body
     gpus: str | None = None
@@ -72,6 +76,7 @@ class Attempt:
     started_at: float = 0.0
     outer_error: BaseException | None = None  # of the submitter in an inline cluster
     outer_task: object = None
+    is_on_outer_loop: bool = False  # its coroutine runs on the event loop of a test
     function: Any = None  # its annotations describe a result with the codec "safe"
     packages: Mapping[str, tuple[str, str]] | None = None  # those of a remote script
     unbuilt: Exception | None = None  # why the arguments of a workflow do not fit

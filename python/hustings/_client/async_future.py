@@ -25,7 +25,7 @@ _waiters: weakref.WeakValueDictionary[tuple[int, int], asyncio.Future[None]] = (
 
 
 async def _request(future: Future[Any], call: Callable[[], R]) -> R:
-    return await offload.requests.run(call, is_inline=future._is_inline)
+    return await offload.requests.run(call, inline=future._inline)
 
 
 async def result(future: Future[R], timeout: Duration | None = None) -> R:
@@ -40,18 +40,26 @@ async def result(future: Future[R], timeout: Duration | None = None) -> R:
             raise WaitTimeoutError(
                 f"task {future.task_id} has not ended within {left:g} s"
             ) from error
-    if future._is_inline:
-        return future.result(timeout)
-    if not future._is_settled():
+    if (inline := future._inline) is not None:
+        await inline._wait_for(future, left)
+    elif not future._is_settled():
         with without_slot():
             await asyncio.wait([_waiter_of(future)], timeout=left)
     if not future._is_settled():
         raise WaitTimeoutError(
             f"task {future._id} has not ended within {timeout} s; why_async() tells why"
         )
-    if not future.cancelled():
-        await offload.work.run(future.exception, is_inline=False)  # decodes it
+    if inline is None and not future.cancelled():
+        await offload.work.run(future.exception)  # decodes it
     return future.result()
+
+
+async def await_inline(future: Future[R]) -> R:
+    """``await future`` for an unfinished task of an inline cluster."""
+    if (inline := future._inline) is not None:
+        await inline._wait_for(future, None)
+    future._finish()  # raises why it cannot end
+    return await future
 
 
 def _waiter_of(future: Future[Any]) -> asyncio.Future[None]:

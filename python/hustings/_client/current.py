@@ -99,6 +99,12 @@ def _reopen_dropped(live: list[Cluster]) -> list[Cluster]:
     return [made]
 
 
+def is_in_test() -> bool:
+    """Return True if the ``with`` block of an inline cluster is open."""
+    with lock:
+        return any(cluster._inline is not None for cluster in open_clusters.values())
+
+
 def has_opened_cluster() -> bool:
     """Return True if this process has started a cluster or connected to one."""
     return bool(entered.get() or open_clusters)

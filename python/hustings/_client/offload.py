@@ -11,7 +11,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from .._base.imports import asyncio
 from .._platform.processes import after_fork
@@ -35,10 +35,12 @@ class _Pool:
         self._lanes: dict[Hashable, deque[tuple[Future[Any], Callable[[], Any]]]] = {}
         self._lock = threading.Lock()
 
-    async def run(self, call: Callable[[], R], *, is_inline: bool, lane: Hashable = None) -> R:
+    async def run(self, call: Callable[[], R], *, inline: Any = None, lane: Hashable = None) -> R:
         """Return the result of ``call``. Cancelling the wait does not end a call that has begun."""
         # An inline cluster runs its tasks, and a workflow makes its calls, in the calling thread.
-        if is_inline or parent.task.recorded_calls() is not None or parent.task.runs_in_thread():
+        if inline is not None:
+            return cast("R", await inline._complete(call))
+        if parent.task.recorded_calls() is not None or parent.task.runs_in_thread():
             return call()
         future: Future[R] = Future()
         lane = future if lane is None else lane

@@ -61,7 +61,8 @@ class BaseCluster:
     """Returns the digest of the runners' initializer, which cached results depend on."""
     _is_local = False
     """True for ``Cluster.local``."""
-    _is_inline = False
+    _inline: Any = None
+    """The cluster itself, if it is an inline one."""
     _has_submitted = False
     """Set by each ``submit``. The end of a ``with`` clears it to learn whether callbacks submit."""
     _streams: weakref.WeakSet[Stream[Any]]
@@ -471,7 +472,7 @@ class BaseCluster:
         # Equal children of a task are numbered in their order.
         lane = self if self._is_nested else None if limit is None else limit.key
         submit = functools.partial(self._submit, call, args, kwargs)
-        return await offload.work.run(submit, is_inline=self._is_inline, lane=lane)
+        return await offload.work.run(submit, inline=self._inline, lane=lane)
 
     async def signal_async(
         self,
@@ -506,11 +507,11 @@ class BaseCluster:
     ) -> Stream[Any]:
         """Like :meth:`stream`, but never blocks the event loop."""
         return await offload.work.run(
-            functools.partial(self.stream, fn, *args, **kwargs), is_inline=self._is_inline
+            functools.partial(self.stream, fn, *args, **kwargs), inline=self._inline
         )
 
     async def _request(self, call: Callable[[], R]) -> R:
-        return await offload.requests.run(call, is_inline=self._is_inline)
+        return await offload.requests.run(call, inline=self._inline)
 
     def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
         return self._client.explain(self._id_bytes(task))

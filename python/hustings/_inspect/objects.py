@@ -180,3 +180,9 @@ def _find_defaults(kind: Any) -> Iterator[tuple[str, Any]]:
         elif isinstance(factory, type) or (code and not code.co_names and not code.co_freevars):
             with contextlib.suppress(TypeError):
                 yield name, factory()
+
+
+def is_mock(value: object) -> bool:
+    """Return True for an object of ``unittest.mock``."""
+    mock = sys.modules.get("unittest.mock")
+    return mock is not None and issubclass(type(value), mock.NonCallableMock)

@@ -13,9 +13,10 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from .._base import around
 from .._base.logs import levels_for_runners
 from .._client.registry import search_folder
-from .._platform import require_processes
+from .._platform import HAS_PROCESSES, require_processes
 from .._platform.files import TemporaryPath
 from .._serialization import initializers, parts
 from .._serialization.names import reference_of, unwrap
@@ -73,6 +74,7 @@ def runner_env(
         "HUSTINGS_GPUS": gpus,
         "HUSTINGS_LOG_LEVELS": levels_for_runners(),
         "HUSTINGS_INITIALIZER": initializer,
+        "HUSTINGS_HOOKS": _pack_hooks(has_modules=bool(tasks)),
         **package_env(),
     }
     with contextlib.suppress(FileNotFoundError):
@@ -97,6 +99,18 @@ class _FileName(str):
     """Tells runners where a file is. The file lasts as long as this text."""
 
     file: TemporaryPath
+
+
+def _pack_hooks(*, has_modules: bool) -> str:
+    """Runners that import an application get its hooks that way, in their present version."""
+    modules = {key: str(getattr(x, "__module__", "")) for key, x in around.registered.items()}
+    hooks = {
+        key: around.registered[key]
+        for key, module in modules.items()
+        if module == "__main__" or not (has_modules or module.startswith("hustings."))
+    }
+    is_needed = hooks and HAS_PROCESSES
+    return pack_initializer(around.install, [hooks], with_script=True) if is_needed else ""
 
 
 def pack_initializer(

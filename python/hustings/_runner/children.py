@@ -6,7 +6,9 @@ before it. A parent that runs again therefore finds the children of its earlier 
 
 from __future__ import annotations
 
+import functools
 import hashlib
+import logging
 import threading
 import uuid
 from typing import Any
@@ -15,8 +17,10 @@ from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._core import Client
 from .._serialization.calls import BY_VALUE, STABLE, WITH_GLOBALS
+from .._serialization.names import is_task
 from . import branches, running
 
+_limited_steps: set[str] = set()
 _lock = threading.Lock()
 _upgraded: Client | None = None
 """The last client whose cluster had the feature level of stable digests."""
@@ -85,6 +89,18 @@ def signal_id() -> bytes:
     attempt = running.find()
     assert attempt is not None
     return _derive(attempt, uuid.UUID(attempt.task_id).bytes, b"signal")
+
+
+def warn_of_limit(step: Any) -> None:
+    """Say once in each process that the ``limit`` of a task does not hold for a step."""
+    while isinstance(step, functools.partial):
+        step = step.func
+    if is_task(step) and step._options.limit is not None and step.name not in _limited_steps:
+        _limited_steps.add(step.name)
+        logging.getLogger("hustings").warning(
+            "%s has a limit, which a step ignores. Only a child obeys it: use submit() instead",
+            step.name,
+        )
 
 
 def note_failure(task_id: str, error: BaseException) -> None:

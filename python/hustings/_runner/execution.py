@@ -46,6 +46,17 @@ def decode(fn: Any, payload: Any, attempt: Attempt) -> Decoded:
         fn = fn.enter(attempt.shared)
     if type(payload) is not bytes and attempt.thread_slot is None:
         reuse_large_blocks()
+    args, kwargs = decode_arguments(fn, payload, attempt, prepares=True)
+    if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
+        fn = _as_workflow(fn, payload, attempt)
+    return fn, args, kwargs
+
+
+def decode_arguments(
+    fn: Any, payload: Any, attempt: Attempt, prepares: bool = False
+) -> tuple[Any, dict[str, Any]]:
+    """Return new copies of the arguments. ``prepares``: run the initializer that comes with
+    them."""
     codec, is_typed = attempt.codec, False
     if codec == "pickle":
         require_pickle("arguments")
@@ -67,7 +78,9 @@ def decode(fn: Any, payload: Any, attempt: Attempt) -> Decoded:
     if kwargs and _EXECUTOR_INITIALIZER in kwargs:
         from .preparation import prepare_for
 
-        prepare_for(kwargs.pop(_EXECUTOR_INITIALIZER))
+        initializer = kwargs.pop(_EXECUTOR_INITIALIZER)
+        if prepares:
+            prepare_for(initializer)
     try:
         args, kwargs = typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
     except Exception as error:
@@ -75,9 +88,7 @@ def decode(fn: Any, payload: Any, attempt: Attempt) -> Decoded:
             raise
         attempt.unbuilt = error  # a workflow that has begun waits for fitting code
         args, kwargs = (), {}
-    if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
-        fn = _as_workflow(fn, attempt)
-    return fn, args, kwargs
+    return args, kwargs
 
 
 def call(decoded: Decoded, attempt: Attempt) -> Any:
@@ -124,12 +135,13 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
     return _answer_of(attempt, value, marks)
 
 
-def _as_workflow(fn: Any, attempt: Attempt) -> Any:
+def _as_workflow(fn: Any, payload: Any, attempt: Attempt) -> Any:
     """Return what calls a function under the rules of workflows."""
     if not attempt.is_workflow and type(getattr(fn, WORKFLOW_MARK)) is not str:
         return fn  # a proxy has every attribute
     # That package imports this module, and most runners never need it.
-    return functools.partial(importlib.import_module(f"{__package__}.workflow.attempt").call, fn)
+    call = importlib.import_module(f"{__package__}.workflow.attempt").call
+    return functools.partial(call, fn, functools.partial(decode_arguments, fn, payload, attempt))
 
 
 def is_cancellation(error: BaseException) -> bool:
@@ -194,7 +206,7 @@ def decode_value(codec: str, body: Any, expected: typed.Expected | None = None) 
         return typed.loads_as(body, expected)
     if codec == "pickle":
         require_pickle("an argument")
-    return attempts.decode_value(codec, body)
+    return typed.from_plain(attempts.decode_value(codec, body), expected)
 
 
 def encode_result(

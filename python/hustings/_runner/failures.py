@@ -10,10 +10,10 @@ from types import (
     TracebackType,
 )
 
-from .._base import tracing
+from .._base import around, tracing
 from .._base.attempt import Attempt
 from .._serialization import attempts, typed
-from .._serialization.names import class_names
+from .._serialization.names import classes_for_retries
 from ..errors import Retry
 from . import loading
 from .answers import Raised
@@ -57,7 +57,7 @@ def describe(exc: BaseException, *, is_final: bool = False, is_child: bool = Fal
         _clean(type_name),
         _cut(message, MAX_MESSAGE_BYTES),
         _cut(text, MAX_TRACEBACK_BYTES),
-        () if isinstance(exc, Retry) else tuple(map(_clean, class_names(cls))),
+        () if isinstance(exc, Retry) else tuple(map(_clean, classes_for_retries(exc))),
         exc.in_ms if isinstance(exc, Retry) else None,
         is_final,
     )
@@ -67,7 +67,7 @@ def _users_part(tb: TracebackType | None) -> TracebackType | None:
     """``tb`` without the frames between the runner's loop and the user's function."""
     loop = getattr(sys.modules.get("asyncio.base_events"), "__file__", __file__)
     folder = os.path.dirname(__file__) + os.sep
-    ours = folder, importlib.__file__, attempts.__file__, tracing.__file__, loop
+    ours = folder, around.__file__, importlib.__file__, attempts.__file__, tracing.__file__, loop
     while tb is not None and tb.tb_frame.f_code.co_filename.startswith(ours):
         tb = tb.tb_next
     return tb

@@ -6,6 +6,7 @@ from __future__ import annotations
 import functools
 import os
 import threading
+from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from .._base.attempt import Attempt
@@ -33,15 +34,42 @@ def of_process() -> Terms:
     return Terms(limit, os.environ.get("HUSTINGS_ALLOW_PICKLE") == "1")
 
 
-class _Here(threading.local):
-    """The limits of an attempt in a thread of a node's own process, see ``threads``."""
-
+class _OfThread(threading.local):
     thread_slot: Any = None
     attempt: Attempt | None = None
+
+
+class _Here(threading.local):
+    """The attempt in a thread of a node's own process, or of an inline cluster; see ``threads``."""
+
     cluster: Any = None
     """The cluster that its tasks submit to, see ``nested``."""
 
+    @property
+    def thread_slot(self) -> Any:
+        """Its host."""
+        return _state.get().thread_slot
 
+    @thread_slot.setter
+    def thread_slot(self, slot: Any) -> None:
+        _state.get().thread_slot = slot
+
+    @property
+    def attempt(self) -> Attempt | None:
+        """The attempt, once its arguments are decoded."""
+        return _state.get().attempt
+
+    @attempt.setter
+    def attempt(self, attempt: Attempt | None) -> None:
+        _state.get().attempt = attempt
+
+    def separate(self) -> None:
+        """Give the calling coroutine, and those that it starts, a state of their own."""
+        _state.set(_OfThread())
+
+
+_of_threads = _OfThread()
+_state = ContextVar("hustings_here", default=_of_threads)
 here = _Here()
 
 

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 bundle: Any = None
 """The content of the bundle that this process uses. The tasks that it submits get it too."""
 finder: Finder | None = None
-initializer = ""
-"""The initializer of this process, as ``pack_initializer`` has written it."""
+initializers: list[str] = []
+"""They register the hooks and prepare this process; ``pack_initializer`` has written them."""
 
 
 @functools.cache
@@ -37,15 +37,15 @@ def set_up() -> None:
     with ignoring_seeds():
         for module in filter(None, os.environ.get("HUSTINGS_TASKS", "").split(",")):
             importlib.import_module(module)
-        if not initializer:
-            return
-        function, arguments, buffers = pickle.loads(_read_initializer())
-        called = find(function) if isinstance(function, str) else function.enter()
-        args, kwargs = load(arguments, buffers)  # they may need what the function brought
-    unwrap(called)(*args, **kwargs)
+    for initializer in filter(None, initializers):
+        with ignoring_seeds():
+            function, arguments, buffers = pickle.loads(_read_initializer(initializer))
+            called = find(function) if isinstance(function, str) else function.enter()
+            args, kwargs = load(arguments, buffers)  # they may need what the function brought
+        unwrap(called)(*args, **kwargs)
 
 
-def _read_initializer() -> bytes:
+def _read_initializer(initializer: str) -> bytes:
     if not initializer.startswith("file:"):
         return base64.b64decode(initializer)
     with open(initializer.removeprefix("file:"), "rb") as file:

@@ -20,11 +20,21 @@ from types import (
 from typing import Any
 
 from .. import _core
-from .._base import tracing
+from .._base import around, tracing
 from .._base.attempt import Attempt
 from .._serialization import typed
 from .._serialization.names import NUMBERS
-from . import alarm, coroutine, execution, failures, loading, messages, preemption, running
+from . import (
+    alarm,
+    coroutine,
+    execution,
+    failures,
+    loading,
+    messages,
+    outdated,
+    preemption,
+    running,
+)
 from .answers import Answer, Raised
 from .interpreter import process_state
 from .leftovers import garbage, scope, threads, variables
@@ -65,6 +75,8 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
             alarm.begin(attempt)
             begin_work()
             run = functools.partial(_run, decoded, attempt, outlet)
+            if around.registered:
+                run = functools.partial(around.call, around.work_of(attempt), run)
             if attempt.timeout_s or attempt.traceparent:
                 traced = tracing.within(attempt.traceparent, run)
                 run = functools.partial(_run_within, attempt.timeout_s, traced)
@@ -107,6 +119,8 @@ def begin_work() -> None:
     messages.begin_attempt()
     if loading.finder is not None:
         loading.finder.copy.begin_attempt()
+    else:
+        outdated.report()
     if preemption.MARK:
         preemption.attempt = preemption.Attempt()
 
@@ -122,7 +136,7 @@ def _run(decoded: execution.Decoded, attempt: Attempt, outlet: Any) -> Any:
     if type(value) in NUMBERS:
         return value
     if isinstance(value, CoroutineType):
-        return coroutine.run(value)
+        return coroutine.run(around.of_coroutine(attempt, value))
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
         from . import generators
 

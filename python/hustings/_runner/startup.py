@@ -26,7 +26,7 @@ def main() -> None:
     thread_starts.install()
     imports.install()
     breakpoints.install()
-    loading.initializer = os.environ.pop("HUSTINGS_INITIALIZER", "")
+    loading.initializers = [os.environ.pop(f"HUSTINGS_{x}", "") for x in ("HOOKS", "INITIALIZER")]
     atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
     extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))
     if os.environ.pop("HUSTINGS_AHEAD", "") == "1":

@@ -12,19 +12,20 @@ import functools
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Protocol
 
-from .._base import tracing
+from .._base import around, tracing
 from .._base.attempt import Attempt, Host
 from .._base.imports import asyncio
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from .._serialization.portable import PortableFunction, entered
 from ..errors import HustingsError, PlatformError, TaskTimeoutError
-from . import alarm, coroutine, execution, failures, hooks
+from . import alarm, branches, coroutine, execution, failures, hooks
 from .answers import Answer, Returned
 from .interpreter import logging_locks
-from .leftovers import variables
+from .leftovers import scope, variables
 from .leftovers.scope import Scope
 from .limits import here
 
@@ -141,10 +142,47 @@ def _call(slot: ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
         return failures.of_attempt(attempt, _as_timeout_error(slot, attempt, error))
 
 
+async def call_on_loop(slot: Any, payload: bytes, attempt: Attempt) -> Answer:
+    """Like ``_call``, in a task of its own on an event loop that also runs other code."""
+    here.separate()
+    here.thread_slot = attempt.host = attempt.thread_slot = slot
+    attempt.is_on_outer_loop = True
+    own = Scope(True)
+    scope.current.set(own)
+    branches.enclosing_step.set(None)
+    branches.watch(asyncio.get_running_loop())
+    ended: Future[Any] = Future()
+
+    async def run(decoded: execution.Decoded) -> None:
+        try:
+            work = around.work_of(attempt)
+            ended.set_result(await around.call_async(work, execution.call, decoded, attempt))
+        except BaseException as error:
+            ended.set_exception(error)
+
+    try:
+        # The main module of a thread cannot stay replaced while other coroutines run.
+        with entered(slot.function(), attempt.shared) as fn:
+            decoded = execution.decode(fn, payload, attempt)
+        here.attempt, attempt.started_at = attempt, time.time()
+        create = functools.partial(asyncio.Task, run(decoded))
+        branches.begin(task := tracing.within(attempt.traceparent, create)())
+        await task
+        if left := [x for x in own.tasks if not attempt.concurrency and x.cancel()]:
+            await asyncio.wait(left)
+        return execution.finish(attempt, ended.result)
+    except BaseException as error:
+        return failures.of_attempt(attempt, error)
+    finally:
+        here.attempt = here.thread_slot = None
+
+
 def _answer(fn: Any, payload: bytes, attempt: Attempt) -> Answer:
     decoded = execution.decode(fn, payload, attempt)
     here.attempt, attempt.started_at = attempt, time.time()
     run: Callable[[], Any] = functools.partial(_run, decoded, attempt)
+    if around.registered:
+        run = functools.partial(around.call, around.work_of(attempt), run)
     if traceparent := attempt.traceparent:
         run = tracing.within(traceparent, run)
     return variables.for_attempt(Scope(attempt.concurrency > 0)).run(execution.finish, attempt, run)
@@ -163,7 +201,7 @@ def _shield(slot: ThreadSlot) -> None:
 def _run(decoded: execution.Decoded, attempt: Attempt) -> Any:
     value = execution.call(decoded, attempt)
     if isinstance(value, CoroutineType):
-        return coroutine.run(value, attempt.thread_slot.seq)
+        return coroutine.run(around.of_coroutine(attempt, value), attempt.thread_slot.seq)
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
         require_processes(f"the generator task {value.__qualname__}", "return a list")
         raise TypeError(

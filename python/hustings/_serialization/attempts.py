@@ -122,13 +122,13 @@ def _check_json(value: Any, limit: int, what: str) -> None:
         if left < 0:
             raise _too_large(f"more than {limit} values", limit)
         kind = type(value)
-        if kind in _PLAIN:
+        if issubclass(kind, _PLAIN):
             return
-        if kind is float:
+        if issubclass(kind, float):
             if not math.isfinite(value):
                 raise ValueError(f"{spell(path)} is {value}, which JSON does not have; use None")
             return
-        if kind is not list and kind is not dict:
+        if not issubclass(kind, (list, dict)):
             raise TypeError(
                 f"{spell(path)} is {_article(kind)}, which JSON would change or cannot hold; "
                 "return None, bool, int, float, str, list or dict, or use codec='safe' or 'pickle'"
@@ -138,12 +138,12 @@ def _check_json(value: Any, limit: int, what: str) -> None:
         if len(path) >= MAX_JSON_DEPTH:
             raise ValueError(f"{what} is nested more than {MAX_JSON_DEPTH} levels deep")
         open_ids.add(id(value))
-        if kind is list:
+        if issubclass(kind, list):
             for index, item in enumerate(value):
                 visit(item, (*path, index))
         else:
             for key, item in value.items():
-                if type(key) is not str:
+                if not isinstance(key, str):
                     raise TypeError(
                         f"{spell(path)} has the key {key!r}, {_article(type(key))}; JSON keys are "
                         "str: convert them, or use codec='safe' or 'pickle'"

@@ -226,9 +226,9 @@ def _encode_json(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
 
 def _check_json(value: Any, path: str, depth: int) -> None:
     kind = type(value)
-    if value is None or kind is bool or kind is str or kind is int:
+    if value is None or issubclass(kind, (str, int)):
         return
-    if kind is float:
+    if issubclass(kind, float):
         if not math.isfinite(value):
             raise NotSerializableError(
                 f"{path} is {value}: JSON has no such number; {_JSON_REMEDY}"
@@ -236,13 +236,13 @@ def _check_json(value: Any, path: str, depth: int) -> None:
         return
     if depth >= _MAX_DEPTH:
         raise NotSerializableError(f"{path}: nested deeper than {_MAX_DEPTH}; flatten it")
-    if kind is list:
+    if issubclass(kind, list):
         for i, item in enumerate(value):
             _check_json(item, f"{path}[{i}]", depth + 1)
         return
-    if kind is dict:
+    if issubclass(kind, dict):
         for key, item in value.items():
-            if type(key) is not str:
+            if not isinstance(key, str):
                 raise NotSerializableError(
                     f"{path} has the key {key!r} ({type(key).__name__}); {_JSON_REMEDY}"
                 )

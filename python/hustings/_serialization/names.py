@@ -108,6 +108,16 @@ def class_names(cls: type) -> tuple[str, ...]:
     return tuple(f"{c.__module__}.{c.__qualname__}" for c in cls.__mro__[:-1])
 
 
+def classes_for_retries(error: BaseException) -> tuple[str, ...]:
+    """Like ``class_names``, for an exception. A group also has the classes of its members."""
+    ahead, names = [error], dict[str, None]()
+    for found in ahead:
+        names.update(dict.fromkeys(own := class_names(type(found))))
+        if any(name.endswith(".BaseExceptionGroup") for name in own):  # also the backport
+            ahead.extend(getattr(found, "exceptions", ()))
+    return tuple(names)
+
+
 def unwrap(found: Any) -> Any:
     """Returns the function of a task, and any other value as it is."""
     # Only our own wrapper is taken off: functools.wraps sets __wrapped__ on everybody's.

@@ -17,6 +17,7 @@ from .. import _core
 from ..errors import RemoteTaskError, StepError
 from . import exceptions
 from .names import class_names
+from .typed import hints
 
 SECRET = re.compile(r"(?i)auth(?!or$)|cookie|passw|secret|token|api.?key|credential")
 """Values with such names are not stored."""
@@ -82,9 +83,11 @@ class _Describer:
             self._secrets += 1
         elif len(path) <= _MAX_DEPTH and (len(path) < 2 or min(self._values, self._bytes) > 0):
             with contextlib.suppress(Exception):
-                return self._of(
-                    value.value if isinstance(value, enum.Enum) else value, path, objects
-                )
+                if not isinstance(value, enum.Enum):
+                    return self._of(value, path, objects)
+                # Earlier releases ignore the last part.
+                names = {"enum": type(value).__name__, "member": value.name}
+                return [*self._of(value.value, path, objects), names]
         return ["dropped"]
 
     def _of(self, value: Any, path: tuple[str, ...], objects: int) -> list[Any]:
@@ -160,6 +163,38 @@ def _text(value: Any) -> str:
     with contextlib.suppress(Exception):
         return str(value)[: MAX_VALUE_BYTES // 8].encode("utf-8", "backslashreplace").decode()
     return ""
+
+
+def with_enums(described: list[Any], enums: Mapping[str, Any] = {}) -> list[Any]:
+    """Put in the members of those enums that the class of their exception annotates.
+
+    Raises ``LookupError`` if a member is gone.
+    """
+    kind, *parts = described
+    names = parts[-1] if len(parts) == (3 if kind == "object" else 2) else {}
+    if (cls := enums.get(names.get("enum", ""))) is not None:
+        with contextlib.suppress(ValueError):
+            # A combination of flags has no name of its own.
+            is_named = names["member"] in cls.__members__
+            return ["plain", cls[names["member"]] if is_named else cls(rebuild(described))]
+        raise LookupError(f"an error with {names['enum']}.{names['member']}")
+    if kind in ("list", "tuple"):
+        return [kind, [with_enums(x, enums) for x in parts[0]]]
+    if kind == "dict":
+        return [kind, [(k, with_enums(x, enums)) for k, x in parts[0]]]
+    if kind != "error":
+        return described
+    classes, text, args, attributes, cause = parts
+    enums = hints.enums_of(next(filter(None, map(_imported_class, classes)), object))
+    attributes = {name: with_enums(x, enums) for name, x in attributes.items()}
+    return [
+        kind,
+        classes,
+        text,
+        [with_enums(x, enums) for x in args],
+        attributes,
+        with_enums(cause),
+    ]
 
 
 def rebuild(described: list[Any], path: str = "error") -> Any:

@@ -35,7 +35,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             require_processes(f"`hustings {words[0]}`", "start nodes with hs.Node in a script")
         from .._serialization import typed
 
-        typed.shows_data = words[0] != "node"
+        typed.shows_data = words[0] not in ("node", "check")
         try:
             return int(arguments.run(arguments))
         finally:

@@ -63,7 +63,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         ],
         "retry": [
             "run failed tasks again, as new ones",
-            "retry --name app.square --since 1h",
+            "retry --resume --name app.square --since 1h",
             f"retry {_ID} --resume",
         ],
         "requeue": ["end the attempts of running tasks, and start them again", f"requeue {_ID}"],
@@ -99,6 +99,13 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         "profile": [
             "the lines where the time of a running task goes",
             f"profile {_ID[-6:]} --seconds 5",
+        ],
+    },
+    "Prepare a deploy": {
+        "check": [
+            "say what new code would do to unfinished work",
+            "check --tasks app",
+            "check --tasks app --save journals.gz",
         ],
     },
     "Watch a cluster": {
@@ -173,7 +180,16 @@ GROUPS: dict[str, dict[str, list[str]]] = {
 }
 """Every command by its group, with its summary and then its examples. A test checks that each
 example is valid."""
-MODULES = ("nodes", "tasks", "inspecting", "watching", "operating", "learning", "settings")
+MODULES = (
+    "nodes",
+    "tasks",
+    "inspecting",
+    "checking",
+    "watching",
+    "operating",
+    "learning",
+    "settings",
+)
 """The module of each group, in ``commands/``."""
 
 FIRST_STEPS = ["up 3 --tasks app", "submit app.square 12", "status", "down"]

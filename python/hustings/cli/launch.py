@@ -16,7 +16,7 @@ from ..cluster import Cluster
 from ..config import Config
 from ..errors import ConfigError, WaitTimeoutError
 
-_LOCAL = ("allow_threads", "data_dir", "metrics", "http")
+_LOCAL = ("allow_threads", "data_dir", "metrics", "http", "reload")
 _SSH = ("package", "requirements", "host_option", "python", "wheel", "ssh_option", "port")
 _SLURM = ("max_nodes", "time", "sbatch", "idle_timeout")
 _BOTH = ("name", "slots", "voters", "env", "setup", "folder")

@@ -32,6 +32,7 @@ from ..errors import (
 )
 from ..node import Node
 from ..options import check_labels, check_resources
+from . import reloading
 from .service import ServiceManager
 
 OK = 0
@@ -49,7 +50,7 @@ def run(arguments: argparse.Namespace) -> int:
     manager = ServiceManager()
     try:
         with contextlib.ExitStack() as cleanup:
-            return _serve(arguments, _certificate(arguments, cleanup), waiter, manager)
+            return _serve(arguments, _certificate(arguments, cleanup), waiter, manager, cleanup)
     except HustingsError as error:
         if manager.is_present and _is_temporary(error):
             # Exit code 1: the unit does not restart a node after 2, which means bad input.
@@ -66,13 +67,20 @@ def _is_temporary(error: HustingsError) -> bool:
 
 
 def _serve(
-    arguments: argparse.Namespace, tls: str | None, waiter: SignalWaiter, manager: ServiceManager
+    arguments: argparse.Namespace,
+    tls: str | None,
+    waiter: SignalWaiter,
+    manager: ServiceManager,
+    cleanup: contextlib.ExitStack,
 ) -> int:
     config = _config(arguments.config, arguments.profile)
     if arguments.exit_when_idle is not None and _votes(arguments):
         raise ConfigError("--exit-when-idle: only for workers (--join without --voter or --voters)")
     if arguments.name is None and tls is not None and certs.holds_certificate(tls):
         arguments.name = certs.read(tls).name  # others know it by no other name
+    if arguments.reload:
+        reloading.check(arguments.tasks, allow_threads=arguments.allow_threads)
+        os.environ["HUSTINGS_RELOADS"] = "1"
     node = _node(arguments, config, tls)
     address = node.bind()
     if waiter.came:
@@ -84,6 +92,10 @@ def _serve(
     logs.prints_failures = True
     logs.leave_task_records_to_runners()
     node.enter()
+    if arguments.reload:
+        cleanup.enter_context(
+            reloading.watching(node._node, arguments.tasks, allow_pickle=arguments.allow_pickle)
+        )
     if arguments.json:
         print(json.dumps(_ready(node)), flush=True)
     else:

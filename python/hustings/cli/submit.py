@@ -17,6 +17,7 @@ from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
 from ..future import as_completed
 from . import terminal
+from .json_values import as_data
 
 if TYPE_CHECKING:
     from .._client.submission import Submission
@@ -54,7 +55,8 @@ def check(arguments: argparse.Namespace) -> dict[str, Any]:
         raise ConfigError(f"--rate {rate}: give more than 0 and at most {MAX_RATE:.0f} per second")
     given = {"retries": arguments.retries, "timeout": arguments.task_timeout}
     options = {name: value for name, value in given.items() if value is not None}
-    options |= {"idempotent": arguments.idempotent, "codec": "json", "own_options": True}
+    codec = "safe" if arguments.typed else "json"
+    options |= {"idempotent": arguments.idempotent, "codec": codec, "own_options": True}
     try:
         check_options(options)
     except (TypeError, ValueError) as error:
@@ -130,7 +132,7 @@ def _print(
 ) -> None:
     value = None
     if len(futures) == 1 and futures[0].state == "succeeded":
-        value = futures[0].result()
+        value = as_data(futures[0].result())
     if arguments.json:
         row = {"outcomes": dict(outcomes), "seconds": round(seconds, 3), "failures": failures}
         if left:

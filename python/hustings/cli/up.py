@@ -21,6 +21,7 @@ from .._local.runners import package_env, runner_argv
 from .._platform.processes import start_time
 from ..config import Config
 from ..errors import ConfigError, HustingsError
+from . import reloading
 
 STATE_LIMIT_BYTES = 1 << 20
 ASK_TIMEOUT_S = 2.0
@@ -47,6 +48,7 @@ def start(
     data_dir: str | None = None,
     first_metrics_port: int | None = None,
     first_http_port: int | None = None,
+    reload: bool = False,
 ) -> dict[str, Any]:
     """Starts ``n`` detached nodes and waits for their leader; on failure none remains. Where some
     of ``n`` nodes are running still, the others are started again.
@@ -60,6 +62,7 @@ def start(
         "allow_threads": allow_threads,
         "first_port": first_port,
         "profile": profile,
+        "reload": reload,
         "data_dir": data_dir and str(Path(data_dir).absolute()),
         "first_metrics_port": first_metrics_port,
         "first_http_port": first_http_port,
@@ -71,12 +74,15 @@ def start(
     # What every node would refuse is refused here, before any of them starts.
     Config(profile=profile)
     import_tasks(check_modules(tasks))
+    if reload:
+        reloading.check(tasks, allow_threads=allow_threads)
     _, voters = plan_voters(n, None)
     ports = free_ports(n) if first_port is None else list(range(first_port, first_port + n))
     places = [f"127.0.0.1:{port}" for port in ports]
     options = [part for module in tasks for part in ("--tasks", module)]
     options += ["--allow-pickle"] if allow_pickle else []
     options += ["--allow-threads"] if allow_threads else []
+    options += ["--reload"] if reload else []
     options += ["--profile", profile] if profile else []
     options += [] if first_http_port is None else ["--http-start", _command(n)]
     folder = state_dir()

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import importlib
 import itertools
+import logging
 import math
 import os
 import threading
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _core
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
-from .._client import current, parent, selection
+from .._client import current, parent, retries, selection
 from .._client.cache import initializer_key
 from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, reporting_wait, warn_of_undeclared
@@ -294,6 +295,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         close_timeout: Duration = CLOSE_TIMEOUT_S,
         files: Sequence[str | os.PathLike[str]] = (),
         ship_code: bool = True,
+        wait: bool = True,
     ) -> Cluster:
         """Connects to a running cluster through any of its nodes (default: the addresses in
         HUSTINGS_CONNECT, separated by commas). ``tls``: the folder with a certificate, see
@@ -305,6 +307,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         With ``allow_pickle``, the modules of the script's own project travel with its tasks, unless
         ``ship_code`` is false. ``files``: data files and folders that travel too; tasks open them
         by their paths relative to the working folder.
+
+        With ``wait=False`` it returns at once and connects in the background, so that a service can
+        start while the cluster is down. Calls wait in this process until then.
 
         Raises ``AuthError`` where no node lets this certificate in, ``NoQuorumError`` where none
         answers.
@@ -320,13 +325,24 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 'connect: give at least one address, e.g. "127.0.0.1:7400", or set HUSTINGS_CONNECT'
             )
         timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
+        if current.is_in_test():
+            warnings.warn(
+                f"connect() inside of inline() reaches the real cluster at {', '.join(addresses)}; "
+                "for the inline one, use task.submit() or hs.current_cluster()",
+                HustingsWarning,
+                stacklevel=2,
+            )
         if files and not allow_pickle:
             raise ConfigError("files: nodes take them only with pickle; give allow_pickle=True")
         shipment = _shipment(files, ship_code, has_script=False) if allow_pickle else None
         try:
             with reporting_wait(addresses):
                 client = _core.Client(
-                    addresses, allow_pickle=allow_pickle, timeout=timeout, tls=check_folder(tls)
+                    addresses,
+                    allow_pickle=allow_pickle,
+                    timeout=timeout,
+                    tls=check_folder(tls),
+                    wait=wait,
                 )
         except NoQuorumError as error:
             raise NoQuorumError(
@@ -344,6 +360,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             close_timeout=close_timeout,
             files=files,
             ship_code=ship_code,
+            wait=wait,
         )
         connections.note_opened(made, connections.Origin(addresses, again))
         return made
@@ -1044,20 +1061,34 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         since: When | None = None,
         until: When | None = None,
         resume: bool = False,
+        force: bool = False,
+        current_options: bool = False,
         timeout: Duration = 30.0,
     ) -> list[_core.Future[Any]]:
         """Runs failed tasks again, each as a new task with the same arguments and options:
         ``tasks``, or all that fit the filters and were not run again before. Returns the futures of
         the new ones. A task begins with its first step, or with ``resume`` at the one that failed.
 
+        ``force`` resumes a workflow also if its handlers made calls after the failure.
+        ``current_options`` takes the options that the function declares now. Finished steps that
+        run again, and options that differ, are logged.
+
         Raises:
             ConfigError: Neither tasks nor a filter was given.
             HustingsError: One of ``tasks`` cannot be run again; the others are.
         """
-        told, evicted = self._retry(
-            build_filter(map(self._id_bytes, tasks), name, key, node, since, until), timeout, resume
+        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until)
+        told, evicted = retries.retry(
+            self._client,
+            asked,
+            _seconds(timeout),
+            resume=resume,
+            force=force,
+            current_options=current_options,
         )
-        refused = [f"{task}: {why}" for task, _, why in told if why]
+        for remark in retries.remarks(told, current_options=current_options):
+            logging.getLogger("hustings.client").warning("retry(): %s", remark)
+        refused = [f"{x.task_id}: {x.refused}" for x in told if x.refused]
         if refused and tasks:
             raise HustingsError("; ".join(refused[:10]))
         if refused:
@@ -1065,17 +1096,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             warnings.warn(text, HustingsWarning, stacklevel=2)
         if evicted:
             warnings.warn(f"retry(): {describe_evicted(evicted)}", HustingsWarning, stacklevel=2)
-        new_ids = dict.fromkeys(new for _, new, _ in told if new)
+        new_ids = dict.fromkeys(x.new for x in told if x.new)
         return [self._client.future(task_id_bytes(new)) for new in new_ids]
-
-    def _retry(
-        self, asked: Mapping[str, Any], timeout: Duration, resume: bool = False
-    ) -> tuple[list[tuple[str | None, str | None, str]], int]:
-        """Return what became of each task, and how many were evicted before."""
-        if not asked:
-            raise ConfigError("retry: give tasks, name=, key=, node= or since=")
-        evicted = self._client.failed(dict(asked), 1, False, _seconds(timeout))[2]
-        return self._client.retry(dict(asked), _seconds(timeout), resume), evicted
 
     def requeue(self, task: AnyTask, timeout: Duration = 10.0) -> bool:
         """Ends the running attempt of a task, also in a frozen runner, and starts the task again,

@@ -8,13 +8,13 @@ those import. Each is registered under its path, such as ``shop.tasks.send``.
 from __future__ import annotations
 
 import contextlib
+import functools
 import sys
 from types import ModuleType
 from typing import Any
 
 import django
 from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
-from django import db
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
@@ -26,6 +26,7 @@ from .._runner.nested import find_cluster
 from ..context import get_context
 from ..errors import HustingsError
 from ..tasks import Task, task as make_task
+from . import _django_connections
 from .django import (
     HustingsBackend,
     base,
@@ -75,7 +76,6 @@ class Attempt:
 
     def begin(self) -> None:
         """Call it before the function."""
-        self._close_old_connections()
         signals.task_started.send(HustingsBackend, task_result=self._result)
 
     def succeed(self, value: Any) -> None:
@@ -85,7 +85,7 @@ class Attempt:
     def fail(self, error: BaseException) -> None:
         """Call it with the function's exception."""
         if isinstance(error, Suspended):  # it sleeps or waits, and has not ended
-            return self._close_old_connections()
+            return None
         self._result.errors.append(describe(error))
         self._end(status=base.TaskResultStatus.FAILED)
         return note_error(self._result.id, self._number, error)
@@ -94,13 +94,6 @@ class Attempt:
         change(self._result, finished_at=timezone.now(), **fields)
         # The error of a receiver is logged. It must not make a finished task run again.
         signals.task_finished.send_robust(HustingsBackend, task_result=self._result)
-        self._close_old_connections()
-
-    def _close_old_connections(self) -> None:
-        """A runner is older than the task, and so may be its connections. Those of a test are its
-        own, and hold its transaction."""
-        if not self.is_inline:
-            db.close_old_connections()
 
 
 def run(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
@@ -156,6 +149,8 @@ def runnable(task: Any) -> Task[..., Any]:
         return run(task, args, kwargs)
 
     vars(call)["_returns_coroutine"] = iscoroutinefunction(task.func)
+    # `hustings check` binds stored arguments to it.
+    vars(call)["_hustings_target"] = functools.partial(task.func, *[None] * task.takes_context)
     return make_task(name=task.module_path, **how)(call)
 
 
@@ -170,5 +165,6 @@ def find_tasks() -> dict[str, Task[..., Any]]:
 
 
 django.setup()
+_django_connections.install()
 # A node finds a task again by module and attribute, where a dot would mean an attribute of one.
 globals().update({path.replace(".", "/"): task for path, task in find_tasks().items()})

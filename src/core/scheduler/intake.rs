@@ -186,6 +186,14 @@ impl Scheduler {
         registries.find(|registry| registry.functions().contains_key(name))?.declared(name)
     }
 
+    /// The registries of the members, the one whose code was loaded last first.
+    pub fn registries(&self) -> Vec<Arc<crate::registry::Registry>> {
+        let mut all =
+            Vec::from_iter(self.workers.values().filter_map(|worker| worker.registry.clone()));
+        all.sort_by_key(|registry| std::cmp::Reverse(registry.declared_ms()));
+        all
+    }
+
     fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
         let registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
         let name = &spec.function.name;

@@ -65,6 +65,7 @@ impl ClusterState {
         output: &Bytes,
         out: &mut Vec<Change>,
     ) {
+        let keeps_errors = self.supports(Feature::LastErrors);
         let (is_listing, counts_polls) = (self.lists_uploads(), self.has_journals());
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
@@ -87,6 +88,15 @@ impl ClusterState {
         let bytes = self.live_bytes + said.len() as u64;
         self.live_bytes = bytes.saturating_sub(live.output.len() as u64);
         live.output = said;
+        match report {
+            Report::Failure(failure) | Report::NotLoaded(failure) if keeps_errors => {
+                live.last_error = failure.reason_for_retry()
+            }
+            Report::TimedOut(ms) if keeps_errors => {
+                live.last_error = Outcome::TimedOut(*ms).error().unwrap_or_default()
+            }
+            _ => {}
+        }
         match report {
             // The value was unlisted while its report was delayed. The task runs again, and that costs no retry.
             Report::Value(value)
@@ -111,14 +121,12 @@ impl ClusterState {
                 self.finish(task, Outcome::Value(payload.clone()), out);
             }
             Report::Failure(failure) if failure.retry == Retry::Suspended => {
-                live.last_error = failure.reason_for_retry();
                 live.other_failure =
                     failure.is_of_step().then_some(FailedOn { node, at_ms: self.clock_ms });
                 self.requeue(task, token, RequeueReason::Suspended, Retry::default(), out);
             }
             Report::Failure(failure) | Report::NotLoaded(failure) => {
                 live.failures += 1;
-                live.last_error = failure.reason_for_retry();
                 live.polls += u32::from(counts_polls && matches!(failure.retry, Retry::In(_)));
                 let is_final = live.failures > live.spec.retries || failure.retry == Retry::Never;
                 self.fail_journal(task, token);
@@ -132,7 +140,6 @@ impl ClusterState {
             }
             Report::TimedOut(after_ms) => {
                 live.failures += 1;
-                live.last_error = Outcome::TimedOut(*after_ms).error().unwrap_or_default();
                 let retry = live.spec.retry_after_timeout();
                 let is_final = live.failures > live.spec.retries || retry == Retry::Never;
                 self.fail_journal(task, token);
@@ -185,9 +192,19 @@ impl ClusterState {
                 self.finish(task, Outcome::NeverStarted(timing.queue_timeout_ms), out);
             }
             ExpireCause::Deadline if over(live.end_by_ms()) => {
+                self.keep_last_error(task);
                 self.finish(task, Outcome::PastDeadline(timing.deadline_ms), out);
             }
             ExpireCause::NeverStarted | ExpireCause::Deadline => {}
+        }
+    }
+
+    /// The outcome of a deadline has no text, so the output says why the task was still retried.
+    fn keep_last_error(&mut self, task: TaskId) {
+        if let Some(live) = self.live.get_mut(&task).filter(|it| !it.last_error.is_empty()) {
+            let line = format!("its last error was {}\n", live.last_error);
+            self.live_bytes += line.len() as u64;
+            live.output = [&live.output, line.as_bytes()].concat().into();
         }
     }
 
@@ -415,8 +432,15 @@ impl ClusterState {
         let known = spec.limit.as_ref().and_then(|limit| self.limited_keys.get(&limit.key));
         let limit = known.map(|known| known.limit.clone());
         let is_resumable = has_arguments && self.has_journals();
-        let failed =
-            FailedTask { done, spec, has_arguments, node_name, retried_as: None, is_resumable };
+        let failed = FailedTask {
+            done,
+            spec,
+            has_arguments,
+            node_name,
+            retried_as: None,
+            is_resumable,
+            was_seen: false,
+        };
         self.failures.keep(failed, function_bytes, &mut self.blobs);
         limit.iter().for_each(|limit| self.failures.note_limit(limit));
     }

@@ -35,6 +35,8 @@ pub struct FailedTask {
     pub retried_as: Option<TaskId>,
     /// True if its journal is kept, or it had none.
     pub is_resumable: bool,
+    /// True if its parent, a workflow, has seen the failure.
+    pub was_seen: bool,
 }
 
 /// How many tasks with kept arguments refer to a function of a client, and the bytes of that function.
@@ -66,7 +68,7 @@ pub struct Failures {
 
 record! {
     FailedTask = pb::KeptFailure {
-        finished as done, task as spec, has_arguments, node_name, retried_as, is_resumable
+        finished as done, task as spec, has_arguments, node_name, retried_as, is_resumable, was_seen
     }
     write(it) { newest_limit: None }
     read(it, keep) {}
@@ -359,6 +361,12 @@ impl Failures {
     pub(super) fn end_resuming(&mut self, failed: TaskId) {
         if let Some(failed) = self.tasks.get_mut(&failed) {
             Arc::make_mut(failed).is_resumable = false;
+        }
+    }
+
+    pub(super) fn note_seen(&mut self, task: TaskId) {
+        if let Some(failed) = self.tasks.get_mut(&task) {
+            Arc::make_mut(failed).was_seen = true;
         }
     }
 

@@ -40,7 +40,13 @@ impl ClusterState {
         let mut again = spec.renewed_as(derived_id(before, !self.applied));
         if let Some(failed) = self.failures.get(before) {
             again.workflow |= failed.spec.workflow;
-            again.lineage = Some(Box::new(self.successor(&failed.spec, again.id, restarts)));
+            // An operator has judged only the failures that came before the forced resume.
+            let parent = spec.parent.as_ref().and_then(|parent| self.live.get(&parent.task));
+            let is_forced = parent.is_some_and(|it| {
+                it.spec.lineage().is_forced && failed.done.finished_ms <= it.story.submitted_ms
+            });
+            again.lineage =
+                Some(Box::new(self.successor(&failed.spec, again.id, (restarts, is_forced))));
         }
         again
     }

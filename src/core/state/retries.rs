@@ -2,7 +2,7 @@
 
 use super::ClusterState;
 use super::failures::FailedTask;
-use super::journal::Journal;
+use super::journal::entry::{EntryState, Key};
 use super::renewal::derived_id;
 use super::retention::End;
 use crate::ids::{SessionId, TaskId};
@@ -18,6 +18,8 @@ pub struct RetryRequest {
     pub session: SessionId,
     /// Continue the journals instead of beginning with the first step.
     pub resume: bool,
+    /// Resume also if handlers made calls after the failure.
+    pub force: bool,
     /// The caller named the tasks. They run again even if an earlier retry has finished.
     pub is_named: bool,
 }
@@ -36,7 +38,13 @@ const NO_ARGUMENTS: &str = "its arguments are not kept (keep_arguments, limits.a
 const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes; without \
                           resume it begins with its first step";
 const COMPENSATED: &str = "it cannot resume: it, its parent or its child made calls after the failure, which may have \
-                           undone earlier steps; without resume it begins with its first step";
+                           undone earlier steps; add --force (force=True) if they have not; without resume it begins \
+                           with its first step";
+const NOT_IN_HANDLERS: &str = "it cannot resume, also not by force: it, its parent or its child made calls after the \
+                               failure and outside of its handlers, or failed below feature level 16; without resume \
+                               it begins with its first step";
+const HANDLED: &str = "its workflow has seen this failure and has continued, perhaps with another call in its place; \
+                       add --force (force=True) to run it all the same";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
 
 impl RetryRequest {
@@ -107,25 +115,54 @@ impl ClusterState {
             None => Plan::Refused(RAN_AGAIN),
             Some(from) if !from.has_arguments => Plan::Refused(NO_ARGUMENTS),
             Some(from) if resume && !from.is_resumable => Plan::Refused(NO_JOURNAL),
-            Some(from) if resume && self.is_compensated(&from.spec) => Plan::Refused(COMPENSATED),
+            Some(from) if resume && self.is_compensated(&from.spec, true) => {
+                Plan::Refused(NOT_IN_HANDLERS)
+            }
+            Some(from) if resume && self.is_compensated(&from.spec, request.force) => {
+                Plan::Refused(COMPENSATED)
+            }
+            Some(_) if request.resume && !request.force && self.is_handled(failed) => {
+                Plan::Refused(HANDLED)
+            }
             Some(from) => Plan::Submit(Arc::new(self.retry_of(from, !resume, request))),
         })
     }
 
-    fn is_compensated(&self, spec: &TaskSpec) -> bool {
+    /// True if a workflow has seen the failure of this child, and has not failed because of it.
+    pub fn is_handled(&self, failed: &FailedTask) -> bool {
+        let Some(parent) = failed.spec.parent.as_ref().filter(|_| failed.was_seen) else {
+            return false;
+        };
+        let journal = self.journals.get(parent.journal);
+        !journal.zip(parent.key).is_some_and(|(journal, key)| journal.repeats(key))
+    }
+
+    /// The names of the finished steps and children that a planned retry runs again, in their order.
+    pub fn repeated_steps(&self, retry: &TaskSpec) -> Vec<&str> {
+        let journal = self.journals.get(retry.journal()).filter(|_| retry.lineage().restarts);
+        let Some(journal) = journal else { return Vec::new() };
+        let mut finished = Vec::from_iter(journal.entries_from(Key(0)).filter(|entry| {
+            let child = journal.child(entry.key).and_then(|child| self.end_of(child));
+            matches!(entry.state, EntryState::Returned(_)) || child == Some(End::Succeeded)
+        }));
+        finished.sort_by_key(|entry| entry.order);
+        finished.into_iter().map(|entry| entry.name.as_str()).collect()
+    }
+
+    fn is_compensated(&self, spec: &TaskSpec, is_forced: bool) -> bool {
         let of_parent = spec.parent.as_ref().and_then(|parent| self.journals.get(parent.journal));
         let mut ahead = Vec::from_iter(self.journal_of(spec));
         let mut seen = BTreeSet::new();
         // The children that it would resume count too, since they could only begin anew.
         while let Some(journal) = ahead.pop() {
-            if journal.has_compensated() {
+            if journal.has_compensated(is_forced) {
                 return true;
             }
             let children = journal.repeated_children().filter(|task| seen.insert(*task));
             let failed = children.filter_map(|task| self.failures.get(self.latest_run(task)));
             ahead.extend(failed.filter_map(|failed| self.journal_of(&failed.spec)));
         }
-        of_parent.is_some_and(Journal::has_compensated)
+        of_parent.is_some_and(|journal| journal.has_compensated(is_forced))
     }
 
     /// The retry of the highest ancestor that will submit this task again, and whether this request makes it.
@@ -161,7 +198,7 @@ impl ClusterState {
         let (spec, id) = (&*failed.spec, request.new_id(failed.spec.id));
         let given_id = GivenId { renews: Some(spec.id), ..GivenId::default() };
         // The parent's journal keeps the outcome, under a key that no call has.
-        let key = Some(super::journal::entry::Key(id.0));
+        let key = Some(Key(id.0));
         let parent = spec.parent.as_deref().filter(|_| self.has_journals());
         let mut dedup_key = spec.dedup_key.clone();
         // Another run does not do the steps that this one has left, so joining it would only hide them.
@@ -181,15 +218,22 @@ impl ClusterState {
             parent: parent.map(|parent| Box::new(Parent { key, survives: true, ..*parent })),
             given_id: Some(Box::new(given_id)),
             limit: spec.limit.as_ref().map(|limit| self.failures.newest_limit(limit)),
-            lineage: self.has_journals().then(|| Box::new(self.successor(spec, id, restarts))),
+            lineage: self
+                .has_journals()
+                .then(|| Box::new(self.successor(spec, id, (restarts, request.force)))),
             ..spec.clone()
         }
     }
 
     /// The lineage of task `id`, which runs a failed task again.
-    pub(super) fn successor(&self, failed: &TaskSpec, id: TaskId, restarts: bool) -> Lineage {
+    pub(super) fn successor(
+        &self,
+        failed: &TaskSpec,
+        id: TaskId,
+        (restarts, is_forced): (bool, bool),
+    ) -> Lineage {
         let journal = if self.journal_of(failed).is_some() { failed.journal() } else { id };
-        Lineage { journal, restarts, has_suspended: false, ..failed.lineage() }
+        Lineage { journal, restarts, is_forced, has_suspended: false, ..failed.lineage() }
     }
 
     /// True if the task is to continue a journal that was dropped or taken since its retry was planned.

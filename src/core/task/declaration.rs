@@ -109,19 +109,21 @@ impl Declaration {
             concurrency: declared.concurrency,
             is_coroutine: declared.is_coroutine,
             workflow: declared.workflow.is_some(),
-            ..declared.workflow.unwrap_or_default()
+            ..declared.workflow.or(declared.task).unwrap_or_default()
         })
     }
 
     /// For a function of this name and hash.
     pub fn to_proto(&self, name: String, hash: Bytes) -> pb::Registered {
         let spec = &self.0;
+        let has_more = spec.memory > 0 || spec.needs.is_some() || spec.timing != Default::default();
         pb::Registered {
             name,
             hash,
             timeout_ms: spec.timeout_ms,
             limit: spec.limit.as_ref().map(|limit| limit.to_proto()),
             workflow: spec.workflow.then(|| spec.to_proto()),
+            task: (has_more && !spec.workflow).then(|| spec.to_proto()),
             concurrency: spec.concurrency,
             is_coroutine: spec.is_coroutine,
             ..Self::retries_of(spec)
@@ -155,12 +157,15 @@ impl Declaration {
         }
     }
 
-    /// Fills in all options that a call does not set. Only workflows declare those after `limit`.
+    /// Fills in all options that a call does not set. Only workflows pass on those after `limit`.
     pub(crate) fn fill(&self, call: &mut TaskSpec) {
         self.fill_retries(call);
         let (own, set, timing) = (&self.0, call.explicit, &mut call.timing);
         set.fill("timeout_ms", &mut call.timeout_ms, &own.timeout_ms);
         set.fill("limit", &mut call.limit, &own.limit);
+        if !own.workflow {
+            return;
+        }
         set.fill("delay_ms", &mut timing.delay_ms, &own.timing.delay_ms);
         set.fill("queue_timeout_ms", &mut timing.queue_timeout_ms, &own.timing.queue_timeout_ms);
         set.fill("deadline_ms", &mut timing.deadline_ms, &own.timing.deadline_ms);

@@ -5,6 +5,7 @@
 
 mod attempt;
 mod checks;
+mod current_options;
 mod declaration;
 mod encoding;
 mod interner;

@@ -116,6 +116,8 @@ pub struct Lineage {
     pub journal: TaskId,
     /// Of that journal, the task takes over only the children that run or were retried since.
     pub restarts: bool,
+    /// It continues the journal although handlers made calls after the failure.
+    pub is_forced: bool,
     /// The cancelled task whose cleanup this one is.
     pub cancelled: Option<TaskId>,
     pub has_suspended: bool,
@@ -299,6 +301,9 @@ impl TaskSpec {
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.lineage.as_ref().is_some_and(|it| it.is_forced) => {
+                Feature::ForcedResumes.level()
+            }
             _ if self.has_stable_digest()
                 || self.parent.as_ref().is_some_and(|x| x.has_stable_key) =>
             {

@@ -16,6 +16,7 @@ use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
 use hustings_core::client::hash_of;
 use hustings_core::error::{Error, Result};
+use hustings_core::feature::Feature;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::Position;
 use std::collections::{BTreeMap, BTreeSet};
@@ -221,7 +222,7 @@ impl Client {
     pub async fn retry(
         &self,
         filter: proto::FailedFilter,
-        resume: bool,
+        (resume, force, current_options): (bool, bool, bool),
         timeout: Duration,
     ) -> Result<Vec<proto::Retried>> {
         let clock = Clock::start();
@@ -229,14 +230,19 @@ impl Client {
         let mut retried: Vec<proto::Retried> = Vec::new();
         let mut rest = filter.task_ids.clone();
         let request_id = wire::id_bytes(lock(&self.shared.identity).task_id());
-        if resume {
-            self.check_journals("resume", timeout).await?;
+        if force || current_options {
+            let what = if force { "force" } else { "current_options" };
+            self.check_level(what, Feature::ForcedResumes, timeout).await?;
+        } else if resume {
+            self.check_level("resume", Feature::Journal, timeout).await?;
         }
         loop {
             let batch = rest.split_off(rest.len().min(RETRIED));
             let request = proto::RetryRequest {
                 filter: Some(proto::FailedFilter { task_ids: rest, ..filter.clone() }),
                 resume,
+                force,
+                current_options,
                 request_id: request_id.clone(),
             };
             rest = batch;

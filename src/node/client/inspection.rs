@@ -18,13 +18,13 @@ impl Client {
         mut request: DescribeRequest,
         timeout: Duration,
     ) -> Result<DescribeResponse> {
-        if !request.key.is_empty() {
+        if !request.key.is_empty() || request.page.is_some() {
             // A task with this key may be on its way from this client, and a failed one must not take its place.
             self.await_answers(timeout).await?;
         }
         let mut all = self.ask(timeout, "describe", rpc!(describe, request)).await?;
 
-        if all.info.is_none() {
+        if all.info.is_none() && all.page.is_none() {
             // It may have been on its way from this client.
             self.await_answers(timeout).await?;
             all = self.ask(timeout, "describe", rpc!(describe, request)).await?;

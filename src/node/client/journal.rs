@@ -53,27 +53,29 @@ impl Client {
     }
 
     /// Fails below the feature level of journals, where a leader of an older release would ignore `what`.
-    pub(super) async fn check_journals(&self, what: &str, timeout: Duration) -> Result<()> {
+    pub(super) async fn check_level(
+        &self,
+        what: &str,
+        feature: Feature,
+        timeout: Duration,
+    ) -> Result<()> {
         match self.wait_leader(timeout).await?.feature_level {
-            level if Feature::Journal.exists_at(level) => Ok(()),
-            _ => Err(below_level(what)),
+            level if feature.exists_at(level) => Ok(()),
+            _ => Err(below_level(what, feature)),
         }
     }
 }
 
-fn below_level(what: &str) -> Error {
+fn below_level(what: &str, feature: Feature) -> Error {
     Error::config(
         what,
-        format!(
-            "it needs feature level {}: all nodes must run this release",
-            Feature::Journal.level()
-        ),
+        format!("it needs feature level {}: all nodes must run this release", feature.level()),
     )
 }
 
 fn write_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
     match status.code() {
-        tonic::Code::Unimplemented => below_level(what).into(),
+        tonic::Code::Unimplemented => below_level(what, Feature::Journal).into(),
         tonic::Code::ResourceExhausted if !is_passing(status) => {
             Error::QueueFull { detail: describe(status), retry_after: RETRY_AFTER }.into()
         }

@@ -289,11 +289,17 @@ impl Client {
     /// Another client of the same cluster, which connects in the background. Takes no lock of this one, so a forked
     /// child may call it.
     pub fn reopen(&self, addresses: &[String]) -> Result<Client> {
-        let options = self.shared.options.clone();
+        let client = Client::connect_later(addresses, self.shared.options.clone())?;
+        client.shared.payload_limit.store(self.payload_limit(), Ordering::Relaxed);
+        client.shared.lists_uploads.store(self.lists_uploads(), Ordering::Relaxed);
+        Ok(client)
+    }
+
+    /// A client that connects in the background. Until then it assumes the default limits.
+    pub fn connect_later(addresses: &[String], options: ClientOptions) -> Result<Client> {
         let dialler = dialler(options.tls.as_deref())?;
         let shared = Shared::new(options, address::check_all(addresses)?, dialler)?;
-        shared.payload_limit.store(self.payload_limit(), Ordering::Relaxed);
-        shared.lists_uploads.store(self.lists_uploads(), Ordering::Relaxed);
+        shared.lists_uploads.store(true, Ordering::Relaxed);
         Ok(Client::start(Arc::new(shared), None))
     }
 

@@ -42,8 +42,11 @@ pub fn describe(
     let steps = Vec::from_iter(entries.into_iter().map(|entry| {
         let mut step = step(entry, texts, shows_calls);
         let child = children.iter().find(|child| child["task_id"] == step["child"]);
-        if let Some(child) = child.filter(|child| child["error"].is_string()) {
-            (step["state"], step["error"]) = (json!("raised"), child["error"].clone());
+        // The entry only says when the workflow has looked.
+        if let Some(child) = child.filter(|child| child["finished_at"].is_number()) {
+            step["state"] = json!(if child["error"].is_string() { "raised" } else { "ended" });
+            (step["error"], step["ended_at"]) =
+                (child["error"].clone(), child["finished_at"].clone());
         }
         step
     }));
@@ -100,7 +103,10 @@ fn missing(stored: &pb::DescribeResponse, texts: Texts) -> Vec<String> {
             "arguments: evicted (limits.argument_bytes)",
         ),
         (is_gone && is_retried, "steps: they belong to the task that runs it again"),
-        (is_gone && !is_retried, "steps: evicted (limits.journal_bytes)"),
+        (
+            is_gone && !is_retried,
+            "steps: they went to its cleanup, were dropped with its arguments, or exceeded limits.journal_bytes",
+        ),
         (texts < Texts::All, "messages, output, keys and stacks: this page has no --http-failures"),
         (texts < Texts::Values, "values: this page has no --http-values"),
     ];

@@ -154,7 +154,7 @@ async fn failed(
         let (latest, first) = (group.tasks.first(), group.tasks.last());
         let at = |task: Option<&&FailedTask>| task.map_or(0.0, |t| t.finished_ms as f64 / SECONDS);
         let function = latest.map_or("", |task| function_of(task));
-        let due = |task: &&&FailedTask| task.retried_as.is_empty();
+        let due = |task: &&&FailedTask| task.retried_as.is_empty() && !task.is_handled;
         let names = group.tasks.iter().map(|task| task.node_name.as_str());
         let nodes: BTreeSet<&str> = names.collect();
         json!({
@@ -187,6 +187,7 @@ fn in_list(task: &FailedTask) -> Value {
         "task_id": id_of(task),
         "at": task.finished_ms as f64 / SECONDS,
         "node": task.node_name,
+        "handled": task.is_handled,
         "retried": !task.retried_as.is_empty(),
     })
 }

@@ -8,6 +8,7 @@ use hustings_core::feature::Feature;
 use hustings_core::ids::{TaskId, Term};
 use hustings_core::messages::Event;
 use hustings_core::proto as pb;
+use hustings_core::registry::Registry;
 use hustings_core::scheduler::LogClock;
 use hustings_core::scheduler::demand::Demand;
 use hustings_core::scheduler::explanation::{Explanation, explain};
@@ -15,6 +16,7 @@ use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::command::{Command, Member, Outcome};
 use hustings_core::state::journal::entry::JournalChange;
 use hustings_core::state::requests::NodeRequests;
+use std::sync::Arc;
 use tokio::sync::oneshot::{self, Sender};
 
 pub enum Request {
@@ -39,6 +41,7 @@ pub enum Request {
     LogClock(Sender<(Term, LogClock)>),
     /// The time of that clock, in milliseconds since 1970.
     LogTime(Sender<u64>),
+    Registries(Sender<Vec<Arc<Registry>>>),
     /// The members as the leader last sent them.
     Members(Sender<Vec<Member>>),
 
@@ -109,6 +112,7 @@ impl TaskLoop {
             }
 
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
+            Request::Registries(answer) => reply(answer, scheduler.registries()),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
             Request::Members(answer) => reply(answer, self.told_members.clone()),
             Request::NodeRequests(answer) => {

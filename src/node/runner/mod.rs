@@ -93,7 +93,9 @@ pub struct PoolOptions {
 impl PoolOptions {
     /// True if runners import an application before they are ready.
     fn sets_up(&self) -> bool {
-        self.variable("HUSTINGS_TASKS").is_some() || self.variable("HUSTINGS_INITIALIZER").is_some()
+        ["HUSTINGS_TASKS", "HUSTINGS_HOOKS", "HUSTINGS_INITIALIZER"]
+            .iter()
+            .any(|name| self.variable(name).is_some())
     }
 
     /// The names of the GPUs, separated by commas.

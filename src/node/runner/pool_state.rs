@@ -457,7 +457,7 @@ impl PoolState {
             live += usize::from(slot.doom.is_none());
         });
         while live < wanted && all <= self.slots + extra && self.backoff.allows() {
-            self.start(acts);
+            self.start(now, acts);
             (all, live) = (all + 1, live + 1);
         }
         self.watch_idle(now, acts);

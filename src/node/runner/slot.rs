@@ -89,6 +89,7 @@ pub(super) struct Slot {
     /// `None` until the process exists.
     pub(super) host: Option<Host>,
     pub(super) ready: bool,
+    pub(super) created: MonotonicTime,
     /// The permit to start; held until the runner is ready.
     pub(super) turn: Option<Turn>,
     pub(super) busy: Option<Busy>,

@@ -16,7 +16,7 @@ use hustings_core::proto::Message;
 use hustings_core::scheduler::LogClock;
 use hustings_core::state::failures::{FailedTask, Failures};
 use hustings_core::state::retries::{Plan, RetryRequest};
-use hustings_core::task::{Outcome, TaskSpec};
+use hustings_core::task::{Declaration, Outcome, TaskSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,10 @@ use tonic::Status;
 const MAX_LISTED: usize = 10_000;
 /// Maximum number of tasks that one call runs again; the caller repeats the call for more.
 const MAX_RETRIED: usize = 10_000;
+/// Steps that are named for each task.
+const NAMED_STEPS: usize = 5;
+/// Bytes of the remarks on steps and options in one answer. Further tasks have none.
+const REMARK_BYTES: usize = 1 << 20;
 /// Maximum length of an error message in characters, unless the caller wants all of it.
 const SHORT: usize = 500;
 /// Longest wait until the new tasks are accepted.
@@ -106,7 +110,10 @@ pub(crate) async fn list(
         if !here || listed.more {
             continue;
         }
-        let told = failed_out(clock, failed, whole);
+        let told = pb::FailedTask {
+            is_handled: state.is_handled(failed),
+            ..failed_out(clock, failed, whole)
+        };
         bytes += told.encoded_len();
         if listed.tasks.len() >= limit || (bytes > room && !listed.tasks.is_empty()) {
             listed.more = true;
@@ -158,6 +165,7 @@ fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTa
         has_arguments: failed.has_arguments,
         retried_as: failed.retried_as.map_or_else(Bytes::new, |id| wire::id_bytes(id.to_bytes())),
         error: finished.outcome.error().unwrap_or_default(),
+        is_handled: false,
     }
 }
 
@@ -173,7 +181,7 @@ pub(crate) async fn retry(
         true => random_u64(),
         false => xxhash_rust::xxh3::xxh3_64(&request.request_id),
     };
-    let (resume, is_named) = (request.resume, !filter.ids.is_empty());
+    let (resume, force, is_named) = (request.resume, request.force, !filter.ids.is_empty());
     let (_, clock) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
     let (plans, unknown) = {
         let state = state.lock();
@@ -185,7 +193,10 @@ pub(crate) async fn retry(
         let unknown: Vec<TaskId> = filter.ids.iter().filter(|id| !known(id)).copied().collect();
         let all = state.failures().latest().map(|failed| &**failed);
         let chosen: Vec<&FailedTask> = all.filter(|failed| filter.fits(clock, failed)).collect();
-        (state.plan_retries(&chosen, RetryRequest { nonce, session, resume, is_named }), unknown)
+        (
+            state.plan_retries(&chosen, RetryRequest { nonce, session, resume, force, is_named }),
+            unknown,
+        )
     };
     let refused = |id: TaskId, why: &str| pb::Retried {
         task_id: wire::id_bytes(id.to_bytes()),
@@ -193,23 +204,41 @@ pub(crate) async fn retry(
         ..Default::default()
     };
     let (mut specs, mut others, mut left) = (Vec::new(), Vec::new(), 0);
+    let registries = driver.ask(Request::Registries).await.map_err(unavailable)?;
+    let mut remark_bytes = 0;
     for (id, plan) in plans {
         match plan {
             Plan::Submit(_) if specs.len() == MAX_RETRIED => left += 1,
-            Plan::Submit(spec) => specs.push((id, spec)),
-            Plan::Runs(task) => others.push(retried_as(id, task)),
+            Plan::Submit(spec) => {
+                let name = &spec.function.name;
+                let registry = registries.iter().find(|it| it.functions().contains_key(name));
+                let declared = registry.map(|registry| registry.own_options(name));
+                let remarks = remarks(state, &spec, declared.as_ref());
+                remark_bytes += remarks.encoded_len();
+                let remarks =
+                    if remark_bytes < REMARK_BYTES { remarks } else { Default::default() };
+                match declared {
+                    _ if !request.current_options => specs.push((id, spec, remarks)),
+                    Some(own) => specs.push((id, Arc::new(own.applied_to(&spec)), remarks)),
+                    None => others.push(refused(
+                        id,
+                        "it has no current options: no node has registered its function",
+                    )),
+                }
+            }
+            Plan::Runs(task) => others.push(retried_as(id, task, Default::default())),
             Plan::Refused(why) => others.push(refused(id, why)),
         }
     }
-    let tasks = specs.iter().map(|(_, spec)| spec.clone()).collect();
+    let tasks = specs.iter().map(|(_, spec, _)| spec.clone()).collect();
     let mut answers = submit(driver, session, tasks).await;
     let mut retried = Vec::new();
-    for (id, spec) in specs {
+    for (id, spec, remarks) in specs {
         // The client repeats the request, at the next leader if there is one.
         let lost = || Status::unavailable("the new tasks are not accepted yet");
         let answer = answers.remove(&spec.id).or_else(|| answers.remove(&spec.asked_as()));
         retried.push(match answer.ok_or_else(lost)? {
-            Ok(task) => retried_as(id, task),
+            Ok(task) => retried_as(id, task, remarks),
             Err(why) => refused(id, &why),
         });
     }
@@ -218,9 +247,20 @@ pub(crate) async fn retry(
     Ok(pb::RetryResponse { retried, left })
 }
 
-fn retried_as(id: TaskId, task: TaskId) -> pb::Retried {
+fn remarks(state: &Replica, retry: &TaskSpec, declared: Option<&Declaration>) -> pb::Retried {
+    let state = state.lock();
+    let steps = state.repeated_steps(retry);
+    pb::Retried {
+        repeated_count: steps.len() as u32,
+        repeated_steps: steps.into_iter().take(NAMED_STEPS).map(str::to_owned).collect(),
+        other_options: declared.map(|own| own.differences(retry)).unwrap_or_default(),
+        ..Default::default()
+    }
+}
+
+fn retried_as(id: TaskId, task: TaskId, remarks: pb::Retried) -> pb::Retried {
     let (task_id, new_id) = (wire::id_bytes(id.to_bytes()), wire::id_bytes(task.to_bytes()));
-    pb::Retried { task_id, new_id, refused: String::new() }
+    pb::Retried { task_id, new_id, ..remarks }
 }
 
 /// Submits tasks like a client. Returns for each the id of the accepted task, or the reason for the refusal.

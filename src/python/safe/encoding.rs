@@ -15,8 +15,8 @@ use rmp::encode as msgpack;
 const MAX_KEY: usize = 60;
 const REMEDY: &str = "the codec \"safe\" carries None, bool, int, float, complex, str, bytes, bytearray, list, \
      tuple, set, frozenset, dict, datetime and its kin, UUID, Decimal, numpy arrays of numbers, tables and record \
-     batches of Arrow, and annotated dataclasses, enums, named tuples and pydantic models; convert it, or allow pickle \
-     on both sides (allow_pickle=True, hustings node --allow-pickle)";
+     batches of Arrow, and annotated dataclasses, enums, named tuples, pydantic models, paths and URLs; convert it, \
+     or allow pickle on both sides (allow_pickle=True, hustings node --allow-pickle)";
 /// Contents of at least this size in bytes are copied only when the payload is put together.
 const APART: usize = 4096;
 const LONG_COPY: usize = 4 << 20;
@@ -114,20 +114,11 @@ pub(super) struct Encoder<'py> {
     apart_bytes: usize,
     limit: usize,
     describe: Option<Bound<'py, PyAny>>,
-    /// The present value is within a typed one.
-    is_field: bool,
 }
 
 impl<'py> Encoder<'py> {
     pub(super) fn new(limit: usize, describe: Option<Bound<'py, PyAny>>) -> Self {
-        Encoder {
-            out: Vec::new(),
-            apart: Vec::new(),
-            apart_bytes: 0,
-            limit,
-            describe,
-            is_field: false,
-        }
+        Encoder { out: Vec::new(), apart: Vec::new(), apart_bytes: 0, limit, describe }
     }
 
     /// The finished payload.
@@ -242,9 +233,8 @@ impl<'py> Encoder<'py> {
     fn typed(&mut self, value: &Bound<'py, PyAny>, depth: usize, refused: Refused) -> Done {
         let Some(describe) = &self.describe else { return Err(refused) };
         let described: Option<(Bound<'py, PyAny>, Bound<'py, PyDict>)> =
-            describe.call1((value, self.is_field))?.extract()?;
+            describe.call1((value,))?.extract()?;
         let (head, fields) = described.ok_or(refused)?;
-        let was_field = std::mem::replace(&mut self.is_field, true);
         self.extension(kind::TYPED, |to| {
             to.value(&head, 0)?;
             to.map(fields.len())?;
@@ -253,9 +243,7 @@ impl<'py> Encoder<'py> {
                 to.value(&item, depth).map_err(|refused| refused.below(format!(".{name}")))?;
             }
             Ok(())
-        })?;
-        self.is_field = was_field;
-        Ok(())
+        })
     }
 
     /// Encodes supported types that are not built in.

@@ -54,7 +54,7 @@ mod kind {
     pub(crate) const TYPED: i8 = 17;
 }
 
-/// Encodes `value` in at most `limit` bytes. Errors call it `name`. `describe(value, is_field)` is asked for all
+/// Encodes `value` in at most `limit` bytes. Errors call it `name`. `describe(value)` is asked for all
 /// other values: it returns their head and fields, or `None`.
 #[pyfunction]
 #[pyo3(signature = (value, name, limit, describe=None))]

@@ -22,6 +22,7 @@ from hustings._runner.interpreter import (
     environment,
     event_loop,
     imports,
+    log_records,
     logging_locks,
     output,
     primitives,
@@ -156,6 +157,17 @@ def contract_of_event_loop():
         assert started == list(range(50))
 
     asyncio.run(main())
+
+
+def contract_of_log_records():
+    seen, handler = [], logging.Handler()
+    handler.emit = lambda record: seen.append(record.msg)
+    logging.root.addHandler(handler)
+    logging.getLogger("a").addFilter(lambda record: record.msg != "filtered")
+    log_records.drop_if(lambda record: record.msg == "dropped")
+    for text in ("dropped", "filtered", "kept"):
+        logging.getLogger("a").error(text)
+    assert seen == ["kept"]
 
 
 FOLDER = Path(event_loop.__file__).parent

@@ -214,8 +214,6 @@ for _ in range(500):
         ([float("nan")], r"result\[0\] is nan"),
         (float("inf"), "result is inf"),
         ({"k": {1: 2}}, r"result\['k'\] has the key 1, an int"),
-        ([Colour.RED], r"result\[0\] is a .*Colour"),
-        (Text("x"), r"result is a .*Text"),
         ({"s": {1}}, r"result\['s'\] is a set"),
         (b"x", "result is a bytes"),
         (LOOP, "contains itself"),
@@ -225,6 +223,10 @@ for _ in range(500):
 def test_what_json_would_change_is_refused_with_its_path(result: Any, words: str) -> None:
     with pytest.raises((TypeError, ValueError), match=words):
         execution.encode_result("json", result)
+
+
+def test_a_subclass_that_comes_back_equal_has_its_plain_form() -> None:
+    assert execution.encode_result("json", {Text("x"): Colour.RED}) == b'{"x":1}'
 
 
 def test_shared_parts_that_would_explode_are_refused_early() -> None:

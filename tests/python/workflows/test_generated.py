@@ -4,7 +4,7 @@ import pytest
 
 from hustings._runner.workflow import calls, run
 from workflow_programs import generate
-from workflow_trials import endings, run_on_processes, simulate
+from workflow_trials import endings, predict, run_on_processes, simulate
 
 SEEDS = range(100)
 
@@ -32,3 +32,8 @@ def test_a_planted_fault_is_found(fault, monkeypatch, tmp_path):
     monkeypatch.setattr(*FAULTS[fault])
     seeds = (seed for seed in range(400) if generate(seed).root.style != "async")
     assert any(simulate(seed, tmp_path, strict=True) for seed in seeds)
+
+
+@pytest.mark.slow
+def test_a_check_predicts_exactly_the_replays_that_differ(tmp_path):
+    assert {predict(seed, tmp_path) for seed in SEEDS} - {None} == {(True, True), (False, False)}

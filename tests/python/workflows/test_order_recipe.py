@@ -10,6 +10,7 @@ import pytest
 
 import hustings as hs
 from harness import ROOT
+from hustings.testing import inline_cluster
 
 FAULTS = ("error", "fatal", "kill", "cancel")
 POINTS = 10
@@ -23,7 +24,8 @@ class Killed(BaseException):
 def recipe(monkeypatch):
     monkeypatch.syspath_prepend(ROOT / "examples" / "recipes")
     # Each inline cluster would search the modules for the same tasks, which is most of its cost.
-    monkeypatch.setattr(hs.testing, "import_tasks", functools.cache(hs.testing.import_tasks))
+    cached = functools.cache(inline_cluster.import_tasks)
+    monkeypatch.setattr(inline_cluster, "import_tasks", cached)
     yield importlib.import_module("order")
     del sys.modules["order"]
 

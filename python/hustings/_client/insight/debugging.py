@@ -14,6 +14,7 @@ from ..._runner import coroutine, execution, loading, running
 from ..._runner.interpreter import event_loop
 from ..._runner.journal.attempt import Journal
 from ..._runner.workflow import failed_step
+from ..._runner.workflow.log import StoredLog
 from ..._serialization.names import find, unwrap
 from ..._serialization.portable import entered
 from ...errors import CodecRefusedError, ConfigError
@@ -82,20 +83,23 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
             return debug(cluster, step["child"], None)
     ends: list[tuple[Any, BaseException | None]] = []
 
+    def make_call(called: Any, attempt: Attempt) -> functools.partial[Any]:
+        _, args, kwargs = execution.decode(called, payload, attempt)
+        if attempt.unbuilt is not None:
+            raise attempt.unbuilt
+        return functools.partial(called, *args[is_carried:], **kwargs)
+
     def root() -> None:
         attempt = _inherit(earlier)
         try:
             with entered(function, attempt.shared) as called:
-                _, args, kwargs = execution.decode(called, payload, attempt)
-                if attempt.unbuilt is not None:
-                    raise attempt.unbuilt
-                call = functools.partial(called, *args[is_carried:], **kwargs)
+                call = functools.partial(make_call, called, attempt)
                 if is_workflow:
-                    log = failed_step.StoredLog(client, *stored.journal())
+                    log = StoredLog(client, stored)
                     ends.append(failed_step.run(attempt, log, call, failed.traceback))
                 else:
                     attempt.journal = Journal(attempt, stored.journal()[2])
-                    ends.append((_complete(call()), None))
+                    ends.append((_complete(call()()), None))
         except BaseException as error:
             ends.append((None, error))
         attempt.codec, attempt.function = "json", None

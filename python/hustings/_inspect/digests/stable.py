@@ -132,6 +132,8 @@ class Digester:
         kind: Any = type(value)
         if not self._for_replay:
             return self._describe_state(value)
+        if objects.is_mock(value):
+            return ("mock",)
         if kind is GeneratorType and len(self._open) <= 2:  # otherwise an object holds it
             raise TypeError("a generator cannot be compared; give a list")
         if isinstance(value, (io.BytesIO, io.StringIO)):

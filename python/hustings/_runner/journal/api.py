@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from ..._base import around
 from ..._base.attempt import Attempt
 from ..._serialization import typed
 from ..._serialization.names import unwrap
@@ -36,7 +37,12 @@ def step(
     if attempt.codec == "safe":
         journal.expected[place] = typed.of_step(place.name, fn, args)
     run = functools.partial(fn, *args, **kwargs)
-    if inspect.iscoroutinefunction(unwrap(fn)):
+    is_async = inspect.iscoroutinefunction(unwrap(fn))
+    children.warn_of_limit(fn)
+    if around.registered:
+        hooked: Any = around.call_async if is_async else around.call
+        run = functools.partial(hooked, around.work_of(attempt, place.name), run)
+    if is_async:
         return _await_step(journal, place, entry, run)
     return running.call_as(attempt, journal.run_step, call.kind, place, entry, run)
 

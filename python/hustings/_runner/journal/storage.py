@@ -9,7 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
 from ... import _core
-from ..._base.attempt import Attempt
+from ..._base.attempt import Attempt, Suspended as Suspended
 from ..._client import parent
 from ..._client.room import RoomInTask
 from ..._serialization.codec import rebuild
@@ -25,10 +25,6 @@ if TYPE_CHECKING:
 MAX_PICKLED = 64 << 10
 """Largest pickled exception, in bytes; of a larger one the texts are kept."""
 _MAX_TEXTS = failures.MAX_MESSAGE_BYTES + failures.MAX_TRACEBACK_BYTES
-
-
-class Suspended(BaseException):
-    """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
 
 
 class Storage:

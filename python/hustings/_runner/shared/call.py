@@ -15,7 +15,7 @@ from types import CoroutineType
 from typing import Any, Protocol
 
 from ... import _core
-from ..._base import tracing
+from ..._base import around, tracing
 from ..._base.attempt import Attempt
 from ..._serialization import names
 from ...errors import TooManyParentsError
@@ -94,7 +94,11 @@ class Call:
                 self.attempt.started_at = time.time()
                 self._end = self._runner.watch.running_time() + timeout
                 self._timer = self._runner.loop.call_later(timeout, self._check_timeout)
-            value = execution.call(decoded, self.attempt)
+            if around.registered:
+                work = around.work_of(self.attempt)
+                value = around.call_async(work, execution.call, decoded, self.attempt)
+            else:
+                value = execution.call(decoded, self.attempt)
             self._value = await value if isinstance(value, CoroutineType) else value
         except BaseException as error:  # SystemExit too ends only this call
             self._error = error

@@ -14,12 +14,13 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from ..._core import Future
+from ..._inspect.objects import name_of
 from ..._serialization import typed
 from ..._serialization.names import is_task, unwrap
 from ...errors import StepError, WaitTimeoutError
 from ...options import TaskOptions
 from .. import running
-from ..children import describe_parent
+from ..children import describe_parent, warn_of_limit
 from ..journal.storage import Suspended
 from . import calls, children, frames, outcomes, steps
 from .log import Change, milliseconds
@@ -53,6 +54,13 @@ class Workflow:
         """Return the step whose function runs here."""
         return steps.current(self.run)
 
+    def close_unawaited(self) -> list[str]:
+        """Close the coroutines of calls that nothing has awaited, and return those calls."""
+        found = [x for x in self.awaitables if inspect.getcoroutinestate(x[1]) == "CORO_CREATED"]
+        for _, awaitable in found:
+            awaitable.close()
+        return [place.call.text for place, _ in found]
+
     # --- for the context
 
     def step(
@@ -71,18 +79,34 @@ class Workflow:
         self._require_body("ctx.step")
         is_async = _is_async(fn)
         if is_async and self.loop is None:
-            raise TypeError(f"the step {fn!r} is async, so its workflow must be an `async def` too")
+            text = f"the step {name_of(fn)} is async, so its workflow must be an `async def` too"
+            if self.run.is_replay:  # a handler must not undo a healthy run
+                self.run.differ(text)
+            raise TypeError(text)
         describe = functools.partial(self.run.call_of_function, "step", fn, args, kwargs)
         if name is not None:
-            describe = functools.partial(self.run.call_of_values, "named_step", name)
+            describe = functools.partial(self._describe_named, name)
+        if (fakes := self.run.fakes) is not None:
+            describe = functools.partial(
+                fakes.describe, self.run.branch().coming_key(), fn, describe
+            )
+        warn_of_limit(fn)
         declared = policy_fields(fn._options) if is_task(fn) else {}
         policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
         step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
+        call = step.place.call
+        if is_async and call.is_plain and not call.is_awaited:
+            self.run.differ(f"{call.text} has become async")
+        if step.place.key not in self.run.log.entries and not is_async:
+            step.place.call = call._replace(is_plain=True)
         if not calls.is_immutable(fn, args, kwargs):
             step.may_change_arguments = name is None
             step.check_sources()
         step.place.expected = typed.of_step(step.place.call.name, fn, args)
         return self._take_step(step, is_async=is_async)
+
+    def _describe_named(self, name: str, *, with_state: bool = True) -> calls.Call:
+        return self.run.call_of_values("named_step", name)
 
     def _take_step(self, step: Step, *, is_async: bool) -> Any:
         if self.loop is None:
@@ -107,6 +131,7 @@ class Workflow:
     def wait_for(self, name: str, ms: int | None, expected: typed.Expected) -> Any:
         """Like ``sleep``, for a signal."""
         call = self.run.call_of_values("wait_for", name, timeout=None if ms is None else ms / 1000)
+        expected = expected._replace(builds_plain=self.run.log.has_run_level)
         return self._wait(call, "waiting", lambda: ms, expected)
 
     def now(self) -> float:
@@ -127,7 +152,7 @@ class Workflow:
             place = run.reach_optional(name, run.main.key_for(f"patch {name}"))
             if place.key not in run.log.entries and not run.unreached:
                 run.ask(Change([place.record("elapsed")]))
-            self._patches[name] = place.key in run.log.entries
+            self._patches[name] = place.key in run.log.entries or run.patches.assume(name)
         return self._patches[name]
 
     def is_cancelled(self) -> bool:

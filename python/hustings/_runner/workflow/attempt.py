@@ -4,29 +4,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import json
-from collections.abc import Callable, Coroutine
+import logging
+from collections.abc import Callable
 from types import CoroutineType
 from typing import Any
 
 from ... import _core
+from ..._base import around
 from ..._base.attempt import Attempt
 from ..._serialization import edits
 from ..._serialization.names import WORKFLOW_MARK, reference_of
 from ...errors import ConfigError, HustingsError, StepError
 from .. import answers, coroutine, execution, failures, loading, running
 from ..answers import Answer
+from ..interpreter import log_records
 from ..journal.storage import Suspended
 from .api import Workflow
-from .log import Change, Log
+from .log import Change, Log, StoredLog
 from .loop import Loop
+from .patches import Patches
 from .run import Run
 from .steps import Policy
 
+Arguments = tuple[Any, dict[str, Any]]
 
-def call(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Call the function of the running attempt under the rules that its run began with."""
+
+def call(
+    fn: Callable[..., Any], decode: Callable[[], Arguments], /, *args: Any, **kwargs: Any
+) -> Any:
+    """Call the function of the running attempt under the rules that its run began with.
+    ``decode`` returns the arguments anew."""
     attempt = running.find()
     assert attempt is not None
     log = Log(attempt)
@@ -34,17 +42,19 @@ def call(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     begin = Change(begin=Policy(**{k: x for k, x in declared.items() if k in Policy._fields})[:5])
     if attempt.call is None:
         log.ask(begin)
-        return _call(attempt, log, fn, args, kwargs)
+        return _call(attempt, log, fn, (args, kwargs), decode)
 
     async def call_shared() -> Any:
         await asyncio.shield(log.ask_async(begin))
-        value = _call(attempt, log, fn, args, kwargs)
+        value = _call(attempt, log, fn, (args, kwargs), decode)
         return await value if isinstance(value, CoroutineType) else value
 
     return call_shared()
 
 
-def _call(attempt: Attempt, log: Log, fn: Any, args: Any, kwargs: Any) -> Any:
+def _call(
+    attempt: Attempt, log: Log, fn: Any, arguments: Arguments, decode: Callable[[], Arguments]
+) -> Any:
     if log.standing != "live":
         raise Suspended
     if attempt.unbuilt is not None and not (log.run_id and log.entries):
@@ -52,7 +62,7 @@ def _call(attempt: Attempt, log: Log, fn: Any, args: Any, kwargs: Any) -> Any:
     if not log.run_id:
         if log.entries or attempt.is_replay or (attempt.number > 1 and _has_workflows(log)):
             attempt.began_as_task = True
-            return fn(*args, **kwargs)
+            return fn(*arguments[0], **arguments[1])
         level = _core.FEATURE_LEVELS["Workflows"]
         raise ConfigError(f"workflows need feature level {level}: all nodes must run this release")
     if (
@@ -62,31 +72,85 @@ def _call(attempt: Attempt, log: Log, fn: Any, args: Any, kwargs: Any) -> Any:
     ):
         # Before a deploy it may have been a task, whose first step leaves no entry until it ends.
         attempt.task_key = attempt.first_id or attempt.task_id
-    run = Run(attempt, log, can_pause=_can_be_deployed(attempt, fn, is_sent=log.is_sent))
-    attempt.workflow = workflow = Workflow(run)
-    attempt.journal = _Ending(workflow)
-    if attempt.unbuilt is not None:
-        run.differ(f"its arguments cannot be built: {attempt.unbuilt}")
-    run.await_cleanups()
-    value = fn(*args, **kwargs)
-    if isinstance(value, CoroutineType):
+    return replay(attempt, log, fn, arguments, decode)
+
+
+def replay(
+    attempt: Attempt, log: Log, fn: Any, arguments: Arguments, decode: Callable[[], Arguments]
+) -> Any:
+    """Call the function, and again while its patches may have other answers. Return a coroutine if
+    the event loop of the attempt is running."""
+    log_records.drop_if(_is_repeated)
+    patches, can_pause = Patches(), _can_be_deployed(attempt, fn, is_sent=log.is_sent)
+    unused = [arguments]
+
+    def begin() -> Any:
+        log.rewind()
+        run = Run(attempt, log, patches, can_pause=can_pause)
+        attempt.workflow, attempt.random = Workflow(run), None
+        attempt.journal = _Ending(attempt.workflow)
+        if attempt.unbuilt is not None:
+            run.differ(f"its arguments cannot be built: {attempt.unbuilt}")
+        run.await_cleanups()
+        args, kwargs = unused.pop() if unused else decode()
+        return fn(*args, **kwargs)
+
+    async def run_async(main: Any) -> Any:
+        attempt.journal = _Ending(attempt.workflow)
         package = str(getattr(fn, "__module__", "")).partition(".")[0]
-        if run.is_shared:
-            return _run_async(workflow, value, package)
-        seq = 0 if attempt.thread_slot is None else attempt.thread_slot.seq
-        return coroutine.run(_run_async(workflow, value, package), seq, is_standard=True)
-    return value
+        while True:
+            with _Replay(attempt):
+                own, main = main or begin(), None
+                loop = attempt.workflow.loop = Loop(attempt.workflow.run, package)
+                value = await loop.run(own)
+                attempt.workflow.run.require_end_of_replay("returns")
+                return value
+
+    while True:
+        with _Replay(attempt):
+            if isinstance(value := begin(), CoroutineType):
+                break
+            attempt.workflow.run.require_end_of_replay("returns")
+            return value
+    attempt.journal = None  # until the async hooks have begun, so that their errors are retried
+    if attempt.call is not None or attempt.is_on_outer_loop:
+        return run_async(value)
+    seq = 0 if attempt.thread_slot is None else attempt.thread_slot.seq
+    main = run_async(value)
+    main = main if isinstance(log, StoredLog) else around.of_coroutine(attempt, main)
+    return coroutine.run(main, seq, is_standard=True)
+
+
+class _Replay:
+    """Suppresses the end of a replay that is to be repeated."""
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+
+    def __enter__(self) -> None:
+        return
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
+        workflow: Workflow = self._attempt.workflow
+        if error is not None and workflow.run.unreached:
+            with contextlib.suppress(Suspended):
+                workflow.run.require_end_of_replay(f"raises {error!r:.300}")
+        workflow.run.has_left = error is not None
+        if workflow.run.is_repeated:
+            workflow.close_unawaited()
+        return workflow.run.is_repeated
+
+
+def _is_repeated(record: logging.LogRecord) -> bool:
+    attempt = running.find()
+    workflow = attempt and attempt.workflow
+    return bool(workflow and record.name != "hustings" and workflow.run.is_replaying())
 
 
 def _has_workflows(log: Log) -> bool:
     with contextlib.suppress(HustingsError):  # an inline cluster has no status
         return bool(log.client.status()["feature_level"] >= _core.FEATURE_LEVELS["Workflows"])
     return True
-
-
-async def _run_async(workflow: Workflow, main: Coroutine[Any, Any, Any], package: str) -> Any:
-    workflow.loop = Loop(workflow.run, package)
-    return await workflow.loop.run(main)
 
 
 def _can_be_deployed(attempt: Attempt, fn: Any, *, is_sent: bool) -> bool:
@@ -98,13 +162,7 @@ def _can_be_deployed(attempt: Attempt, fn: Any, *, is_sent: bool) -> bool:
 
 class _Ending:
     def __init__(self, workflow: Workflow) -> None:
-        self._run, self._awaitables = workflow.run, workflow.awaitables
-
-    def _close_unawaited(self) -> list[str]:
-        found = [x for x in self._awaitables if inspect.getcoroutinestate(x[1]) == "CORO_CREATED"]
-        for _, awaitable in found:
-            awaitable.close()
-        return [place.call.text for place, _ in found]
+        self._run, self._close_unawaited = workflow.run, workflow.close_unawaited
 
     def finish(self, error: BaseException | None) -> Answer | None:
         """Return the answer of an attempt whose function has ended, unless that is its value."""
@@ -116,13 +174,13 @@ class _Ending:
             error = StepError(f"the workflow has returned without an `await` of {forgotten[0]}")
         with contextlib.suppress(Suspended):
             run.check()
-            run.require_end_of_replay("returns" if error is None else f"raises {error!r:.300}")
             if run.unread and error is None:
                 run.unread = dict.fromkeys(run.unread, True)
                 run.ask(Change())
             if error is not None:
                 plan = run.failures.plan(error, run.log.entries)
-                plan.has_compensated &= not is_cleanup  # a cleanup cannot begin anew
+                if is_cleanup and plan.has_compensated:  # a cleanup cannot begin anew
+                    plan = Change()
                 run.ask(plan)
         if run.is_stopped and run.error is None:
             return answers.Suspended(next(iter(run.step_errors.values()), ("", "")))

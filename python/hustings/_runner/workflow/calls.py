@@ -53,6 +53,10 @@ class Call(NamedTuple):
     """The step is a plain function that has returned an awaitable."""
     stale: str = ""
     """The class of an iterator that the step got after a replay; see ``sources``."""
+    is_plain: bool = False
+    """The step is known to be no ``async def``."""
+    has_fitted: bool = False
+    """Its result fitted the annotation of its function."""
 
     def encode(self) -> bytes:
         """Return it as the field ``call`` of an entry."""
@@ -108,9 +112,11 @@ def of_function(
     args: tuple[Any, ...],
     kwargs: Mapping[str, Any],
     name: str = "",
+    *,
+    with_state: bool = True,
 ) -> Call:
     """Describe a step, or a child with this name. ``is_stable``: its run has stable digests.
-    Raises ``StepError``."""
+    ``with_state``: ``self`` and the variables of a closure count. Raises ``StepError``."""
     fn = unwrap(fn)
     while isinstance(fn, functools.partial):
         fn, args, kwargs = unwrap(fn.func), (*fn.args, *args), {**fn.keywords, **kwargs}
@@ -122,6 +128,7 @@ def of_function(
         held = variables_of(inner)
     elif not (fn is None or isinstance(fn, type)):
         held["self"] = name_or_object(inner)
+    held = held if with_state else {}
     bound = [*_bind(fn, args, kwargs), *((f"**{k}", x, _NONE) for k, x in held.items())]
     module = "" if name else str(getattr(fn, "__module__", None) or "")
     return _describe(is_stable, kind, name or name_of(fn)[-MAX_NAME:], bound, module)

@@ -29,7 +29,7 @@ from ...errors import (
 )
 from ...options import TaskOptions
 from . import new_fields, outcomes, steps
-from .log import Change, milliseconds
+from .log import Change, StoredLog, milliseconds
 from .loop import Loop
 from .places import Place
 from .run import Run
@@ -45,6 +45,8 @@ def submit(run: Run, place: Place, send: Callable[[], Future[Any]], *, has_id: b
     if entry.state == "child" and run.cancels(place):
         run.ask(Change([place.record("cancelled")]))
     elif entry.state == "child":
+        if isinstance(run.log, StoredLog):
+            return run.log.client.future(place.key)
         try:
             future = _send(send)
             if has_id:  # the client does not submit a task that it has for another workflow

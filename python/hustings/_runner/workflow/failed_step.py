@@ -6,53 +6,24 @@ import asyncio
 import contextvars
 import functools
 import inspect
-import time
 from collections.abc import Callable
 from typing import Any
 
-from ... import _core
 from ..._base.attempt import Attempt
-from ...errors import StepError
 from .. import coroutine
 from ..journal.storage import decode_value
 from .api import Workflow
 from .calls import Call
-from .log import Change, Log
+from .log import Log, StoredLog
 from .loop import Loop
+from .patches import Patches
 from .run import Run
-from .steps import Policy, Step
+from .steps import Step
 
 _COMPARED_LINES = 10
 """The middle of a long traceback may be cut out."""
 End = tuple[Any, BaseException | None]
 """A value, or an exception."""
-
-
-class StoredLog(Log):
-    """A journal that cannot change. Its client reads the results of children."""
-
-    def __init__(
-        self,
-        client: _core.Client,
-        run_id: bytes,
-        is_stable: bool,
-        entries: list[_core.JournalEntry],
-    ) -> None:
-        super().__init__(Attempt("0" * 32))
-        self.client = client
-        self._take(
-            (
-                "live",
-                entries,
-                (run_id, 0, int(time.time() * 1000), Policy()[:5], False, 0, is_stable),
-            )
-        )
-
-    def ask(self, change: Change) -> int:
-        """Refuse all but a question about the time or the standing."""
-        if change.entries or change.awaited or change.suspends:
-            raise StepError("debug: the replay has passed the last recorded call without an error")
-        return 0
 
 
 class _Loop(Loop):
@@ -102,10 +73,24 @@ class _Debugged(Workflow):
         return await self.loop.run(main)
 
 
-def run(attempt: Attempt, log: StoredLog, call: functools.partial[Any], traceback: str) -> End:
+def run(
+    attempt: Attempt,
+    log: StoredLog,
+    make_call: Callable[[], functools.partial[Any]],
+    traceback: str,
+) -> End:
     """Return the end of the failed step; if no step has failed, that of the replay."""
-    workflow = _Debugged(Run(attempt, log, can_pause=False), _find_step(log, traceback))
-    attempt.workflow = workflow
+    patches, key = Patches(), _find_step(log, traceback)
+    while True:
+        log.rewind()
+        workflow = _Debugged(Run(attempt, log, patches, can_pause=False), key)
+        end = _replay(attempt, workflow, make_call())
+        if not workflow.run.is_repeated:
+            return end
+
+
+def _replay(attempt: Attempt, workflow: _Debugged, call: functools.partial[Any]) -> End:
+    attempt.workflow, attempt.random = workflow, None
     try:
         value = call()
         if inspect.iscoroutine(value):

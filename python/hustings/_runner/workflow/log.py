@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 from ..._base.attempt import Attempt
 from ..._base.durations import MAX_S
 from ..._client.room import RoomInTask
-from ..._core import JournalEntry
-from ...errors import QueueFullError
+from ..._core import Client, JournalEntry, StoredTask
+from ...errors import QueueFullError, StepError
 from .. import preemption
 from ..journal.storage import find_client
 
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 _MAX_REQUESTS = 32
 """Requests that the workflows of a shared runner make at once."""
+_ABANDONED = 2
+"""As in ``core/state/journal/workflow.rs``."""
 OPEN = ("running", "sleeping", "waiting", "child")
 """The states of a call that has not ended."""
 
@@ -56,6 +58,7 @@ class Change:
     difference: str = ""
     repeated: bytes = b""
     has_compensated: bool = False
+    handler_calls: bytes = b""
     begin: _Retries | None = None
     joined: bytes = b""
     unread: bytes = b""
@@ -66,12 +69,16 @@ class Change:
 class Log:
     """Only its attempt changes the entries of a workflow, so this copy stays complete."""
 
-    def __init__(self, attempt: Attempt) -> None:
-        self.client = find_client()
+    def __init__(self, attempt: Attempt, client: Client | None = None) -> None:
+        self.client = client or find_client()
         self._attempt = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
         self.entries: dict[bytes, JournalEntry] = {}
         self.ended: deque[JournalEntry] = deque()
         """The ends that coroutines have not seen, in their order."""
+        self.abandoned: set[bytes] = set()
+        """The calls of handlers that a forced resume has passed over."""
+        self.has_news = False
+        """An entry has changed since the replay began."""
         self.standing = "live"
         """Or ``replaced``; or ``cleans_up`` if it is cancelled, and its steps may finish."""
         self.progress: tuple[float, float, str] | None = None
@@ -120,12 +127,22 @@ class Log:
         self.asked_at = time.monotonic()
         if status is not None:
             self.run_id, self._seen, self.answered_ms, self.retries = status[:4]
-            self.is_sent, self.grace_ms, self.has_stable_digests = status[4:]
+            self.is_sent, self.grace_ms, self.has_stable_digests = status[4:7]
+            self.has_run_level = status[7] > 0
+        self.has_news |= bool(news)
         for entry in sorted(news, key=lambda entry: entry.order):
+            if entry.position == _ABANDONED:
+                self.abandoned.add(entry.key)
+                continue
             self.entries[entry.key] = entry
             if entry.state not in OPEN:
                 self.ended.append(entry)
         return len(news)
+
+    def rewind(self) -> None:
+        """Begin a replay."""
+        self.has_news = False
+        self.ended = deque(x for x in self.entries.values() if x.state not in OPEN)
 
     def state(self, key: bytes) -> str | None:
         """Return the state of a call; ``None`` if it is not recorded."""
@@ -139,3 +156,23 @@ class Log:
     def now(self) -> float:
         """Return the time of the cluster, in seconds since 1970."""
         return self.answered_ms / 1000 + time.monotonic() - self.asked_at
+
+
+class EndOfJournal(StepError):
+    """The replay of a stored journal has got as far as its run."""
+
+
+class StoredLog(Log):
+    """A journal that cannot change. ``children.future`` returns the future of a child."""
+
+    def __init__(self, children: Any, stored: StoredTask) -> None:
+        super().__init__(Attempt("0" * 32), children)
+        run_id, is_stable, entries, level = stored.journal()
+        status = run_id, 0, int(time.time() * 1000), (), False, 0, is_stable, level
+        self._take(("live", entries, status))
+
+    def ask(self, change: Change) -> int:
+        """Refuse all but a question about the time or the standing."""
+        if change.entries or change.awaited or change.suspends or change.joined:
+            raise EndOfJournal("the replay has passed the last recorded call without an error")
+        return 0

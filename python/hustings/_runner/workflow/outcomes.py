@@ -39,7 +39,7 @@ def encode_error(error: BaseException) -> tuple[str, bytes]:
     return "safe", _core.safe_dumps(fields, "an exception", 64 * plain_errors.MAX_BYTES)
 
 
-def decode_error(fields: list[Any]) -> BaseException:
+def decode_error(fields: list[Any], *, has_enums: bool) -> BaseException:
     """Return the exception for the decoded result of ``encode_error``.
 
     Raises ``LookupError`` if its class is gone, since a handler may know it by another name.
@@ -51,6 +51,8 @@ def decode_error(fields: list[Any]) -> BaseException:
             error = load(pickled)
     if error is None and had_name and _is_gone(type_name):
         raise LookupError(type_name)
+    if error is None and has_enums:
+        described = plain_errors.with_enums(described)
     error = plain_errors.rebuild(described) if error is None else error
     if not isinstance(error, Exception):
         error = RemoteTaskError(type_name, message, traceback)

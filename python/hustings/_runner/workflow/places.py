@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -32,10 +33,16 @@ class Branch:
         self._calls = 0
         self._counts: Counter[str] = Counter()
 
-    def next_key(self) -> bytes:
+    def next_key(self, abandoned: Container[bytes]) -> bytes:
         """Return the key of its next call, which is also the id of a child."""
-        self._calls += 1
-        return self.key_for(f"call {self._calls}")
+        while True:
+            key, self._calls = self.coming_key(), self._calls + 1
+            if key not in abandoned:
+                return key
+
+    def coming_key(self) -> bytes:
+        """Return that key without counting a call, for a run without abandoned calls."""
+        return self.key_for(f"call {self._calls + 1}")
 
     def next_optional_key(self, kind: str) -> bytes:
         """Return a key that shifts no later call."""

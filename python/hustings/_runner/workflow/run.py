@@ -22,9 +22,12 @@ from ..._serialization import typed
 from ...errors import StepError, TooManyParentsError
 from .. import alarm, execution
 from ..journal.storage import Suspended
+from ..leftovers import scope
 from . import calls, frames, new_fields, outcomes
 from .calls import Call
-from .log import Change, Log
+from .fakes import Fakes
+from .log import OPEN, Change, EndOfJournal, Log
+from .patches import Patches
 from .places import Branch, Place
 from .resuming import Failures
 from .sources import StaleSources
@@ -51,9 +54,11 @@ _REMEDY = (
 class Run:
     """The state that all calls of an attempt share."""
 
-    def __init__(self, attempt: Attempt, log: Log, *, can_pause: bool) -> None:
+    def __init__(self, attempt: Attempt, log: Log, patches: Patches, *, can_pause: bool) -> None:
         self.attempt, self.log, self._can_pause = attempt, log, can_pause
         self.is_inline = hasattr(attempt.thread_slot, "client")
+        self.fakes: Fakes | None = getattr(attempt.thread_slot, "fakes", None)
+        self.patches = patches
         self.is_shared = attempt.call is not None
         self.call_of_function = functools.partial(calls.of_function, log.has_stable_digests)
         self.call_of_values = functools.partial(calls.of_values, log.has_stable_digests)
@@ -61,7 +66,15 @@ class Run:
         self.main = Branch(log.run_id)
         self.unreached = {key: x for key, x in log.entries.items() if not x.position}
         self.unreached_optional = log.entries.keys() - self.unreached.keys()
-        self.failures = Failures()
+        self.is_replay = bool(log.entries)
+        self._has_waited = any(x.state in OPEN for x in log.entries.values())
+        self._scope = scope.current.get()
+        self.difference = ""
+        self.is_repeated = False
+        """It was stopped for another replay, whose patches have other answers."""
+        self.has_left = False
+        """An exception has ended its function, so only hooks still run."""
+        self.failures = Failures(self.main)
         self.stale_sources = StaleSources()
         self.is_stopped = False
         self.error: BaseException | None = None
@@ -77,6 +90,19 @@ class Run:
         self.thread = threading.get_ident()
         self._lock = threading.RLock()
         self._has_raised_cancel = False
+
+    def is_replaying(self) -> bool:
+        """Return True if the calling code is that of the workflow itself, and an earlier or a later
+        attempt also runs it."""
+        if (
+            self.has_left
+            or scope.current.get() is not self._scope
+            or threading.get_ident() != self.thread
+        ):
+            return False
+        if self.is_stopped:
+            return self.error is None or isinstance(self.error, EndOfJournal)
+        return not self.log.has_news and (self._has_waited or bool(self.unreached))
 
     # --- calls
 
@@ -99,7 +125,9 @@ class Run:
     def reach(self, call: Call) -> Place:
         """Return the place of the next call. Stop if the journal has another call there."""
         branch = self.branch()
-        place = Place(branch.next_key(), call, branch, handled=self.handled(branch))
+        place = Place(
+            branch.next_key(self.log.abandoned), call, branch, handled=self.handled(branch)
+        )
         if (entry := self.unreached.pop(place.key, None)) is not None:
             place.call = Call.decode(entry.call)
             if difference := call.difference(place.call):
@@ -126,6 +154,7 @@ class Run:
     def require_end_of_replay(self, doing: str) -> None:
         """Stop unless all recorded calls were reached."""
         for entry in self.unreached.values():
+            self.check()
             self.differ(f"the journal has {Call.decode(entry.call).text}, and the code {doing}")
 
     def open(self, place: Place, record: Record) -> list[Record]:
@@ -137,23 +166,30 @@ class Run:
 
     def value_of(self, place: Place) -> Any:
         """Return the stored value of a call. Stop if this code cannot read it."""
+        if self.fakes is not None and place.key in self.fakes.results:
+            return self.fakes.results[place.key]
         entry = self.log.entries[place.key]
         try:
             value = execution.decode_value(entry.codec, entry.body(), place.expected)
             if entry.codec == "pickle":
                 new_fields.fill(value)
-            return value
         except Exception as error:
             self.check()
             # A sender's mistake must not stop the workflow for ever.
             if entry.state == "signalled" and typed.is_misfit(error):
                 raise
             self.differ(f"the stored value of {place.call.text} cannot be read: {error!r:.300}")
+        if place.call.has_fitted and not typed.fits(value, place.expected):
+            self.differ(
+                f"{place.call.text} has returned a {type(value).__name__} that no longer fits the "
+                f"annotation {typed.show_hint(place.expected)}"
+            )
+        return value
 
     def error_of(self, place: Place) -> BaseException:
         """Like ``value_of``, for an exception."""
         try:
-            return outcomes.decode_error(self.value_of(place))
+            return outcomes.decode_error(self.value_of(place), has_enums=self.log.has_run_level)
         except LookupError as missing:
             self.differ(f"{place.call.text} has raised {missing}, which this code lacks")
 
@@ -305,6 +341,14 @@ class Run:
 
     def differ(self, difference: str) -> NoReturn:
         """Pause or fail, because the replay is not what the journal has."""
+        if self.is_stopped:
+            raise Suspended
+        if not self.log.has_news:
+            self.is_repeated = self.patches.try_others(difference, len(self.unreached))
+            if self.is_repeated:
+                self.stop()
+            difference = self.patches.difference()
+        self.difference = difference
         if self._can_pause:
             self.ask(Change(difference=f"{difference}. {_REMEDY}"))
             self.stop()

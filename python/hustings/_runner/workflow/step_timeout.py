@@ -21,7 +21,7 @@ _ABORT_AFTER_S = 5.0
 def call_within(
     seconds: float,
     fn: Callable[[], Any],
-    error: TaskTimeoutError,
+    error: BaseException,
     give_up: Callable[[], None] | None,
 ) -> Any:
     """Call ``fn``, which gets ``error`` after so many seconds. In a runner, ``give_up`` is called
@@ -52,7 +52,7 @@ def call_within(
             if not by_signal:
                 fire()
                 ctypes.pythonapi.PyThreadState_SetAsyncExc(
-                    ctypes.c_ulong(thread), ctypes.py_object(TaskTimeoutError)
+                    ctypes.c_ulong(thread), ctypes.py_object(type(error))
                 )
         if give_up is not None and not until_end.acquire(timeout=KILL_AFTER_S):
             with lock:

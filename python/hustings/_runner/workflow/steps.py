@@ -20,9 +20,11 @@ from contextvars import ContextVar
 from types import CoroutineType, TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ..._base import around
 from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.objects import is_mock
 from ..._serialization import typed
-from ..._serialization.names import class_names
+from ..._serialization.names import classes_for_retries
 from ...errors import Retry, StepError, TaskTimeoutError
 from .. import execution, marks
 from ..children import as_task_id
@@ -58,7 +60,7 @@ class Policy(NamedTuple):
 
     def delay_ms(self, error: BaseException, failures: int) -> int | None:
         """Return the time until the next attempt, as for tasks; ``None`` if there is none."""
-        classes = set(class_names(type(error)))
+        classes = set(classes_for_retries(error))
         is_listed = not self.retry_on or not classes.isdisjoint(self.retry_on)
         is_wanted = is_listed and classes.isdisjoint(self.no_retry_on)
         if failures > self.retries or not (is_wanted or isinstance(error, Retry)):
@@ -123,7 +125,10 @@ class Step:
         """Note if this step is about to run with an iterator that a replayed step has had."""
         run, place = self.run, self.place
         if run.log.state(place.key) in FINAL:
-            run.stale_sources.add(self._fn)
+            fn: Any = self._fn
+            if run.fakes is not None and run.fakes.is_same(place.key, fn):
+                fn = functools.partial(tuple, *fn.args, **fn.keywords)  # only its arguments are new
+            run.stale_sources.add(fn)
         elif kind := run.stale_sources.find(self._fn):
             place.call = place.call._replace(stale=kind)
 
@@ -186,11 +191,12 @@ class Step:
         token = _current.set(self)
         outer = scope.current.set(self.scope)
         self.run.steps.add(self)
+        fn = self._in_hooks(around.call, self._fn)
         try:
             if self.timeout_s is None:
-                return self._fn(), None
+                return fn(), None
             give_up = self._give_up if self.run.attempt.thread_slot is None else None
-            return call_within(self.timeout_s, self._fn, self._timeout_error(), give_up), None
+            return call_within(self.timeout_s, fn, self._timeout_error(), give_up), None
         except BaseException as error:
             return None, error
         finally:
@@ -198,12 +204,18 @@ class Step:
             _current.reset(token)
             scope.current.reset(outer)
 
+    def _in_hooks(self, call: Callable[..., Any], fn: Callable[[], Any]) -> Callable[[], Any]:
+        if not (around.registered and self.place.call.kind.endswith("step")):
+            return fn
+        return functools.partial(call, around.work_of(self.run.attempt, self.place.call.name), fn)
+
     def call_unrecorded(self) -> Any:
         """Call its function, for a debugger. All that follows in this context belongs to it."""
         if self.run.log.state(self.place.key) == "raised":  # its children get their last ids
             self.place.call = self.place.call._replace(
                 failures=max(self.place.call.failures - 1, 0)
             )
+        scope.current.set(self.scope)
         _current.set(self)
         self.run.steps.add(self)
         return self._fn()
@@ -264,9 +276,7 @@ class Step:
             timer = task.get_loop().call_later(self.timeout_s, task.cancel)
         ended: tuple[Any, BaseException | None]
         try:
-            value, self._awaitable = self._awaitable, None
-            value = self._fn() if value is None else value
-            ended = await value if inspect.isawaitable(value) else value, None
+            ended = await self._in_hooks(around.call_async, self._await_function)(), None
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -284,6 +294,11 @@ class Step:
             with contextlib.suppress(Suspended):
                 change = Change([self._record(*ended)])
                 await self.run.in_turn(self.run.ask_async(change, ends_step=True))
+
+    async def _await_function(self) -> Any:
+        value, self._awaitable = self._awaitable, None
+        value = self._fn() if value is None else value
+        return await value if inspect.isawaitable(value) else value
 
     def _timeout_error(self) -> TaskTimeoutError:
         seconds = self.timeout_s or self.run.attempt.timeout_s
@@ -317,16 +332,29 @@ class Step:
                 )
             if self._counts:
                 execution.finish_children(attempt)
-            stored, self._value = outcomes.encode_value(
-                attempt.codec, value, place.call.name, place.expected
-            )
+            stored, self._value = self._encode(value)
         except Exception as error:  # its work is done, so no retry helps
             return place.record("raised", outcomes.encode_error(error))
         if self.may_change_arguments:
             with contextlib.suppress(StepError):
                 changed = self._describe().other_arguments(self._call)
                 place.call = place.call._replace(changed=", ".join(changed))
+        if place.expected is not None:
+            place.call = place.call._replace(has_fitted=typed.fits(self._value, place.expected))
         return place.record("returned", stored)
+
+    def _encode(self, value: Any) -> tuple[tuple[str, bytes], Any]:
+        place, fakes = self.place, self.run.fakes
+        try:
+            return outcomes.encode_value(
+                self.run.attempt.codec, value, place.call.name, place.expected
+            )
+        except Exception:
+            # A mock has no annotation, and returns another mock by default.
+            if fakes is None or not (is_mock(value) or is_mock(getattr(self._fn, "func", None))):
+                raise
+        fakes.results[place.key] = value
+        return outcomes.encode_value("safe", None, "")[0], value
 
     def _failed(self, error: BaseException) -> Record:
         place = self.place

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from ... import _core
 from ..._base.attempt import Attempt
 from ...errors import HustingsError, NotSerializableError
-from .sent import PRIVATE, RESULT, Sent, is_misfit, misfit
+from .sent import JSON, PRIVATE, RESULT, Sent, is_misfit, misfit
 
 __all__ = ["is_misfit"]
 
@@ -32,6 +32,8 @@ class Expected(NamedTuple):
     what: str
     hint: Callable[[], Any]
     remedy: str
+    builds_plain: bool = False
+    """Plain data is converted too, as JSON."""
 
 
 def declare(name: str, fn: Callable[..., Any]) -> None:
@@ -51,14 +53,12 @@ def of_step(name: str, fn: Any, args: Sequence[Any]) -> Expected:
 
 def of_signal(name: str, kind: Any) -> Expected:
     """Return what is known of the value of a signal."""
-    return Expected(f"the value of signal {name!r}", lambda: kind, "give wait_for a type=")
+    return Expected(f"the value of signal {name!r}", lambda: kind, "give wait_for a type=", True)
 
 
 def _of_result(what: str, fn: Any) -> Expected:
     def hint() -> Any:
-        from .hints import returned_by
-
-        return returned_by(fn)
+        return _fitting().hints.returned_by(fn)
 
     return Expected(what, hint, "annotate what the function returns")
 
@@ -66,10 +66,10 @@ def _of_result(what: str, fn: Any) -> Expected:
 # --- sending
 
 
-def _describe(value: Any, is_field: bool) -> Any:
+def _describe(value: Any) -> Any:
     from .describing import describe
 
-    return describe(value, is_field)
+    return describe(value)
 
 
 def dumps(value: Any, what: str, limit: int, expected: Expected | None = None) -> bytes:
@@ -156,7 +156,43 @@ def loads(body: Any) -> tuple[Any, bool]:
 def loads_as(body: Any, expected: Expected) -> Any:
     """Decode a value, and build it."""
     value, is_typed = loads(body)
-    return _build(value, expected) if is_typed else value
+    return _build(value, expected) if is_typed else from_plain(value, expected)
+
+
+def from_plain(value: Any, expected: Expected | None) -> Any:
+    """Convert the JSON of a signal, if its ``type`` has a class that JSON lacks."""
+    if expected is None or not expected.builds_plain or expected.hint() is None:
+        return value
+    from .building import from_json
+    from .fitting import is_json
+
+    if type(value) not in (dict, list, str, int, float) or is_json(expected.hint()):
+        return value
+    return value if fits(value, expected) else from_json(value, expected.hint(), expected.what)
+
+
+def as_json(value: Any) -> Any:
+    """Return an argument that its receiver converts by the annotation of its parameter."""
+    return Sent([JSON, "JSON value"], {"value": value})
+
+
+def fits(value: Any, expected: Expected | None) -> bool:
+    """Return False if the annotation rules the value out."""
+    return expected is None or _fitting().fits(value, expected.hint())
+
+
+@functools.cache
+def _fitting() -> Any:
+    """An import statement would take longer than the check of each step."""
+    from . import fitting
+
+    return fitting
+
+
+def show_hint(expected: Expected | None) -> str:
+    """Return an annotation for people."""
+    hint = None if expected is None else expected.hint()
+    return hint.__name__ if isinstance(hint, type) and not hasattr(hint, "__args__") else str(hint)
 
 
 def loads_result(body: Any) -> Any:

@@ -11,7 +11,9 @@ from typing import Any, get_args, get_origin
 
 from ...errors import NotSerializableError, TaskTimeoutError
 from . import hints, records
-from .sent import ENUM, OTHER, PRIVATE, Sent, misfit, name_of
+from .describing import is_url
+from .fitting import fits
+from .sent import ENUM, JSON, NAMED_TUPLE, OTHER, PRIVATE, Sent, misfit, name_of
 from .validation import Validator
 
 _NESTED = frozenset({Sent, list, tuple, dict, set, frozenset})
@@ -34,6 +36,8 @@ class Builder:
         kind = type(value)
         if kind not in _NESTED:
             return value
+        if kind is Sent and value.kind == JSON:
+            return from_json(value.fields.get("value"), next(iter(annotations), Any), path)
         options = list(hints.alternatives(annotations))
         if kind is Sent:
             return self._build_sent(value, options, path)
@@ -52,6 +56,8 @@ class Builder:
         )
 
     def _build_sent(self, sent: Sent, options: list[Any], path: str) -> Any:
+        if (plain := _plain_form(sent, options)) is not None:
+            return self.build(plain, options, path)
         for option in options:
             if isinstance(option, hints.Unknown):
                 raise misfit(f"{path} is a {sent.name}, and {option.problem}")
@@ -79,10 +85,37 @@ class Builder:
     def _build_other(self, sent: Sent, options: list[Any], path: str) -> Any:
         data = self.build(sent.fields.get("value"), options, path)
         options = sorted(options, key=lambda x: name_of(_class_of(x)) not in sent.name)
+        if is_url(_class_of(options[0])):
+            return options[0](data)
         made = _validator_of(options[0]).validate(data, path)
         if type(made) is type(data) and type(data) is not dict:
             raise _other_class(sent, options, path)
         return deque(made, sent.fields["maxlen"]) if "maxlen" in sent.fields else made
+
+
+def from_json(value: Any, hint: Any, path: str) -> Any:
+    """Return plain data as pydantic converts it for an annotation."""
+    if isinstance(hint, hints.Unknown):
+        raise misfit(f"{path}: {hint.problem}")
+    if fits(value, hint) and type(value) not in _NESTED:
+        return value
+    made = Validator(hint).validate_json(value, path)
+    if made is value and not fits(value, hint):
+        raise misfit(f"{path} cannot be built as {hint}, which pydantic does not understand")
+    return made
+
+
+def _plain_form(sent: Sent, options: list[Any]) -> Any:
+    """Return the value as ``json.dumps`` sees it, unless an annotation names a class of its
+    kind."""
+    classes, value = [_class_of(x) for x in options], sent.fields.get("value")
+    if sent.kind == ENUM and sent.bases:
+        return None if any(issubclass(x, enum.Enum) for x in classes) else value
+    if sent.kind == NAMED_TUPLE and not any(map(records.layout_of, classes)):
+        return tuple(x for name, x in sent.fields.items() if name != PRIVATE)
+    if sent.kind == OTHER and type(value) is dict:
+        return None if any(x.__module__ == "collections" for x in classes) else value
+    return None
 
 
 def _shown(key: Any) -> str:

@@ -17,6 +17,7 @@ from ..names import unwrap
 
 _MAX_FUNCTIONS = 1024
 _MAX_DEPTH = 32
+_MAX_NESTING = 4
 _WRAPPERS = ("Annotated", "Required", "NotRequired", "ReadOnly", "Final")
 
 
@@ -124,27 +125,47 @@ def parameter_at(fn: Any, at: int | str) -> str:
     return ""
 
 
-def alternatives(hints: Iterable[Any], depth: int = 0) -> Iterator[Any]:
+def enums_of(cls: Any) -> dict[str, Any]:
+    """Return the enums in the annotations of a class and of its constructors, by name."""
+    ahead, found = [], dict[str, Any]()
+    for base in cls.__mro__:
+        ahead += [of_field(base, name) for name in _annotations(base)]
+        if isinstance(init := vars(base).get("__init__"), types.FunctionType):
+            ahead += [of_parameter(init, name) for name in _annotations(init)]
+    for _ in range(_MAX_NESTING):
+        options = list(alternatives(ahead))
+        found |= {x.__name__: x for x in options if isinstance(x, enum.EnumMeta)}
+        ahead = [inner for x in options for inner in get_args(x)]
+    return found
+
+
+def alternatives(hints: Iterable[Any]) -> Iterator[Any]:
     """Yield the classes and generic types that the annotations allow."""
+    for hint in members(hints):
+        if get_origin(hint) is typing.Literal:
+            yield from dict.fromkeys(type(x) for x in get_args(hint) if isinstance(x, enum.Enum))
+        elif not any(hint is x for x in (Any, object, None, type(None))):
+            yield hint
+
+
+def members(hints: Iterable[Any], depth: int = 0) -> Iterator[Any]:
+    """Yield the members of unions, without aliases and wrappers."""
     for hint in hints if depth < _MAX_DEPTH else ():
         origin, arguments = get_origin(hint), get_args(hint)
         if origin in (typing.Union, types.UnionType):
             inner: Iterable[Any] = arguments
         elif getattr(origin, "__name__", "") in _WRAPPERS:
             inner = arguments[:1]
-        elif origin is typing.Literal:
-            inner = dict.fromkeys(type(x) for x in arguments if isinstance(x, enum.Enum))
         elif isinstance(hint, typing.TypeVar):
-            inner = [*hint.__constraints__, hint.__bound__]
+            inner = [*hint.__constraints__, hint.__bound__ or Any]
         elif type(origin or hint).__name__ == "TypeAliasType":
             inner = [substitute(hint.__value__, bindings(hint))]
         elif isinstance(hint, typing.NewType):
             inner = [hint.__supertype__]
         else:
-            if not any(hint is x for x in (Any, object, None, type(None))):
-                yield hint
+            yield hint
             continue
-        yield from alternatives(inner, depth + 1)
+        yield from members(inner, depth + 1)
 
 
 def bindings(hint: Any) -> dict[Any, Any]:

@@ -12,7 +12,7 @@ import functools
 import re
 import sys
 import zlib
-from typing import Annotated, Any
+from typing import Annotated, Any, get_args
 
 from ... import _core
 from ..._inspect.signatures import signature_of
@@ -23,6 +23,7 @@ from .validation import Validator
 
 _MAX_CLASSES = 4096
 _MAX_PLAIN_BYTES = 1 << 30
+_MAX_DEPTH = 8
 _UNSTABLE = re.compile(r"(\w+\.|<locals>\.)+| at 0x\w+")
 
 
@@ -199,6 +200,7 @@ class _Model(Layout):
         rules = sorted(name for kind in kinds for name in getattr(decorators, kind))
         # What a validator returns need not fit the annotation, which describes its input.
         self._unchecked = {k for k, x in infos.items() if "alidator" in repr(x.metadata)}
+        self._unchecked.update(k for k, x in infos.items() if _converts([x.annotation]))
         self._unchecked.update(*(x.info.fields for x in decorators.field_validators.values()))
         self._rules = _digest(
             [rules, [repr(x.metadata) for x in infos.values() if "alidator" in repr(x.metadata)]]
@@ -231,9 +233,19 @@ class _Model(Layout):
         return not _is_default(value, default)
 
     def _construct(self, fields: dict[str, Any], path: str) -> Any:
-        _require([k for k, x in self.cls.model_fields.items() if x.is_required()], fields, path)
-        self._check(fields, path)
-        return self.cls.model_construct(**{k: _copy(x) for k, x in fields.items()})
+        construct = sys.modules["pydantic.main"].BaseModel.model_construct.__func__
+        # API clients such as OpenAI's override it, and take the answers of servers unchecked.
+        if getattr(self.cls.model_construct, "__func__", None) is construct:
+            _require([k for k, x in self.cls.model_fields.items() if x.is_required()], fields, path)
+            self._check(fields, path)
+        # The method itself has a parameter `cls`.
+        made = construct(self.cls, **{k: _copy(x) for k, x in fields.items() if k != "cls"})
+        if "cls" in fields:
+            is_field = "cls" in self.cls.model_fields
+            (vars(made) if is_field else made.__pydantic_extra__)["cls"] = fields["cls"]
+            own = {k: vars(made)[k] for k in self.cls.model_fields}  # in their declared order
+            object.__setattr__(made, "__dict__", own | vars(made))
+        return made
 
     def _validate(self, fields: dict[str, Any], path: str) -> Any:
         given = {k: x for k, x in fields.items() if not _is_default(x, self._defaults.get(k, self))}
@@ -281,6 +293,22 @@ def _has_same_types(validated: Any, sent: Any) -> bool:
     return type(sent) not in (list, tuple, set, frozenset) or all(
         map(_has_same_types, validated, sent)
     )
+
+
+def _converts(annotations: Any, depth: int = 0) -> bool:
+    """Return True if a part of these annotations may not take its own output."""
+    for hint in annotations if depth < _MAX_DEPTH else ():
+        marks = getattr(hint, "__metadata__", ())
+        if getattr(hint, "__name__", "") == "Json" or any(
+            hasattr(x, "__get_pydantic_core_schema__") for x in marks
+        ):
+            return True
+        if _converts(
+            [*get_args(hint), getattr(hint, "__value__", None)] if hint is not None else (),
+            depth + 1,
+        ):
+            return True
+    return False
 
 
 def _constrained(info: Any) -> Any:

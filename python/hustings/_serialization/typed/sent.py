@@ -6,9 +6,9 @@ from typing import Any
 
 from ...errors import NotSerializableError
 
-DATACLASS, MODEL, NAMED_TUPLE, ENUM, ZONED, OTHER, RESULT, PLAIN = range(8)
-"""``OTHER`` is a field that pydantic converts, such as a URL. ``RESULT`` names a task.
-``PLAIN`` is a value of a subclass that a database driver uses in the place of a plain one."""
+DATACLASS, MODEL, NAMED_TUPLE, ENUM, ZONED, OTHER, RESULT, PLAIN, JSON = range(9)
+"""``OTHER`` is a value that pydantic converts, such as a URL. ``RESULT`` names a task. ``PLAIN`` is
+a value of a subclass, in its plain form. ``JSON`` is data that its annotation converts."""
 PRIVATE = "\0private"
 """The field that has those attributes of a record that are no fields."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 from typing import Any
 
 from .sent import misfit
@@ -45,6 +46,7 @@ class Validator:
             adapter = pydantic.TypeAdapter(tuple[hint], config={"arbitrary_types_allowed": True})
             self.imports = _imports(adapter.core_schema, set())
             self._validate = adapter.validator.validate_python
+            self._validate_json = adapter.validator.validate_json
         except Exception:
             self.imports = False
 
@@ -59,14 +61,29 @@ class Validator:
             errors = error.errors(include_input=False)
         if not isinstance(value, dict) and all(x["type"].endswith("_future") for x in errors):
             return value  # the time has passed while its task waited
-        first = errors[0]
-        steps = "".join(f"[{x}]" if type(x) is int else f".{x}" for x in first["loc"][1:])
-        raise misfit(f"{path}{steps} does not fit its annotation: {first['msg']}")
+        raise _refusal(errors[0], path)
+
+    def validate_json(self, value: Any, path: str) -> Any:
+        """Like ``validate``, by the rules for JSON, in which fields may have their aliases."""
+        self.refuse_imports(path)
+        try:
+            text = json.dumps([value])
+        except (TypeError, ValueError):
+            return self.validate(value, path)
+        try:
+            return value if self._validate is None else self._validate_json(text, by_name=True)[0]
+        except _pydantic().ValidationError as error:
+            raise _refusal(error.errors(include_input=False)[0], path) from None
 
     def refuse_imports(self, path: str) -> None:
         """Raise if the data could name something to import."""
         if self.imports:
             raise misfit(f"{path} has an ImportString, which would let data choose what to import")
+
+
+def _refusal(error: Any, path: str) -> Exception:
+    steps = "".join(f"[{x}]" if type(x) is int else f".{x}" for x in error["loc"][1:])
+    return misfit(f"{path}{steps} does not fit its annotation: {error['msg']}")
 
 
 def _imports(schema: Any, seen: set[int]) -> bool:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import math
 from argparse import ArgumentParser, Namespace
-from typing import Any
 
 from ..._client.insight import stack
-from ..._client.insight.arguments import show_value
-from ..._client.insight.description import MAX_TEXT, describe
+from ..._client.insight.description import describe
 from ...cluster import Cluster
 from ..arguments import FAILED, OK, Run, add_flag, add_time, duration, whole
+from ..json_values import as_data
 from .connection import about_one_task
 
 
@@ -28,24 +26,8 @@ def _show(cluster: Cluster, task: str, arguments: Namespace) -> int:
     found = describe(
         cluster._client, task, arguments.timeout, arguments.steps, arguments.allow_pickle
     )
-    print(json.dumps(_as_data(vars(found))) if arguments.json else found)
+    print(json.dumps(as_data(vars(found))) if arguments.json else found)
     return OK
-
-
-def _as_data(value: Any, around: tuple[int, ...] = ()) -> Any:
-    """Replace what JSON lacks by its text. An unpickled value may contain itself."""
-    if (
-        value is None
-        or isinstance(value, (str, int))
-        or (isinstance(value, float) and math.isfinite(value))
-    ):
-        return value
-    inside = (*around, id(value))
-    if isinstance(value, dict) and id(value) not in around:
-        return {str(name): _as_data(item, inside) for name, item in value.items()}
-    if isinstance(value, (list, tuple, set)) and id(value) not in around:
-        return [_as_data(item, inside) for item in value]
-    return show_value(value, MAX_TEXT)
 
 
 def define_stack(parser: ArgumentParser) -> Run:

@@ -34,7 +34,7 @@ def define_up(p: ArgumentParser) -> Run:
         "import it first, here and in runners, and register the tasks it leads to",
     )
     add_flag(p, "--allow-pickle", "accept pickled functions and arguments")
-    add_threads(p)
+    add_running(p)
     p.add_argument(
         "--data-dir", metavar="DIR", help="keep log and state below it (default: in memory only)"
     )
@@ -69,6 +69,7 @@ def _up(arguments: Namespace) -> int:
         tasks=arguments.tasks,
         allow_pickle=arguments.allow_pickle,
         allow_threads=arguments.allow_threads,
+        reload=arguments.reload,
         first_port=arguments.port,
         profile=arguments.profile,
         timeout=arguments.timeout,
@@ -151,7 +152,7 @@ def define_node(p: ArgumentParser) -> Run:
     add_list(p, "--label", "NAME=VALUE", "what tasks may ask for by labels=")
     add_list(p, "--resource", "NAME=AMOUNT", "what tasks may ask for by resources=, besides slots")
     add_flag(p, "--allow-pickle", "accept pickled functions and arguments")
-    add_threads(p)
+    add_running(p)
     add_flag(p, "--allow-faults", "take fault calls: cut links, wrong clocks")
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
     p.add_argument("--config", metavar="FILE", help="knobs as TOML")
@@ -197,8 +198,9 @@ def add_launchers(parser: ArgumentParser) -> None:
     add_time(slurm, "--idle-timeout", "until a spare node ends (default 5m)")
 
 
-def add_threads(parser: ArgumentParser) -> None:
-    """Whether tasks may run inside a node."""
+def add_running(parser: ArgumentParser) -> None:
+    """Whether tasks may run inside a node, and whether it follows edits of their code."""
+    add_flag(parser, "--reload", "for development: take the new code after each edit")
     add_flag(
         parser,
         "--allow-threads",

@@ -13,11 +13,12 @@ from typing import Any
 
 from ... import _core
 from ..._base.durations import as_seconds
-from ..._client import selection
+from ..._client import retries, selection
 from ..._client.insight.arguments import show_call
 from ..._client.insight.description import MAX_TEXT
 from ..._client.schedules import find_schedule
 from ..._client.selection import MAX_LISTED
+from ..._serialization.typed import as_json
 from ...cluster import Cluster
 from ...errors import ConfigError, TaskNotFoundError
 from ...future import wait
@@ -71,6 +72,7 @@ def define_submit(p: ArgumentParser) -> Run:
         read=duration,
     )
     add_flag(p, "--idempotent", "it may run twice at once: stragglers get a copy elsewhere")
+    add_flag(p, "--typed", "build the arguments from the JSON by their annotations")
     add_time(p, "--wait", "for the last outcomes (default 60s)", 60.0)
     add_connect(p)
     return _submit
@@ -81,6 +83,8 @@ def _submit(arguments: Namespace) -> int:
 
     args, kwargs = submit.parse_call(submit.read_arguments(arguments.args or ["[]"]))
     options = submit.check(arguments)
+    if arguments.typed:
+        args, kwargs = [*map(as_json, args)], {k: as_json(x) for k, x in kwargs.items()}
     with connect(arguments) as cluster:
         options = submit.fit_to_level(options, cluster._client.status()["feature_level"])
         return submit.run(cluster.options(**options), arguments, args, kwargs)
@@ -287,6 +291,8 @@ def _check_retry(arguments: Namespace) -> None:
 def define_retry(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "all")
     add_flag(parser, "--resume", "continue at the step that failed")
+    add_flag(parser, "--force", "with --resume: the calls of its handlers have undone nothing")
+    add_flag(parser, "--current-options", "take the options that its function declares now")
     return connected(parser, retry, _check_retry)
 
 
@@ -294,17 +300,26 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
     """Runs failed tasks again and says as what; 1 if one of them cannot be."""
     asked = _failed_filter(arguments)
     which = build_filter(arguments.task_ids, **asked)
-    told, evicted = cluster._retry(which, arguments.timeout, arguments.resume)
+    told, evicted = retries.retry(
+        cluster._client,
+        which,
+        arguments.timeout,
+        resume=arguments.resume,
+        force=arguments.force,
+        current_options=arguments.current_options,
+    )
+    for remark in retries.remarks(told, current_options=arguments.current_options):
+        terminal.warn(escape(remark))
     if evicted:
         terminal.warn(describe_evicted(evicted))
     if arguments.json:
-        print(json.dumps([{"task_id": old, "new": new, "refused": why} for old, new, why in told]))
+        print(json.dumps([one._asdict() for one in told]))
     else:
-        for old, new, why in told:
+        for old, new, why, *_ in told:
             print(f"{old}  {f'runs again as {new}' if new else escape(why)}")
         if not told:
             print("no failed task fits that, or all were run again; see: hustings failed")
-    return 1 if any(why for _, _, why in told) else 0
+    return 1 if any(one.refused for one in told) else 0
 
 
 def define_signal(parser: ArgumentParser) -> Run:

@@ -166,7 +166,7 @@ impl ClusterState {
         self.journals.change(lineage.journal, |journal| {
             journal.round += 1;
             // A plain task may run a child again that an operator could not resume.
-            if lineage.restarts || journal.has_compensated() {
+            if lineage.restarts || journal.has_compensated(lineage.is_forced) {
                 journal.restart(blobs);
             }
             journal.resume(&unsuccessful, blobs);

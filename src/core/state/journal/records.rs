@@ -129,7 +129,7 @@ impl Journal {
 record! {
     Workflow = pb::KeptWorkflow {
         run, awaited, running, progress, difference, pauses, repeated, has_compensated,
-        cancelled_ms, finishing
+        handler_calls, level, cancelled_ms, finishing
     }
     write(it) {
         taken: it.taken.clone().into_iter()

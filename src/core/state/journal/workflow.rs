@@ -11,6 +11,9 @@ use crate::state::active::Holder;
 use crate::values::table::ValueTable;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The `position` of a call that replays pass over. Its key stays taken, since it may be the id of a child.
+const ABANDONED: u64 = 2;
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Workflow {
     /// The task that made the first call. The keys of all calls derive from it.
@@ -30,6 +33,10 @@ pub struct Workflow {
     pub(super) repeated: Vec<Key>,
     /// It made calls after the failure that ended it.
     pub(super) has_compensated: bool,
+    /// Those calls, if they were all made by handlers, so that an operator may force a resume.
+    pub(super) handler_calls: Vec<Key>,
+    /// The feature level at which the run began; 0: below `Feature::RunLevels`.
+    pub level: u32,
     /// When it was cancelled; 0: it was not.
     pub(super) cancelled_ms: u64,
     /// The cancelled attempt whose `running` steps may still finish.
@@ -50,8 +57,14 @@ impl Journal {
         self.workflow().map(|workflow| workflow.difference.as_str()).filter(|text| !text.is_empty())
     }
 
-    pub(in crate::state) fn has_compensated(&self) -> bool {
-        self.workflow().is_some_and(|workflow| workflow.has_compensated)
+    /// True if its calls after its failure prevent a resume.
+    pub(in crate::state) fn has_compensated(&self, is_forced: bool) -> bool {
+        self.workflow()
+            .is_some_and(|it| it.has_compensated && (!is_forced || it.handler_calls.is_empty()))
+    }
+
+    pub(in crate::state) fn repeats(&self, key: Key) -> bool {
+        self.workflow().is_some_and(|workflow| workflow.repeated.contains(&key))
     }
 
     pub(in crate::state) fn repeated_children(&self) -> impl Iterator<Item = TaskId> {
@@ -129,6 +142,12 @@ impl Journal {
             self.children.get(key).is_none_or(|child| failed_children.contains(&child.task))
         });
         let run = workflow.run;
+        workflow.has_compensated = false;
+        for key in std::mem::take(&mut workflow.handler_calls) {
+            if let Some(entry) = self.get(key).cloned() {
+                self.put(Entry { position: ABANDONED, ..entry }, blobs);
+            }
+        }
         for (key, child) in &mut self.children {
             let was_submitted = child.round + 1 == self.round && self.entries.get(*key).is_some();
             child.round += u32::from(was_submitted && !repeated.contains(key));

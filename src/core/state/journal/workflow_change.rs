@@ -21,6 +21,7 @@ pub struct WorkflowChange {
     pub difference: String,
     pub repeated: Vec<Key>,
     pub has_compensated: bool,
+    pub handler_calls: Vec<Key>,
     pub unread: Vec<Key>,
     pub joined: Option<(Key, TaskId)>,
 }
@@ -28,7 +29,7 @@ pub struct WorkflowChange {
 record! {
     WorkflowChange = pb::WorkflowChange {
         seen, entries, awaited, is_busy, before_cancel, progress, difference, repeated,
-        has_compensated, unread
+        has_compensated, handler_calls, unread
     }
     write(it) {
         begin: it.begin.as_ref().map(|own| own.to_proto(String::new(), Bytes::new())),
@@ -48,7 +49,11 @@ impl WorkflowChange {
         let note = self.progress.as_ref().map_or(0, |progress| progress.note.len());
         let entries: usize = self.entries.iter().map(Entry::size).sum();
         entries
-            + (self.awaited.len() + self.repeated.len() + self.unread.len()) * 16
+            + (self.awaited.len()
+                + self.repeated.len()
+                + self.handler_calls.len()
+                + self.unread.len())
+                * 16
             + note
             + self.difference.len()
             + 64

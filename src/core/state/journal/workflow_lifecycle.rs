@@ -66,6 +66,7 @@ impl ClusterState {
             self.link_child(id, key, 0, self.joined_task(child));
         }
         let at_ms = self.call_time_ms();
+        let can_force = self.supports(Feature::ForcedResumes);
         let (journals, blobs) = (&mut self.journals, &mut self.blobs);
         journals.change(id, |journal| {
             change.unread.iter().for_each(|key| journal.return_signal(*key, blobs));
@@ -76,6 +77,8 @@ impl ClusterState {
             .map(|journal| journals.due(journal, change, self.clock_ms))
             .unwrap_or_default();
         journals.change(id, |journal| {
+            let children = due.iter().filter_map(|due| journal.child(due.key));
+            children.for_each(|child| self.failures.note_seen(child));
             due.iter().for_each(|due| journal.end_call(due.key, due.signal, at_ms, blobs));
             let Some(workflow) = &mut journal.workflow else { return };
             workflow.awaited = if due.is_empty() { change.awaited.clone() } else { Vec::new() };
@@ -84,6 +87,9 @@ impl ClusterState {
             workflow.difference.clone_from(&change.difference);
             workflow.repeated.clone_from(&change.repeated);
             workflow.has_compensated = change.has_compensated;
+            if can_force {
+                workflow.handler_calls.clone_from(&change.handler_calls);
+            }
             if let Some(progress) = change.progress.clone() {
                 workflow.progress = Some(progress.clone());
                 out.push(Change::Progressed { task, progress });
@@ -93,6 +99,7 @@ impl ClusterState {
 
     /// A task that was submitted by name gets the retries of its function here, and keeps them through deploys.
     fn begin_workflow(&mut self, task: TaskId, declared: &Declaration) {
+        let level = if self.supports(Feature::RunLevels) { self.level() } else { 0 };
         let stable_digests = self.supports(Feature::StableDigests);
         let Some(live) = self.live.get_mut(&task) else { return };
         let id = live.spec.journal();
@@ -102,7 +109,7 @@ impl ClusterState {
         self.journals.begin(id, task);
         self.journals.change(id, |journal| {
             journal.stable_digests = stable_digests;
-            journal.workflow = Some(Box::new(Workflow { run: task, ..Workflow::default() }));
+            journal.workflow = Some(Box::new(Workflow { run: task, level, ..Workflow::default() }));
         });
         let before = live.bytes();
         let spec = Arc::make_mut(&mut live.spec);

@@ -157,7 +157,9 @@ fn failures(groups: &[Value]) -> Vec<Problem> {
 /// The advice and the command that run a group of failed tasks again: few by their ids, many by their function.
 fn retry(group: &Value) -> (String, Option<Vec<String>>) {
     let due = number(&group["due"]);
-    let tasks = list(&group["tasks"]).iter().filter(|task| task["retried"] != true);
+    let tasks = list(&group["tasks"])
+        .iter()
+        .filter(|task| task["retried"] != true && task["handled"] != true);
     let mut words: Vec<String> = tasks.map(|task| text(&task["task_id"]).to_owned()).collect();
     let is_by_name = due > FEW || (words.len() as f64) < due;
     if is_by_name {

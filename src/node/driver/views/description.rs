@@ -10,12 +10,13 @@ use hustings_core::scheduler::Scheduler;
 use hustings_core::state::ClusterState;
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::Key;
+use hustings_core::task::TaskSpec;
 use std::cmp::Reverse;
 
 /// Children and unread signals that are listed.
 const MAX_LISTED: usize = 100;
 /// Bytes of the entries in one answer, and of the signals.
-const ROOM: usize = 1 << 20;
+pub(super) const ROOM: usize = 1 << 20;
 
 pub fn describe(
     state: &ClusterState,
@@ -23,6 +24,7 @@ pub fn describe(
     request: &pb::DescribeRequest,
 ) -> pb::DescribeResponse {
     let mut answer = pb::DescribeResponse::default();
+    answer.page = request.page.as_ref().map(|page| super::unfinished::page(state, leader, page));
     let Some(listed) = id_of(state, request).and_then(|id| find(state, id)) else { return answer };
     let id = listed.acceptance().1;
     let (failed, cleanup) = (state.failures().get(id), state.cleanup_of(id));
@@ -56,8 +58,27 @@ pub fn describe(
         known.take(MAX_LISTED).map(|child| row(state, (leader, now), &child, false)).collect();
     answer.child_count = children.len() as u32;
 
-    let Some(spec) = spec else { return answer };
-    answer.has_arguments = !spec.drop_arguments && failed.is_none_or(|it| it.has_arguments);
+    if let Some(spec) = spec {
+        add_call(
+            state,
+            leader,
+            (spec, failed.is_none_or(|it| it.has_arguments)),
+            request,
+            &mut answer,
+        );
+    }
+    answer
+}
+
+/// Adds the task, its function and its journal.
+pub(super) fn add_call(
+    state: &ClusterState,
+    leader: &Scheduler,
+    (spec, has_arguments): (&TaskSpec, bool),
+    request: &pb::DescribeRequest,
+    answer: &mut pb::DescribeResponse,
+) {
+    answer.has_arguments = !spec.drop_arguments && has_arguments;
     let task = answer.task.insert(spec.to_proto());
     if !answer.has_arguments {
         (task.payload, task.blob, task.shared, task.inputs) = Default::default();
@@ -66,9 +87,8 @@ pub fn describe(
     answer.function = function.map(|it| it.to_proto());
     answer.stable_digests = state.has_stable_digests(spec);
     if let Some(journal) = state.journal_of(spec) {
-        add_journal(leader, journal, request, &mut answer);
+        add_journal(leader, journal, request, answer);
     }
-    answer
 }
 
 fn id_of(state: &ClusterState, request: &pb::DescribeRequest) -> Option<TaskId> {
@@ -112,6 +132,7 @@ fn add_journal(
     answer.signals =
         within_room(signals.map(|it| pb::Signal { at_ms: wall(it.at_ms), ..it.to_proto() }));
     answer.signal_count = journal.unread_signals().len() as u32;
+    answer.run_level = journal.workflow().map_or(0, |workflow| workflow.level);
     answer.run = journal.workflow().map(|workflow| workflow.run).write();
 }
 

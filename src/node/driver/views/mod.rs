@@ -4,6 +4,7 @@ mod description;
 mod figures;
 mod status;
 mod tasks;
+mod unfinished;
 
 pub use description::describe;
 pub(crate) use figures::Figures;

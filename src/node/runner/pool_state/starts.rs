@@ -3,14 +3,13 @@
 use super::{PoolState, Report, Timer};
 use crate::runner::Act;
 use crate::runner::backoff::TRIES;
-use crate::runner::slot::Slot;
 use hustings_core::MonotonicTime;
 use hustings_core::task::{Failure, Retry};
 
 impl PoolState {
-    pub(super) fn start(&mut self, acts: &mut Vec<Act>) {
+    pub(super) fn start(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
         let id = self.number();
-        self.runners.insert(id, Slot::default());
+        self.runners.entry(id).or_default().created = now;
         acts.push(Act::Start(id));
     }
 

@@ -39,11 +39,21 @@ impl PoolState {
         busy.map(|busy| (busy.job.assignment.spec.id, busy.job.assignment.token)).collect()
     }
 
-    /// Each runner with its attempts, oldest first.
+    /// Each runner with its attempts, oldest first. One that still imports has an attempt that waits for a runner.
     pub(in crate::runner) fn hosts(
         &self,
     ) -> impl Iterator<Item = (RunnerId, &Host, Vec<Running<'_>>)> {
-        self.runners.iter().filter_map(|(&id, slot)| {
+        let mut waiting = self.waiting.iter();
+        self.runners.iter().filter_map(move |(&id, slot)| {
+            if !slot.ready {
+                let next = waiting.next().map(|job| Running {
+                    seq: u64::MAX,
+                    job,
+                    started: slot.created,
+                    output: None,
+                });
+                return Some((id, slot.host.as_ref()?, Vec::from_iter(next)));
+            }
             let alone = slot.busy.iter().map(|busy| Running {
                 seq: busy.seq,
                 job: &busy.job,

@@ -135,6 +135,7 @@ pub(super) fn status(
     let journal = state.journal_of(spec)?;
     Some(pb::WorkflowStatus {
         run: id_bytes(journal.workflow()?.run.to_bytes()),
+        run_level: journal.workflow()?.level,
         next_order: journal.next_order(),
         now_ms: log_ms.saturating_add_signed(state.wall_offset_ms()),
         retries: Some(Declaration::retries_of(spec)),

@@ -118,7 +118,8 @@ impl Log {
     }
 
     fn retry(&mut self, resume: bool) -> Arc<TaskSpec> {
-        let request = RetryRequest { nonce: 7, session: SessionId(9), resume, is_named: true };
+        let request =
+            RetryRequest { nonce: 7, session: SessionId(9), resume, force: false, is_named: true };
         let plans = self.state.plan_retries(&[self.state.failures().get(TASK).unwrap()], request);
         let [(_, Plan::Submit(spec))] = &plans[..] else { panic!("{plans:?}") };
         self.submit(spec, Some(A));

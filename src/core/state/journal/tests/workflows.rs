@@ -67,6 +67,38 @@ impl Log {
 }
 
 #[test]
+fn force_passes_over_the_calls_of_handlers_from_its_level_on() {
+    let [charge, ship, alert] = [1, 2, 3].map(Key);
+    let level = Feature::ForcedResumes.level();
+    for (at, force) in [(level - 1, true), (level, false), (level, true)] {
+        let mut log = workflow();
+        log.say(Command::Raise { level: at });
+        for key in [charge, ship, alert] {
+            log.change(recording(key, "step", returned("1")));
+        }
+        let (repeated, handler_calls) = (vec![ship], vec![alert]);
+        log.change(WorkflowChange {
+            has_compensated: true,
+            repeated,
+            handler_calls,
+            ..Default::default()
+        });
+        log.end(TASK, Report::Failure(Failure::final_error("", String::new())));
+        let request =
+            RetryRequest { nonce: 7, session: SessionId(9), resume: true, force, is_named: true };
+        let (_, plan) =
+            log.state.plan_retries(&[log.state.failures().get(TASK).unwrap()], request).remove(0);
+        assert_eq!(matches!(plan, Plan::Refused(_)), at < level || !force);
+        let Plan::Submit(spec) = plan else { continue };
+        assert_eq!(spec.level(), level);
+        log.submit(&spec, Some(A));
+        let journal = log.state.journal_of(&spec).unwrap();
+        let positions = [charge, ship, alert].map(|key| journal.get(key).map(|it| it.position));
+        assert_eq!(positions, [Some(0), None, Some(2)]);
+    }
+}
+
+#[test]
 fn a_run_keeps_the_rules_that_it_began_with() {
     let log = workflow();
     let spec = &log.state.live()[&TASK].spec;

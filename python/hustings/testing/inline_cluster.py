@@ -1,18 +1,10 @@
-"""Tasks in unit tests, without a cluster: they run on the spot, in the thread that submits them.
-
->>> import hustings as hs
->>> @hs.task(retries=2, backoff=60)
-... def flaky(seen: list[int]) -> int:
-...     return len(seen)
->>> with hs.testing.inline():
-...     flaky.submit([1, 2]).result()
-2
-"""
+"""The inline cluster, which runs tasks in the process of a test."""
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
+import functools
 import inspect
 import math
 import sys
@@ -20,62 +12,50 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NoReturn, cast
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
-from . import _core, cluster
-from ._base.attempt import Attempt
-from ._base.durations import MAX_S, Duration, as_seconds
-from ._client import current
-from ._client.callbacks import after_callbacks
-from ._client.option_types import CallOptions, Unpack
-from ._client.registry import check_modules, import_tasks
-from ._client.stream import Stream
-from ._client.submission import BaseCluster
-from ._runner import branches, coroutine, loading, threads
-from ._runner.answers import Answer
-from ._runner.limits import here
-from ._runner.per_runner import Values
-from ._serialization.names import find
-from ._serialization.portable import PortableFunction
-from .errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
-from .future import Deadline
+from .. import _core, cluster
+from .._base.attempt import Attempt
+from .._base.durations import MAX_S, Duration, as_seconds
+from .._client import current
+from .._client.callbacks import after_callbacks
+from .._client.option_types import CallOptions, Unpack
+from .._client.registry import check_modules, import_tasks, imported_tasks
+from .._client.stream import Stream
+from .._client.submission import BaseCluster
+from .._runner import branches, coroutine, loading, threads
+from .._runner.answers import Answer
+from .._runner.limits import here
+from .._runner.per_runner import Values
+from .._runner.workflow.fakes import Fakes
+from .._serialization.names import WORKFLOW_MARK, find
+from .._serialization.portable import PortableFunction
+from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
+from ..future import Deadline
+from .outer_loop import OuterLoop
 
 if TYPE_CHECKING:
-    from .executor import Executor
+    from ..executor import Executor
 
 MAX_SKIP_S = MAX_S
 """The longest step of an inline cluster's clock, in seconds."""
+_FOR_EVER_S = 400 * 86_400.0
+"""The longest wait without a timeout. A task can wait up to a year."""
 _BUSY_S = 0.002
 """How long to wait for a task that runs in another thread before looking again."""
 
+R = TypeVar("R")
 Begun = tuple[int, bytes, Attempt, str, "str | None", "bytes | None"]
-
-
-def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineCluster:
-    """A cluster for unit tests: ``with hs.testing.inline(): ...``, or as a fixture.
-
-    Within it ``submit`` runs the task at once, in this thread and process, so that mocks, database
-    transactions and debuggers work. Its arguments, its function and its result are encoded, sent
-    and checked as for a cluster; retries, delays, keys, ids and deadlines are decided by the same
-    code. There are no nodes, and nothing is waited for: whoever asks for a result moves the clock.
-
-    Args:
-        tasks: Modules whose tasks are known by their names, as ``--tasks``.
-        allow_pickle: As on both sides of a cluster.
-    """
-    return InlineCluster(tasks=tasks, allow_pickle=allow_pickle)
 
 
 class InlineCluster(BaseCluster):
     """What :func:`inline` makes: the part of ``Cluster`` that takes work, and a clock."""
 
-    _is_inline = True
-
     def __init__(self, *, tasks: Sequence[str] = (), allow_pickle: bool = True) -> None:
         if not isinstance(allow_pickle, bool):
             raise TypeError(f"allow_pickle={allow_pickle!r}: give True or False")
         functions = import_tasks(check_modules(tasks))
-        self._begin(functions, allow_pickle)
+        self._begin(functions if tasks or allow_pickle else imported_tasks(), allow_pickle)
         for reference in functions.values():
             task = find(reference)
             if task.pace is not None:
@@ -90,6 +70,10 @@ class InlineCluster(BaseCluster):
         self._functions: dict[tuple[str, str | bytes | None], Callable[..., Any]] = {}
         self._threads: list[int] = []
         self._values = Values()
+        self._fakes = Fakes()
+        self._outer_loop = OuterLoop()
+        self._waiting: list[tuple[object, _core.Future[Any]]] = []
+        """The attempts on the test's loop that wait, each with a future that it waits for."""
         self._open = True
         self._entries = 0
 
@@ -98,13 +82,22 @@ class InlineCluster(BaseCluster):
 
         ``time.time()`` does not move with it.
         """
+        left = self._check_step(seconds)
+        while left > 0:
+            left -= self._pass(left)
+
+    async def advance_async(self, seconds: Duration) -> None:
+        """Like :meth:`advance`, but coroutines run on the caller's event loop."""
+        left = self._check_step(seconds)
+        while left > 0:
+            left -= await self._complete(functools.partial(self._move_clock, left))
+
+    def _check_step(self, seconds: Duration) -> float:
         seconds = as_seconds("seconds", seconds)
         if not 0 <= seconds <= MAX_SKIP_S:
             raise ValueError(f"seconds={seconds!r}: give 0 to {MAX_SKIP_S:.0f}")
         self._check_open()
-        left = float(seconds)
-        while left > 0:
-            left -= self._pass(left)
+        return float(seconds)
 
     def wait_idle(self, timeout: Duration = 30.0) -> None:
         """Moves the clock until no task is unfinished, at most ``timeout`` seconds of it. Raises
@@ -132,6 +125,7 @@ class InlineCluster(BaseCluster):
         """Ends it. Tasks that wait are forgotten."""
         self._open = False
         self._native.drive_by(None)
+        self._outer_loop.cancel()
         with current.lock:
             current.open_clusters.pop(self.name, None)
         self._values.close()
@@ -145,7 +139,7 @@ class InlineCluster(BaseCluster):
         **options: Unpack[CallOptions],
     ) -> Executor:
         """Return a ``concurrent.futures.Executor`` on this cluster; see ``Cluster.executor``."""
-        from .executor import Executor
+        from ..executor import Executor
 
         return Executor(
             max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
@@ -191,7 +185,7 @@ class InlineCluster(BaseCluster):
         slot = here.thread_slot
         return (
             here.attempt is not None
-            and isinstance(slot, _ThreadSlot)
+            and isinstance(slot, ThreadSlot)
             and slot.client is self._client
         )
 
@@ -202,19 +196,67 @@ class InlineCluster(BaseCluster):
     def _end_with_script(self) -> None:
         self.close()
 
+    # --- for the methods whose names end with `_async`
+
+    @property
+    def _inline(self) -> InlineCluster:
+        return self
+
+    async def _complete(self, call: Callable[[], R]) -> R:
+        """Make a call, and run the attempts that it leads to. A task does not wait for them."""
+        return await self._outer_loop.complete(call, waits=not self._is_nested)
+
+    async def _wait_for(self, future: _core.Future[Any], timeout: float | None) -> None:
+        """Move the clock until the future is done, but only while no attempt is busy."""
+        left, own = _FOR_EVER_S if timeout is None else timeout, (here.attempt, future)
+        self._waiting.append(own)
+        try:
+            while not future._is_settled() and left > 0:
+                self._check_open()
+                idle = {x for x, awaited in self._waiting if x and not awaited._is_settled()}
+                if self._outer_loop.count_here() > len(idle):
+                    await asyncio.sleep(_BUSY_S)
+                    left -= _BUSY_S
+                else:
+                    most = None if timeout is None else left
+                    left -= await self._complete(functools.partial(self._move_clock, most))
+        finally:
+            self._waiting.remove(own)
+
     # --- what the native half calls ---------------------------------------------------------------
 
     def _run(self) -> None:
         """Runs everything that can begin now."""
         while (begun := self._native.begin(True)) is not None:
-            self._threads.append(threading.get_ident())
-            try:
-                answer = self._call(begun)
-            finally:
-                self._threads.remove(threading.get_ident())
+            if self._outer_loop.is_available() and self._slot_of(begun).fits_running_loop():
+                self._outer_loop.start(
+                    functools.partial(self._attempt_async, begun),
+                    functools.partial(self._attempt, begun),
+                )
+            else:
+                self._attempt(begun)
+
+    def _attempt(self, begun: Begun) -> None:
+        self._threads.append(threading.get_ident())
+        try:
+            answer = self._call(begun)
+        finally:
+            self._threads.remove(threading.get_ident())
+        self._native.end(begun[0], answer)
+
+    async def _attempt_async(self, begun: Begun) -> None:
+        answer = await asyncio.Task(threads.call_on_loop(self._slot_of(begun), *begun[1:3]))
+        if self._open:
             self._native.end(begun[0], answer)
+            self._run()
 
     def _pass(self, most: float | None) -> float:
+        """Like ``_move_clock``, for a caller that blocks."""
+        if self._outer_loop.run_unstarted():
+            return 0.0
+        return self._outer_loop.without(functools.partial(self._move_clock, most))
+
+    def _move_clock(self, most: float | None) -> float:
         """Moves the clock to the next thing that happens, at most so many seconds; says how far."""
         me = threading.get_ident()
         self._run()
@@ -232,9 +274,11 @@ class InlineCluster(BaseCluster):
         self._run()
         return step
 
+    def _slot_of(self, begun: Begun) -> ThreadSlot:
+        return ThreadSlot(self, begun[0], lambda: self._load(*begun[3:]))
+
     def _call(self, begun: Begun) -> Answer:
-        token, payload, attempt, name, reference, pickled = begun
-        slot = _ThreadSlot(self, token, lambda: self._load(name, reference, pickled))
+        slot, payload, attempt = self._slot_of(begun), begun[1], begun[2]
         if asyncio._get_running_loop() is None or not slot.is_coroutine():
             return _in_slot(slot, payload, attempt)
         # A thread has one running loop, and this one's is busy.
@@ -257,7 +301,7 @@ class InlineCluster(BaseCluster):
         return self._functions[key]
 
 
-class _ThreadSlot:
+class ThreadSlot:
     """The host of an inline attempt; see ``threads.ThreadSlot``."""
 
     name = node = "inline"
@@ -274,18 +318,26 @@ class _ThreadSlot:
         self.allow_pickle = cluster._allow_pickle
         self.client = cluster._client
         self.values = cluster._values
+        self.fakes = cluster._fakes
+
+    def fits_running_loop(self) -> bool:
+        """Whether the function can run on this loop. A workflow needs one of asyncio itself."""
+        is_standard = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
+        return self.is_coroutine() and (is_standard or not hasattr(self._loaded(), WORKFLOW_MARK))
 
     def is_coroutine(self) -> bool:
         """Whether the function is one; one that cannot be loaded says so when it is called."""
+        return inspect.iscoroutinefunction(self._loaded())
+
+    def _loaded(self) -> Any:
         before, here.thread_slot = here.thread_slot, self
         try:
             fn: Any = self.function()
-            fn = fn.get() if isinstance(fn, PortableFunction) else fn
+            return fn.get() if isinstance(fn, PortableFunction) else fn
         except Exception:
-            return False
+            return None
         finally:
             here.thread_slot = before
-        return inspect.iscoroutinefunction(fn)
 
     def begin(self, thread: int, native: int, /) -> None:
         """The thread is that of the test."""
@@ -328,7 +380,7 @@ class _ThreadSlot:
         """The thread goes on with the test."""
 
 
-def _in_slot(slot: _ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
+def _in_slot(slot: ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
     """Runs an attempt in this thread, which may run another one already."""
     before = here.thread_slot, here.attempt
     here.thread_slot = attempt.host = attempt.thread_slot = slot
@@ -341,6 +393,3 @@ def _in_slot(slot: _ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
     finally:
         branches.enclosing_step.reset(outer_step)
         here.thread_slot, here.attempt = before
-
-
-__all__ = ["InlineCluster", "inline"]

@@ -1,0 +1,62 @@
+"""Lets a unit test replace steps by fakes and mocks.
+
+On nodes, a replay makes its local functions and objects anew, so their state is compared. A
+callable that is still the same object in an inline replay was made by the test, and may record its
+calls.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from ..._inspect.objects import is_mock
+from ..._serialization.names import unwrap
+from ...errors import StepError
+from .calls import Call
+
+
+def _identity(fn: Any) -> tuple[int, object]:
+    while isinstance(fn := unwrap(fn), functools.partial):
+        fn = fn.func
+    owner = getattr(fn, "__self__", fn)
+    return id(owner), owner is not fn and getattr(fn, "__name__", None)
+
+
+@dataclass
+class _First:
+    fn: Any
+    bare: Call
+    """The call without the state of ``fn``."""
+    whole: Call
+
+
+class Fakes:
+    """The steps of one inline cluster, by their keys."""
+
+    def __init__(self) -> None:
+        self._first: dict[bytes, _First] = {}
+        self.results: dict[bytes, Any] = {}
+        """The results of mocks that cannot be stored."""
+
+    def is_same(self, key: bytes, fn: Any) -> bool:
+        """Return True if the step has the callable that it had at first."""
+        return key in self._first and _identity(fn) == _identity(self._first[key].fn)
+
+    def describe(self, key: bytes, fn: Any, describe: Callable[..., Call]) -> Call:
+        """Describe a step. The same callable counts with the state that it had at first."""
+        bare, first = describe(with_state=False), self._first.get(key)
+        if first is None:
+            try:
+                whole = bare if is_mock(fn) else describe()
+            except StepError:  # a replay raises it if that has another object
+                whole = bare
+            first = self._first[key] = _First(fn, bare, whole)
+        if not self.is_same(key, fn):
+            return bare if is_mock(fn) else describe()
+        if bare.difference(first.bare) is None:
+            return first.whole
+        state = {k: x for k, x in first.whole.arguments.items() if k not in first.bare.arguments}
+        return bare._replace(arguments={**bare.arguments, **state})

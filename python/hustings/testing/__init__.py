@@ -1,0 +1,85 @@
+"""Tasks in unit tests, without a cluster: they run on the spot, in the thread that submits them.
+
+>>> import hustings as hs
+>>> @hs.task(retries=2, backoff=60)
+... def flaky(seen: list[int]) -> int:
+...     return len(seen)
+>>> with hs.testing.inline():
+...     flaky.submit([1, 2]).result()
+2
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+from .._base.durations import Duration, as_seconds
+from .._client.submission import BaseCluster
+from ..errors import ConfigError
+from . import checking, journal_files
+from .inline_cluster import MAX_SKIP_S as MAX_SKIP_S, InlineCluster
+from .report import CheckReport, Finding
+
+_REQUEST_TIMEOUT_S = 60.0
+
+
+def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineCluster:
+    """A cluster for unit tests: ``with hs.testing.inline(): ...``, or as a fixture.
+
+    Within it ``submit`` runs the task at once, in this thread and process, so that mocks, database
+    transactions and debuggers work. Its arguments, its function and its result are encoded, sent
+    and checked as for a cluster; retries, delays, keys, ids and deadlines are decided by the same
+    code. There are no nodes, and nothing is waited for: whoever asks for a result moves the clock.
+
+    Args:
+        tasks: Modules whose tasks are known by their names, as ``--tasks``.
+        allow_pickle: If false, it refuses what a node without pickle refuses. Without ``tasks``, it
+            then knows the tasks of all modules that are imported so far.
+    """
+    return InlineCluster(tasks=tasks, allow_pickle=allow_pickle)
+
+
+def check(
+    source: BaseCluster | str | os.PathLike[str],
+    *,
+    tasks: Sequence[str],
+    skip: Sequence[str] = (),
+    allow_pickle: bool = False,
+    replay_timeout: Duration = 30.0,
+) -> CheckReport:
+    """Say what the code of this process would do to unfinished work, as ``hustings check`` does.
+
+    Workflows are replayed up to their last recorded call, so their code outside of steps runs. The
+    arguments of other tasks and of schedules are bound to the new signatures.
+
+    Args:
+        source: A cluster, or a file of :func:`save_journals`.
+        tasks: The modules of the new code, as ``--tasks``.
+        skip: Patterns for the names of functions that are left out, such as ``"gpu.*"``.
+        allow_pickle: Whether pickled values are read, which runs their code.
+        replay_timeout: The time for each replay.
+
+    Raises:
+        ConfigError: A module cannot be imported, or the file cannot be read.
+    """
+    if not (timeout := as_seconds("replay_timeout", replay_timeout)) > 0:
+        raise ConfigError(f"replay_timeout={replay_timeout!r}: give more than 0")
+    if isinstance(source, BaseCluster):
+        calls = source._client.saved_calls(_REQUEST_TIMEOUT_S)
+        allow_pickle |= source._allow_pickle
+    else:
+        calls = journal_files.read(source)
+    skip = [skip] if isinstance(skip, str) else skip
+    return checking.check(
+        calls, tasks, allow_pickle=allow_pickle, timeout=min(timeout, MAX_SKIP_S), skip=skip
+    )
+
+
+def save_journals(cluster: BaseCluster, path: str | os.PathLike[str]) -> int:
+    """Write the unfinished tasks and the schedules of a cluster, also of an inline one, to a file
+    for :func:`check`. Return their number. The file has their arguments and stored results."""
+    return journal_files.write(path, cluster._client.saved_calls(_REQUEST_TIMEOUT_S))
+
+
+__all__ = ["CheckReport", "Finding", "InlineCluster", "check", "inline", "save_journals"]

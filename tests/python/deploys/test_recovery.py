@@ -1,0 +1,116 @@
+"""Retries, late patches and replays repeat no effect."""
+
+import json
+
+import pytest
+
+import deployed_app
+import hustings as hs
+
+ORDERS = [deployed_app.order, deployed_app.order_async]
+
+
+def failed(task, *args):
+    future = task.submit(*args)
+    assert future.exception(60)
+    return future
+
+
+@pytest.mark.parametrize("order", [*ORDERS, deployed_app.order_async.options(concurrency=4)])
+def test_late_patches_let_the_runs_of_all_releases_finish(app, nodes, order):
+    futures = []
+    for release in ("", "first", "second", "first second", "patched"):
+        app.deploy(release)
+        futures.append(app.waiting(order.submit([b""])))
+    before = app.ledger()
+    assert hs.testing.check(nodes, tasks=["deployed_app"])
+    for future in futures:
+        nodes.signal(future, "packed")
+    hs.gather(futures, timeout=60)
+    assert app.ledger() == before
+
+
+@pytest.mark.parametrize("order", ORDERS)
+def test_each_line_is_logged_once(inline, order, caplog):
+    inline.signal(order.submit([b""]), "packed")
+    assert caplog.messages == ["begins", "ends"]
+
+
+@pytest.mark.parametrize(("how", "depth"), [("handler", 1), ("nested", 2)])
+def test_force_resumes_after_an_alert_also_twice_and_under_a_new_leader(app, nodes, how, depth):
+    future = failed(deployed_app.deliver, how)
+    with pytest.raises(hs.HustingsError, match="add --force"):
+        nodes.retry(future, resume=True)
+    (future,) = nodes.retry(future, resume=True, force=True)
+    assert isinstance(future.exception(60), ConnectionError)
+    nodes.handover()
+    app.deploy("repaired")
+    hs.gather(nodes.retry(future, resume=True, force=True), timeout=60)
+    assert (
+        app.ledger()
+        == ["charged"] * depth + ["alerted"] * 2 * depth + ["shipped"] + ["done"] * depth
+    )
+
+
+def test_force_does_not_pass_over_calls_outside_of_handlers(nodes):
+    future = failed(deployed_app.deliver, "outside")
+    with pytest.raises(hs.HustingsError, match="also not by force"):
+        nodes.retry(future, resume=True, force=True)
+    with pytest.raises(hs.ConfigError, match="only for a resume"):
+        nodes.retry(future, force=True)
+
+
+def test_a_child_whose_failure_was_handled_is_neither_advised_nor_resumed(app, nodes):
+    deployed_app.with_fallback.submit().result(60)
+    app.deploy("repaired")
+    child = nodes.failed()[0].task_id
+    assert all(
+        child not in (x["command"] or ())
+        for x in json.loads(nodes._client.answer_view("trouble", {}))["failed"]["groups"]
+    )
+    with pytest.raises(hs.HustingsError, match="has seen this failure"):
+        nodes.retry(child, resume=True)
+    hs.gather(nodes.retry(child, resume=True, force=True), timeout=60)
+    assert app.ledger() == ["posted", "shipped"]
+
+
+def test_resume_takes_a_mix_and_a_bare_retry_names_the_repeated_steps(app, nodes, command):
+    task, resumed, bare = (
+        failed(deployed_app.ship),
+        *(failed(deployed_app.deliver, "") for _ in "ab"),
+    )
+    app.deploy("repaired")
+    hs.gather(nodes.retry(task, resumed, resume=True), timeout=60)
+    assert app.ledger().count("charged") == 2
+    assert "finished steps run again: note" in command("retry", bare.task_id).stderr
+    nodes.wait_idle(60)
+    assert app.ledger().count("charged") == 3
+
+
+def test_a_retry_names_other_options_and_can_take_the_current_ones(nodes, caplog):
+    future = failed(deployed_app.timeout_of_attempt.options(timeout=30, retries=0, memory=2e9))
+    (future,) = nodes.retry(future)
+    assert future.exception(60)
+    assert "kept: retries=0 (now 2), timeout=30 (now 60), memory=" in caplog.text
+    assert hs.gather(nodes.retry(future, current_options=True), timeout=60) == [None]
+
+
+def test_json_of_the_command_is_built_into_annotations(nodes, command):
+    submit = "submit", "deployed_app.await_receipt", "--typed", "--json"
+    assert "args[0].id does not fit" in command(*submit, "[{}]").stdout
+    task = json.loads(command(*submit, '[{"id": "a"}, "/x/y"]', "--wait=0.1").stdout)["task_id"]
+    command("signal", task, "paid", '{"id": "b"}')
+    assert nodes.future(task).result(60) == [deployed_app.Receipt(x) for x in ("ay", "b")]
+
+
+def test_a_step_is_told_that_its_limit_does_not_hold(caplog):
+    limited = hs.task(name="provider.call", limit=hs.Limit("provider", per_second=1))(lambda: 1)
+    with hs.testing.inline() as cluster:
+        cluster.submit(hs.workflow(lambda: [hs.get_context().step(limited) for _ in "ab"])).result()
+    assert caplog.text.count("Only a child obeys it") == 1
+
+
+def test_a_deadline_keeps_the_error_that_was_retried(inline):
+    future = deployed_app.ship.options(retries=100, backoff=10, deadline=60).submit()
+    assert isinstance(future.exception(), hs.TaskTimeoutError)
+    assert "its last error was ConnectionError: no carrier" in future.output()
