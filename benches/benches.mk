@@ -13,7 +13,7 @@ MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
 ALL := tasks kill failover leadership values workflows coroutines cache footprint
-.PHONY: all $(ALL) peers builds memory election sim makespan runners ssh
+.PHONY: all $(ALL) peers builds check memory election sim makespan runners ssh
 
 all: $(ALL)
 
@@ -65,6 +65,9 @@ builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=P
 page: $(INSTALLED)  ## the cost of an open page with 900 000 tasks; needs chromium
 	$(MEASURE) -m pip install --quiet playwright
 	$(MEASURE) benches/open_page.py
+
+check: $(INSTALLED)  ## `hustings check` with 10 000 waiting workflows
+	$(MEASURE) benches/check.py
 
 memory: $(INSTALLED)  ## memory of voters with many kept or unread results, and with 100 000 sleeping tasks
 	for section in kept unread; do $(BESIDE) $$section; done

@@ -1,14 +1,4 @@
-"""The web service of a shop.
-
-$ pip install fastapi gunicorn uvicorn-worker httpx 'psycopg[binary,pool]'
-$ export DATABASE_URL=postgresql:///shop PAYMENTS_URL=http://127.0.0.1:8001
-$ psql "$DATABASE_URL" --file schema.sql
-$ uvicorn --port 8001 provider:app &
-$ hustings up 3 --port 7400 --tasks tasks &
-$ export HUSTINGS_CONNECT=127.0.0.1:7400,127.0.0.1:7401,127.0.0.1:7402
-$ gunicorn --preload --workers 2 --worker-class uvicorn_worker.UvicornWorker web:app
-$ curl --json '{"reference": "A1", "cents": 1200}' localhost:8000/orders
-"""
+"""The web service of a shop. README.md says how to run it."""
 
 from uuid import NAMESPACE_URL, UUID, uuid5
 
@@ -20,7 +10,8 @@ import hustings as hs
 
 app = FastAPI()
 # With --preload this runs before the fork, and each worker connects again by itself.
-cluster = hs.Cluster.connect()
+# It does not wait, so the service also starts while the cluster is down.
+cluster = hs.Cluster.connect(wait=False)
 
 
 def id_of(reference: str) -> UUID:

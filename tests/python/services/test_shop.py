@@ -1,4 +1,4 @@
-"""examples/shop under gunicorn, with PostgreSQL, through a killed leader and a deploy."""
+"""examples/shop under gunicorn, with PostgreSQL, through a killed leader, a check and a deploy."""
 
 import contextlib
 import glob
@@ -133,9 +133,14 @@ def test_each_order_is_charged_and_stored_once(database, tmp_path):
         eventually(lambda: len(charges()) >= 60, 90)
 
         source = (shop / "tasks.py").read_text()
-        (shop / "tasks.py").write_text(
-            source.replace(": PositiveInt\n", ": PositiveInt\n    gift: bool = False\n")
-        )
+        source = source.replace(": PositiveInt\n", ": PositiveInt\n    gift: bool = False\n")
+        for guard, code in (("", 1), ("if ctx.patched('time to cancel'): ", 0)):
+            edited = source.replace(
+                "    receipt =", f"    {guard}await ctx.sleep(1)\n    receipt ="
+            )
+            (shop / "tasks.py").write_text(edited)
+            assert start("hustings", "check", "--tasks", "tasks").wait(90) == code
+        assert start("pytest", "test_tasks.py").wait(90) == 0
         for address in sorted(voters, key=lambda address: address != leader):
             stop(nodes[address])
             start_node(address)
