@@ -80,7 +80,7 @@ compile-slow-tests:
 
 # The oldest and the newest Python, for the code that depends on the version.
 OUTER_VERSIONS = $(firstword $(VERSIONS)) $(lastword $(VERSIONS))
-VERSION_TESTS := $(patsubst %,tests/python/%,capture cache insight runner workflows)
+VERSION_TESTS := $(patsubst %,tests/python/%,capture cache deploys/test_check.py deploys/test_unit_tests.py insight runner workflows)
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
 	matplotlib pandas polars psutil pyarrow scikit-learn sentry-sdk tqdm uvloop
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import logging
 import sys
 from collections.abc import Awaitable, Callable, Hashable, Iterator
 from dataclasses import dataclass
@@ -134,6 +136,19 @@ async def call_async(work: Work, fn: Callable[..., Any], *args: Any) -> Any:
     with _entered(work):
         value = fn(*args)
         return await _awaited(work, value) if isinstance(value, CoroutineType) else value
+
+
+@functools.cache
+def warn_of_plain_step(name: str) -> None:
+    """Such a step would silently use the session that an async hook has opened for its attempt."""
+    for key, hook in registered.items():
+        if _managers[key][1] and not str(getattr(hook, "__module__", "")).startswith("hustings."):
+            logging.getLogger("hustings").warning(
+                "the async hook %s cannot enclose the plain step %s, which sees the hook's values "
+                "for the whole attempt; make the step an `async def` if it needs its own",
+                getattr(hook, "__name__", hook),
+                name,
+            )
 
 
 def of_coroutine(attempt: Attempt, coroutine: Any) -> Any:

@@ -206,7 +206,7 @@ def decode_value(codec: str, body: Any, expected: typed.Expected | None = None) 
         return typed.loads_as(body, expected)
     if codec == "pickle":
         require_pickle("an argument")
-    return typed.from_plain(attempts.decode_value(codec, body), expected)
+    return attempts.decode_value(codec, body)
 
 
 def encode_result(

@@ -23,6 +23,7 @@ from .._runner.per_runner import Values
 from .._runner.workflow import attempt as workflow_attempt
 from .._runner.workflow.log import EndOfJournal, StoredLog
 from .._runner.workflow.step_timeout import call_within
+from .._serialization import typed
 from .._serialization.names import find, unwrap
 from .inline_cluster import InlineCluster, ThreadSlot
 from .report import CheckReport, Effect
@@ -94,7 +95,8 @@ def _bind(fn: Any, payload: Any, attempt: Attempt) -> str:
         signature_of(target).bind_partial(*args, **kwargs)  # a decorator may add arguments
     except Exception as error:
         return f"its arguments do not fit: {error}"
-    return ""
+    # A decorator may convert them.
+    return "" if hasattr(target, "__wrapped__") else typed.unbuilt_argument(target, args, kwargs)
 
 
 def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
@@ -115,12 +117,21 @@ def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
     attempt.workflow.close_unawaited()
     if run.difference:
         return "pause", run.difference
+    if reason := _bind(fn, payload, attempt):
+        return "fail", reason
     # After a recorded failure or a cancellation, the old code would end in the same way.
-    if raised is None or run.failures.has_seen(raised) or execution.is_cancellation(raised):
-        return None
-    if isinstance(raised, EndOfJournal):
-        return None
-    return "fail", f"it raises {raised!r:.300}{place_of(raised)}"
+    is_expected = (
+        raised is None or run.failures.has_seen(raised) or execution.is_cancellation(raised)
+    )
+    if raised is not None and not (is_expected or isinstance(raised, EndOfJournal)):
+        return "fail", f"it raises {raised!r:.300}{place_of(raised)}"
+    for key in run.unreached_optional:
+        if key == run.main.key_for(f"patch {(name := log.entries[key].name)}"):
+            return (
+                "unchecked",
+                f"it took the patch {name!r}, which is gone: its new branch must stay",
+            )
+    return None
 
 
 def check(

@@ -59,6 +59,17 @@ def test_the_arguments_of_tasks_and_schedules_are_bound_on_all_pages(inline):
     assert {x.effect for x in hs.testing.check(inline, tasks=["stuck_tasks"]).findings} == {"wait"}
 
 
+def test_plain_data_for_a_class_and_a_removed_patch_are_reported(app, inline):
+    inline.options(delay=10).submit("deployed_app.await_receipt", {"id": "a"})
+    app.deploy("patched")
+    deployed_app.order.submit([b""])
+    app.deploy("first second")
+    plain, patch = check(inline).findings
+    assert (plain.effect, patch.effect) == ("fail", "unchecked")
+    assert "would not arrive as Receipt" in plain.reason
+    assert "took the patch" in patch.reason
+
+
 def test_pickles_are_read_only_on_request_and_a_damaged_file_is_refused(app, tmp_path):
     file = tmp_path / "runs"
     with hs.testing.inline() as cluster:

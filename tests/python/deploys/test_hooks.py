@@ -76,6 +76,16 @@ def test_hooks_enclose_each_attempt_and_each_step_that_runs(app, make, task):
     assert words[-1] == "attempt"
 
 
+def test_a_plain_step_is_told_that_an_async_hook_passes_it_over(app, caplog):
+    async def mixed():
+        hs.get_context().step(divmod, 1, 1)
+
+    hs.around(in_coroutines)
+    with hs.testing.inline() as cluster:
+        cluster.submit(hs.workflow(mixed)).result()
+    assert "in_coroutines cannot enclose the plain step divmod" in caplog.text
+
+
 def test_the_error_of_a_hook_fails_its_work():
     @hs.around
     def commit(work):

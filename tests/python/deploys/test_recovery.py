@@ -1,5 +1,6 @@
 """Retries, late patches and replays repeat no effect."""
 
+import asyncio
 import json
 
 import pytest
@@ -99,8 +100,33 @@ def test_json_of_the_command_is_built_into_annotations(nodes, command):
     submit = "submit", "deployed_app.await_receipt", "--typed", "--json"
     assert "args[0].id does not fit" in command(*submit, "[{}]").stdout
     task = json.loads(command(*submit, '[{"id": "a"}, "/x/y"]', "--wait=0.1").stdout)["task_id"]
+    nodes.signal(task, "paid", {"di": "b"})
     command("signal", task, "paid", '{"id": "b"}')
     assert nodes.future(task).result(60) == [deployed_app.Receipt(x) for x in ("ay", "b")]
+
+
+@hs.workflow
+async def first_receipt():
+    (receipt,) = await asyncio.gather(hs.get_context().wait_for("paid", type=deployed_app.Receipt))
+    await hs.get_context().sleep(10)
+    return receipt.id
+
+
+def test_json_that_does_not_fit_is_logged_once_and_the_wait_goes_on(inline, caplog):
+    future = first_receipt.submit()
+    for value in ({"di": "a"}, {"id": "b"}):
+        inline.signal(future, "paid", value)
+    assert future.result() == "b"
+    assert caplog.text.count("waits for another") == 1
+
+
+def test_a_resume_waits_again_after_a_signal_of_another_class(nodes):
+    future = deployed_app.await_receipt.submit(deployed_app.Receipt("a"))
+    nodes.signal(future, "paid", deployed_app.Receipt(None))
+    assert isinstance(future.exception(60), hs.NotSerializableError)
+    (future,) = nodes.retry(future, resume=True)
+    nodes.signal(future, "paid", deployed_app.Receipt("b"))
+    assert future.result(60)[1].id == "b"
 
 
 def test_a_step_is_told_that_its_limit_does_not_hold(caplog):

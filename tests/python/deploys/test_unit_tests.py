@@ -94,6 +94,13 @@ def test_a_fake_may_have_state(inline, kind):
     assert sent[::2] == ["welcome", "tips"]
 
 
+@pytest.mark.parametrize("autospec", [None, True])
+def test_a_patch_may_end_while_the_workflow_waits(inline, autospec):
+    with mock.patch(f"{__name__}.send", autospec=autospec, return_value=Receipt("r")):
+        future = onboard.submit()
+    assert isinstance(future.exception(), NotImplementedError)
+
+
 def test_its_arguments_still_count(inline):
     with mock.patch(f"{__name__}.send", Outbox([])):
         future = onboard.submit()

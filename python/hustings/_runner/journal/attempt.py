@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..._base.attempt import Attempt
 from ..._core import JournalEntry
+from ..._serialization import typed
 from ..._serialization.typed import Expected
 from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
 from .. import answers, branches, execution, marks
@@ -237,7 +238,10 @@ class Journal:
     def end_wait(self, place: Place, entry: JournalEntry, opening: _Written) -> Any:
         """Return or raise what a sleep or wait has ended with."""
         if entry.state == "signalled":
-            return execution.decode_value(entry.codec, entry.body(), self.expected.get(place))
+            expected = self.expected.get(place)
+            return typed.from_plain(
+                execution.decode_value(entry.codec, entry.body(), expected), expected
+            )
         if opening[1] == "sleeping":
             return None
         error = WaitTimeoutError(f"no signal {place.name!r} came within its timeout")

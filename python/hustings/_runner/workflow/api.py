@@ -7,17 +7,19 @@ import contextlib
 import functools
 import inspect
 import json
+import logging
 import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from ..._base import around
 from ..._core import Future
 from ..._inspect.objects import name_of
 from ..._serialization import typed
 from ..._serialization.names import is_task, unwrap
-from ...errors import StepError, WaitTimeoutError
+from ...errors import NotSerializableError, StepError, WaitTimeoutError
 from ...options import TaskOptions
 from .. import running
 from ..children import describe_parent, warn_of_limit
@@ -29,6 +31,7 @@ from .places import Place
 from .run import Run
 from .steps import Policy, Step
 
+_REFUSED = object()
 _CANCEL_POLL_S = 0.25
 """How often ``ctx.cancelled`` in a step asks the cluster."""
 
@@ -114,6 +117,8 @@ class Workflow:
         if not (is_async or step.place.call.is_awaited):
             value = step.call(may_await=True)
             if not step.place.call.is_awaited:
+                if around.registered and step.began_at:
+                    around.warn_of_plain_step(step.place.call.name)
                 return value
         return self._to_await(step.place, self.loop.step(step))
 
@@ -131,7 +136,6 @@ class Workflow:
     def wait_for(self, name: str, ms: int | None, expected: typed.Expected) -> Any:
         """Like ``sleep``, for a signal."""
         call = self.run.call_of_values("wait_for", name, timeout=None if ms is None else ms / 1000)
-        expected = expected._replace(builds_plain=self.run.log.has_run_level)
         return self._wait(call, "waiting", lambda: ms, expected)
 
     def now(self) -> float:
@@ -199,30 +203,57 @@ class Workflow:
         expected: typed.Expected | None = None,
     ) -> Any:
         self._require_body(f"ctx.{call.kind}")
-        place = self.run.reach(call)
-        place.expected = expected
-        if self.loop is not None:
-            return self._to_await(
-                place, self._await(self.loop, place, lambda: place.record(state, ms=ms()))
-            )
-        is_new = place.key not in self.run.log.entries
-        self.run.wait(place, [place.key], [place.record(state, ms=ms())] if is_new else [])
-        return self._end_wait(place)
 
-    async def _await(self, loop: Loop, place: Place, opening: Callable[[], Any]) -> Any:
-        await loop.ended(place, opening)
+        def reach() -> Place:
+            place = self.run.reach(call)
+            place.expected = expected
+            return place
+
+        def opening(place: Place) -> Any:
+            return place.record(state, ms=ms())
+
+        place = reach()
+        if self.loop is not None:
+            return self._to_await(place, self._await(self.loop, place, opening, reach))
+        while True:
+            is_new = place.key not in self.run.log.entries
+            self.run.wait(place, [place.key], [opening(place)] if is_new else [])
+            if (value := self._end_wait(place)) is not _REFUSED:
+                return value
+            place = reach()
+
+    async def _await(
+        self, loop: Loop, place: Place, opening: Callable[[Place], Any], reach: Callable[[], Place]
+    ) -> Any:
+        while True:
+            await loop.ended(place, functools.partial(opening, place))
+            if (value := self._end_wait(place)) is not _REFUSED:
+                break
+            place = reach()
         # The loser of `asyncio.wait` is open until it is cancelled, which may be a step later.
         task: Any = asyncio.current_task()
-        is_alone = getattr(
-            task.get_coro(), "cr_frame", None
-        ) is sys._getframe() and not frames.is_awaited(task)
-        if is_alone and self.run.log.state(place.key) == "signalled":
+        is_alone = getattr(task.get_coro(), "cr_frame", None) is sys._getframe()
+        if (
+            is_alone
+            and not frames.is_awaited(task)
+            and self.run.log.state(place.key) == "signalled"
+        ):
             task.wait, self.run.unread[place.key] = (self.run, place.key), False
-        return self._end_wait(place)
+        return value
 
     def _end_wait(self, place: Place) -> Any:
         if self.run.log.state(place.key) == "signalled":
-            return self.run.value_of(place)
+            value = self.run.value_of(place)
+            try:
+                return (
+                    typed.from_plain(value, place.expected) if self.run.log.has_run_level else value
+                )
+            except NotSerializableError as misfit:
+                # A typing error of an operator must not undo an order.
+                logging.getLogger("hustings.signals").error(
+                    "%s; the workflow waits for another", misfit
+                )
+                return _REFUSED
         if place.call.kind != "wait_for":
             return None
         error = WaitTimeoutError(f"no signal {place.call.name!r} came within its timeout")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
 import inspect
 import itertools
@@ -17,7 +18,7 @@ from ... import _core
 from ..._inspect.digests import stable
 from ..._inspect.digests.released import arguments as released
 from ..._inspect.digests.released.digest import hash_of
-from ..._inspect.objects import fields_of, name_of, variables_of
+from ..._inspect.objects import fields_of, is_mock, name_of, variables_of
 from ..._inspect.signatures import signature_of
 from ..._serialization.names import SCALARS, in_one_line, unwrap
 from ..._serialization.plain_errors import SECRET
@@ -28,6 +29,7 @@ MAX_TEXT = 300
 MAX_NAME = 60
 _MAX_ARGUMENTS = 40
 """Further ones are compared together."""
+_MOCKS = "unittest.mock"
 _DIGEST_BYTES = 12
 _PYTHON = bytes(sys.version_info[:3])
 _VARIADIC = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS
@@ -79,6 +81,8 @@ class Call(NamedTuple):
         both = f"the journal has {recorded.text}, and the code calls {self.text}"
         if (self.kind, self.name) != (recorded.kind, recorded.name):
             return both
+        if (self.module == _MOCKS) != (recorded.module == _MOCKS):
+            return None  # a test has begun or ended a patch, and a mock has no signature
         if self.module != recorded.module and not self._has_moved_from(recorded.module):
             return f"{both}, of {self.module} instead of {recorded.module}"
         names = ", ".join(self.other_arguments(recorded))
@@ -131,6 +135,8 @@ def of_function(
     held = held if with_state else {}
     bound = [*_bind(fn, args, kwargs), *((f"**{k}", x, _NONE) for k, x in held.items())]
     module = "" if name else str(getattr(fn, "__module__", None) or "")
+    if not name and is_mock(fn):
+        name, module = fn._extract_mock_name().rpartition(".")[2][-MAX_NAME:], _MOCKS
     return _describe(is_stable, kind, name or name_of(fn)[-MAX_NAME:], bound, module)
 
 
@@ -258,6 +264,8 @@ class _Brief(reprlib.Repr):
         kind = type(x)
         if x is None or kind in (bool, float) or kind.__module__ in ("datetime", "decimal", "uuid"):
             return str(x)
+        if isinstance(x, enum.Enum):
+            return f"{kind.__name__}.{x.name}"
         public = {k: v for k, v in (fields_of(x) or {}).items() if not k.startswith("_")}
         return kind.__name__ + self.repr_dict(public, level) if public else f"<{kind.__name__}>"
 

@@ -10,12 +10,19 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass
+from types import FunctionType
 from typing import Any
 
 from ..._inspect.objects import is_mock
 from ..._serialization.names import unwrap
 from ...errors import StepError
 from .calls import Call
+
+
+def calls_mock(call: Any) -> bool:
+    """Return True for the partial of a mock, also with ``autospec`` or by ``asyncio.to_thread``."""
+    called = [getattr(call, "func", None), *getattr(call, "args", ())[:1]]
+    return any(is_mock(vars(x).get("mock") if type(x) is FunctionType else x) for x in called)
 
 
 def _identity(fn: Any) -> tuple[int, object]:

@@ -177,6 +177,7 @@ class Run:
             self.check()
             # A sender's mistake must not stop the workflow for ever.
             if entry.state == "signalled" and typed.is_misfit(error):
+                self.failures.note(place.key, error)  # a resume waits for another
                 raise
             self.differ(f"the stored value of {place.call.text} cannot be read: {error!r:.300}")
         if place.call.has_fitted and not typed.fits(value, place.expected):

@@ -32,6 +32,7 @@ from ..journal.storage import Suspended
 from ..leftovers import scope, threads
 from . import outcomes
 from .calls import Call
+from .fakes import calls_mock
 from .log import Change
 from .places import Place
 from .run import Run
@@ -339,7 +340,7 @@ class Step:
             with contextlib.suppress(StepError):
                 changed = self._describe().other_arguments(self._call)
                 place.call = place.call._replace(changed=", ".join(changed))
-        if place.expected is not None:
+        if place.expected is not None and not (self.run.is_inline and calls_mock(self._fn)):
             place.call = place.call._replace(has_fitted=typed.fits(self._value, place.expected))
         return place.record("returned", stored)
 
@@ -351,7 +352,7 @@ class Step:
             )
         except Exception:
             # A mock has no annotation, and returns another mock by default.
-            if fakes is None or not (is_mock(value) or is_mock(getattr(self._fn, "func", None))):
+            if fakes is None or not (is_mock(value) or calls_mock(self._fn)):
                 raise
         fakes.results[place.key] = value
         return outcomes.encode_value("safe", None, "")[0], value

@@ -32,8 +32,6 @@ class Expected(NamedTuple):
     what: str
     hint: Callable[[], Any]
     remedy: str
-    builds_plain: bool = False
-    """Plain data is converted too, as JSON."""
 
 
 def declare(name: str, fn: Callable[..., Any]) -> None:
@@ -53,7 +51,7 @@ def of_step(name: str, fn: Any, args: Sequence[Any]) -> Expected:
 
 def of_signal(name: str, kind: Any) -> Expected:
     """Return what is known of the value of a signal."""
-    return Expected(f"the value of signal {name!r}", lambda: kind, "give wait_for a type=", True)
+    return Expected(f"the value of signal {name!r}", lambda: kind, "give wait_for a type=")
 
 
 def _of_result(what: str, fn: Any) -> Expected:
@@ -156,12 +154,12 @@ def loads(body: Any) -> tuple[Any, bool]:
 def loads_as(body: Any, expected: Expected) -> Any:
     """Decode a value, and build it."""
     value, is_typed = loads(body)
-    return _build(value, expected) if is_typed else from_plain(value, expected)
+    return _build(value, expected) if is_typed else value
 
 
 def from_plain(value: Any, expected: Expected | None) -> Any:
     """Convert the JSON of a signal, if its ``type`` has a class that JSON lacks."""
-    if expected is None or not expected.builds_plain or expected.hint() is None:
+    if expected is None or expected.hint() is None:
         return value
     from .building import from_json
     from .fitting import is_json
@@ -169,6 +167,19 @@ def from_plain(value: Any, expected: Expected | None) -> Any:
     if type(value) not in (dict, list, str, int, float) or is_json(expected.hint()):
         return value
     return value if fits(value, expected) else from_json(value, expected.hint(), expected.what)
+
+
+def unbuilt_argument(fn: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> str:
+    """Describe the first argument that is plain data where an enum or a record is annotated."""
+    from .fitting import needs_class
+    from .hints import of_parameter, parameter_at
+
+    given: list[tuple[int | str, Any]] = [*enumerate(args), *kwargs.items()]
+    for at, value in given:
+        hint = of_parameter(fn, name := parameter_at(fn, at))
+        if cls := needs_class(value, hint):
+            return f"{name} has plain data, which would not arrive as {cls.__name__}"
+    return ""
 
 
 def as_json(value: Any) -> Any:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import enum
 import itertools
 from collections.abc import Iterable, Mapping
-from typing import Any, Literal, get_args, get_origin
+from typing import Any, Literal, cast, get_args, get_origin
 
-from . import hints
+from . import hints, records
 from .sent import name_of
 
 _SAMPLE = 10
@@ -20,6 +21,20 @@ def fits(value: Any, hint: Any) -> bool:
     if hint is Any or hint is type(value):
         return True
     return any(_fits_one(value, option) for option in hints.members([hint]))
+
+
+def needs_class(value: Any, hint: Any) -> type | None:
+    """Return the enum or record of an annotation, if the value has plain data in its place."""
+    if type(value) not in (str, int, dict, list) or fits(value, hint):
+        return None
+    for option in hints.alternatives([hint]):
+        cls, inner = get_origin(option) or option, get_args(option)
+        if cls is list and inner and type(value) is list:
+            return needs_class(value[0], inner[0])
+        is_class = isinstance(cls, type)
+        if is_class and (records.layout_of(cls) or issubclass(cls, enum.Enum)):
+            return cast("type", cls)
+    return None
 
 
 def is_json(hint: Any, depth: int = 0) -> bool:

@@ -12,6 +12,8 @@ from .sent import PLAIN, ZONED, Sent, misfit
 def describe(value: datetime | time) -> Sent | None:
     """Return ``None`` if its zone has neither a name in the database nor a fixed offset."""
     zone: Any = value.tzinfo
+    if zone is None:  # a library that freezes the time has replaced its class
+        return None
     key = getattr(zone, "key", None)
     if isinstance(value, datetime) and type(zone).__module__.startswith("pytz") and zone.zone:
         key, value = zone.zone, value.astimezone(ZoneInfo(zone.zone))

@@ -138,7 +138,12 @@ fn a_retry_is_not_stolen_back_and_waits_for_a_busy_node_only_for_a_while_under_a
     bench.pass(8_000);
     bench.hear(SICK, ToLeader::AskForWork { free_slots: 1, cpu_available: 1.0 });
     assert!(bench.holder(2) == Some(LEADER) && !bench.said(&asked_back));
-    assert!(bench.why(2).1.ends_with("it has failed on n2, so it waits for another node"));
+    assert!(
+        bench
+            .why(2)
+            .1
+            .contains("it has failed on n2, so it waits for another node; its last error was ")
+    );
     bench.pass(2_000);
     assert!(bench.said(&asked_back));
     bench.hear(LEADER, ToLeader::Released(vec![TaskId(2)]));

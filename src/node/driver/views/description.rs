@@ -23,8 +23,8 @@ pub fn describe(
     (leader, now): (&Scheduler, MonotonicTime),
     request: &pb::DescribeRequest,
 ) -> pb::DescribeResponse {
-    let mut answer = pb::DescribeResponse::default();
-    answer.page = request.page.as_ref().map(|page| super::unfinished::page(state, leader, page));
+    let page = request.page.as_ref().map(|page| super::unfinished::page(state, leader, page));
+    let mut answer = pb::DescribeResponse { page, ..Default::default() };
     let Some(listed) = id_of(state, request).and_then(|id| find(state, id)) else { return answer };
     let id = listed.acceptance().1;
     let (failed, cleanup) = (state.failures().get(id), state.cleanup_of(id));

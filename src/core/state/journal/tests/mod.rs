@@ -27,7 +27,7 @@ fn running(retries: u32, journal_bytes: u64) -> Log {
         log.say(Command::Admit(Member {
             id,
             slots: 1,
-            level: Feature::Workflows.level(),
+            level: crate::feature::LATEST_LEVEL,
             ..Member::default()
         }));
     }
