@@ -15,6 +15,7 @@ from typing import Any
 
 import django
 from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
+from django.apps import apps
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
@@ -168,3 +169,7 @@ django.setup()
 _django_connections.install()
 # A node finds a task again by module and attribute, where a dot would mean an attribute of one.
 globals().update({path.replace(".", "/"): task for path, task in find_tasks().items()})
+# The search for our own tasks follows these modules, also if a test has imported them before.
+globals().update(
+    {f"{x.label}/": sys.modules.get(f"{x.name}.tasks") for x in apps.get_app_configs()}
+)

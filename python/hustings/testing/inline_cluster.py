@@ -32,6 +32,7 @@ from .._serialization.names import WORKFLOW_MARK, find
 from .._serialization.portable import PortableFunction
 from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
 from ..future import Deadline
+from . import django_tests
 from .outer_loop import OuterLoop
 
 if TYPE_CHECKING:
@@ -279,8 +280,13 @@ class InlineCluster(BaseCluster):
 
     def _call(self, begun: Begun) -> Answer:
         slot, payload, attempt = self._slot_of(begun), begun[1], begun[2]
-        if asyncio._get_running_loop() is None or not slot.is_coroutine():
+        if asyncio._get_running_loop() is None:
+            if django_tests.has_transaction() and slot.is_coroutine():
+                return django_tests.run(threads.call_on_loop(slot, payload, attempt))
             return _in_slot(slot, payload, attempt)
+        if not slot.is_coroutine():
+            with django_tests.allowing_queries():
+                return _in_slot(slot, payload, attempt)
         # A thread has one running loop, and this one's is busy.
         answers: list[Answer] = []
         context = contextvars.copy_context()

@@ -1,10 +1,18 @@
 """Fixtures for the tests of web services."""
 
+import glob
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
 import pytest
 
 import hustings as hs
 from processes import free_ports
 from service_node import node_at
+from skips import program
 
 
 @pytest.fixture(scope="module")
@@ -30,3 +38,26 @@ def service(address):
 def ledger(tmp_path):
     (tmp_path / "ledger").touch()
     return str(tmp_path / "ledger")
+
+
+@pytest.fixture
+def database():
+    programs = Path(
+        program("initdb", *glob.glob("/usr/lib/postgresql/*/bin/initdb"), package="postgresql")
+    ).parent
+    user = "nobody" if os.geteuid() == 0 else None  # PostgreSQL refuses root
+    with tempfile.TemporaryDirectory() as data:
+
+        def call(name, *arguments):
+            subprocess.run(
+                [programs / name, "-D", data, *arguments], user=user, cwd=data, check=True
+            )
+
+        if user:
+            shutil.chown(data, user)
+        call("initdb", "--auth=trust", "--username=shop", "--encoding=UTF8", "--no-sync")
+        call("pg_ctl", "-w", "-l", "log", "-o", f"-h '' -k {data}", "start")
+        try:
+            yield f"postgresql://shop@/postgres?host={data}"
+        finally:
+            call("pg_ctl", "-w", "-m", "immediate", "stop")

@@ -1,13 +1,10 @@
 """examples/shop under gunicorn, with PostgreSQL, through a killed leader, a check and a deploy."""
 
 import contextlib
-import glob
 import os
 import shutil
 import subprocess
 import sys
-import tempfile
-from pathlib import Path
 
 import httpx
 import psycopg
@@ -16,30 +13,6 @@ import pytest
 import hustings as hs
 from harness import ROOT, eventually, whole
 from processes import free_ports
-from skips import program
-
-
-@pytest.fixture
-def database():
-    programs = Path(
-        program("initdb", *glob.glob("/usr/lib/postgresql/*/bin/initdb"), package="postgresql")
-    ).parent
-    user = "nobody" if os.geteuid() == 0 else None  # PostgreSQL refuses root
-    with tempfile.TemporaryDirectory() as data:
-
-        def call(name, *arguments):
-            subprocess.run(
-                [programs / name, "-D", data, *arguments], user=user, cwd=data, check=True
-            )
-
-        if user:
-            shutil.chown(data, user)
-        call("initdb", "--auth=trust", "--username=shop", "--encoding=UTF8", "--no-sync")
-        call("pg_ctl", "-w", "-l", "log", "-o", f"-h '' -k {data}", "start")
-        try:
-            yield f"postgresql://shop@/postgres?host={data}"
-        finally:
-            call("pg_ctl", "-w", "-m", "immediate", "stop")
 
 
 def stop(process):
