@@ -31,7 +31,7 @@ class Work:
     """The name of the task, or of the step."""
     task_id: str
     is_inline: bool
-    """It runs in a unit test or in ``cluster.debug``."""
+    """It runs in a unit test, in ``hustings check`` or in ``cluster.debug``."""
 
 
 def around(hook: F, /) -> F:

@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from .. import _core
+from .._base import around
 from .._base.attempt import Attempt
 from .._client.registry import check_modules, import_tasks
 from .._inspect.modules import place_of
@@ -107,11 +108,15 @@ def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
         return "fail", f"its arguments cannot be read: {error!r:.300}"
     raised: BaseException | None = None
     try:
-        workflow_attempt.replay(attempt, log, fn, first, arguments)
+        around.call(
+            around.work_of(attempt), workflow_attempt.replay, attempt, log, fn, first, arguments
+        )
     except KeyboardInterrupt:
         raise
     except BaseException as error:
         raised = error
+    if attempt.journal is None:
+        return "unknown", f"a hook has raised {raised!r:.300}"
     run = attempt.workflow.run
     raised = run.error if run.is_stopped else raised
     attempt.workflow.close_unawaited()

@@ -191,5 +191,7 @@ record! {
 }
 
 record! {
-    Lineage = pb::Lineage { first, journal, restarts, is_forced, cancelled, has_suspended, scheduled_for_ms }
+    Lineage = pb::Lineage {
+        first, journal, restarts, is_forced, cancelled, has_suspended, scheduled_for_ms
+    }
 }

@@ -173,7 +173,8 @@ pub(super) async fn stack(
         });
         let own = own_frame(&thread.frames);
         let in_library = thread.frames.iter().all(|frame| is_library_file(&frame.file));
-        json!({ "name": thread.name, "frames": Vec::from_iter(frames), "own": own, "in_library": in_library })
+        let frames = Vec::from_iter(frames);
+        json!({ "name": thread.name, "frames": frames, "own": own, "in_library": in_library })
     });
     Ok(json!({
         "task_id": task_text(&info.task_id),

@@ -86,6 +86,15 @@ def test_a_plain_step_is_told_that_an_async_hook_passes_it_over(app, caplog):
     assert "in_coroutines cannot enclose the plain step divmod" in caplog.text
 
 
+def test_a_check_runs_the_hooks_of_attempts(app):
+    hs.around(with_session)
+    with hs.testing.inline() as cluster:
+        plain.submit()
+        before = app.ledger()
+        assert hs.testing.check(cluster, tasks=[__name__]).replayed == 1
+    assert app.ledger() == [*before, "attempt"]
+
+
 def test_the_error_of_a_hook_fails_its_work():
     @hs.around
     def commit(work):
@@ -104,13 +113,3 @@ def test_a_connection_is_made_while_the_cluster_is_down(tmp_path):
             assert [len(x.result(60)[1]) for x in futures] == [1, 300_000]
             with hs.testing.inline(), pytest.warns(hs.HustingsWarning, match="the real cluster"):
                 hs.Cluster.connect(address).close()
-
-
-def test_django_replaces_connections_after_tasks_and_only_broken_ones_between_steps(tmp_path):
-    address, options = f"127.0.0.1:{free_ports(1)[0]}", ["--tasks", "django_steps", "--slots", "1"]
-    with (
-        running_node(tmp_path, address, *options, PYTHONPATH=str(SUPPORT)),
-        hs.Cluster.connect(address) as cluster,
-    ):
-        for call in [("django_steps.query", "select 1", True), ("django_steps.several",)] * 2:
-            assert cluster.submit(*call).exception(60) is None

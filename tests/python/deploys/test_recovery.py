@@ -109,7 +109,7 @@ def test_json_of_the_command_is_built_into_annotations(nodes, command):
 async def first_receipt():
     (receipt,) = await asyncio.gather(hs.get_context().wait_for("paid", type=deployed_app.Receipt))
     await hs.get_context().sleep(10)
-    return receipt.id
+    return getattr(receipt, "__dict__", receipt)["id"]
 
 
 def test_json_that_does_not_fit_is_logged_once_and_the_wait_goes_on(inline, caplog):
@@ -118,6 +118,17 @@ def test_json_that_does_not_fit_is_logged_once_and_the_wait_goes_on(inline, capl
         inline.signal(future, "paid", value)
     assert future.result() == "b"
     assert caplog.text.count("waits for another") == 1
+
+
+@pytest.mark.parametrize(
+    ("new_type", "differs"), [(dict, False), (list[deployed_app.Receipt], True)]
+)
+def test_a_deploy_changes_no_verdict_on_a_signal(inline, monkeypatch, new_type, differs):
+    future = first_receipt.submit()
+    for value in ({"di": "a"}, {"id": "b"}):
+        inline.signal(future, "paid", value)
+    monkeypatch.setattr(deployed_app, "Receipt", new_type)
+    assert "cannot be read" in str(future.exception()) if differs else future.result() == "b"
 
 
 def test_a_resume_waits_again_after_a_signal_of_another_class(nodes):

@@ -244,21 +244,27 @@ class Workflow:
     def _end_wait(self, place: Place) -> Any:
         if self.run.log.state(place.key) == "signalled":
             value = self.run.value_of(place)
-            try:
-                return (
-                    typed.from_plain(value, place.expected) if self.run.log.has_run_level else value
-                )
-            except NotSerializableError as misfit:
-                # A typing error of an operator must not undo an order.
-                logging.getLogger("hustings.signals").error(
-                    "%s; the workflow waits for another", misfit
-                )
-                return _REFUSED
+            return self._convert(place, value) if self.run.log.has_run_level else value
         if place.call.kind != "wait_for":
             return None
         error = WaitTimeoutError(f"no signal {place.call.name!r} came within its timeout")
         self.run.failures.note(place.key, error)
         raise error
+
+    def _convert(self, place: Place, value: Any) -> Any:
+        """Build the JSON of a signal. A typing error of an operator must not undo an order, so it
+        is refused. That is recorded, since a deploy may change the type."""
+        run = self.run
+        refusal = run.reach_optional("refusal", run.main.key_for(f"refusal {place.key.hex()}"))
+        if refusal.key not in run.log.entries:
+            try:
+                return typed.from_plain(value, place.expected)
+            except NotSerializableError as error:
+                if run.unreached:
+                    run.differ(f"the stored value of {place.call.text} cannot be read: {error}")
+                run.ask(Change([refusal.record("elapsed")]))
+                logging.getLogger("hustings").error("%s; the workflow waits for another", error)
+        return _REFUSED
 
     # --- for the client; see `RecordedCalls`
 

@@ -21,7 +21,7 @@ from ..answers import Answer
 from ..interpreter import log_records
 from ..journal.storage import Suspended
 from .api import Workflow
-from .log import Change, Log, StoredLog
+from .log import Change, Log
 from .loop import Loop
 from .patches import Patches
 from .run import Run
@@ -116,8 +116,7 @@ def replay(
     if attempt.call is not None or attempt.is_on_outer_loop:
         return run_async(value)
     seq = 0 if attempt.thread_slot is None else attempt.thread_slot.seq
-    main = run_async(value)
-    main = main if isinstance(log, StoredLog) else around.of_coroutine(attempt, main)
+    main = around.of_coroutine(attempt, run_async(value))
     return coroutine.run(main, seq, is_standard=True)
 
 
