@@ -38,25 +38,14 @@ cluster: Any = None
 """The cluster that tasks of this process submit to, once ``nested`` has connected to it."""
 
 
-def decode(fn: Any, payload: Any, attempt: Attempt) -> Decoded:
-    """Return the call of an attempt, with the values of the tasks that it waited for. Runs the
-    initializer that comes with it."""
+def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> Decoded:
+    """Return the call of an attempt, with the values of the tasks that it waited for.
+    ``prepares``: run the initializer that comes with it."""
     if isinstance(fn, PortableFunction):
         attempt.packages = fn.packages
         fn = fn.enter(attempt.shared)
     if type(payload) is not bytes and attempt.thread_slot is None:
         reuse_large_blocks()
-    args, kwargs = decode_arguments(fn, payload, attempt, prepares=True)
-    if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
-        fn = _as_workflow(fn, payload, attempt)
-    return fn, args, kwargs
-
-
-def decode_arguments(
-    fn: Any, payload: Any, attempt: Attempt, prepares: bool = False
-) -> tuple[Any, dict[str, Any]]:
-    """Return new copies of the arguments. ``prepares``: run the initializer that comes with
-    them."""
     codec, is_typed = attempt.codec, False
     if codec == "pickle":
         require_pickle("arguments")
@@ -88,7 +77,14 @@ def decode_arguments(
             raise
         attempt.unbuilt = error  # a workflow that has begun waits for fitting code
         args, kwargs = (), {}
-    return args, kwargs
+    if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
+        fn = _as_workflow(fn, payload, attempt)
+    return fn, args, kwargs
+
+
+def decode_arguments(fn: Any, payload: Any, attempt: Attempt) -> tuple[Any, dict[str, Any]]:
+    """Return new copies of the arguments."""
+    return decode(fn, payload, attempt, prepares=False)[1:]
 
 
 def call(decoded: Decoded, attempt: Attempt) -> Any:

@@ -34,42 +34,31 @@ def of_process() -> Terms:
     return Terms(limit, os.environ.get("HUSTINGS_ALLOW_PICKLE") == "1")
 
 
-class _OfThread(threading.local):
-    thread_slot: Any = None
-    attempt: Attempt | None = None
-
-
 class _Here(threading.local):
     """The attempt in a thread of a node's own process, or of an inline cluster; see ``threads``."""
 
+    thread_slot: Any = None
+    attempt: Attempt | None = None
     cluster: Any = None
     """The cluster that its tasks submit to, see ``nested``."""
 
-    @property
-    def thread_slot(self) -> Any:
-        """Its host."""
-        return _state.get().thread_slot
-
-    @thread_slot.setter
-    def thread_slot(self, slot: Any) -> None:
-        _state.get().thread_slot = slot
-
-    @property
-    def attempt(self) -> Attempt | None:
-        """The attempt, once its arguments are decoded."""
-        return _state.get().attempt
-
-    @attempt.setter
-    def attempt(self, attempt: Attempt | None) -> None:
-        _state.get().attempt = attempt
-
     def separate(self) -> None:
-        """Give the calling coroutine, and those that it starts, a state of their own."""
-        _state.set(_OfThread())
+        """Give the calling coroutine, and those that it starts, their own slot and attempt."""
+        # Only unit tests need this, so runners do not pay for the properties.
+        for name in ("thread_slot", "attempt"):
+            if vars(_Here)[name] is None:
+                setattr(_Here, name, _separable(name))
+        _separated.set(threading.local())
 
 
-_of_threads = _OfThread()
-_state = ContextVar("hustings_here", default=_of_threads)
+def _separable(name: str) -> property:
+    return property(
+        lambda own: vars(_separated.get(own)).get(name),
+        lambda own, value: vars(_separated.get(own)).update({name: value}),
+    )
+
+
+_separated: ContextVar[threading.local] = ContextVar("hustings_here")
 here = _Here()
 
 

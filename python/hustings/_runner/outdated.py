@@ -16,16 +16,16 @@ _PAUSE_FACTOR = 500
 """The pause is so many times as long as the last check."""
 
 # A local cluster warns its script instead.
-_due = math.inf if edits.since or os.environ.get("HUSTINGS_RELOADS") else 0.0
+due = math.inf if edits.since or os.environ.get("HUSTINGS_RELOADS") else 0.0
+"""The time of the next ``report``, by the monotonic clock."""
 _imported: dict[str, tuple[float, int | None]] = {}
 """For each module: when its file was last seen written, and the checksum that was imported."""
 
 
 def report() -> None:
     """Before an attempt: log the modules whose files have changed, once for each edit."""
-    global _due
-    if (began := time.monotonic()) < _due:
-        return
+    global due
+    began = time.monotonic()
     changed = []
     for spec, written in own_files(sys.modules.copy()):
         name = spec.name
@@ -44,4 +44,4 @@ def report() -> None:
             ", ".join(changed[:5]),
         )
     now = time.monotonic()
-    _due = now + max(_MIN_PAUSE_S, (now - began) * _PAUSE_FACTOR)
+    due = now + max(_MIN_PAUSE_S, (now - began) * _PAUSE_FACTOR)

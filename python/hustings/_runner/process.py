@@ -119,7 +119,7 @@ def begin_work() -> None:
     messages.begin_attempt()
     if loading.finder is not None:
         loading.finder.copy.begin_attempt()
-    else:
+    elif time.monotonic() >= outdated.due:
         outdated.report()
     if preemption.MARK:
         preemption.attempt = preemption.Attempt()

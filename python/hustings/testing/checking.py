@@ -67,7 +67,7 @@ class _Check:
         if attempt.codec == "pickle" and not self._allow_pickle:
             return "unknown", "it is pickled; give --allow-pickle (allow_pickle=True)"
         attempt.thread_slot, attempt.started_at = ThreadSlot(cluster, 0, lambda: fn), time.time()
-        attempt.thread_slot.values = self.values
+        attempt.thread_slot.values, attempt.thread_slot.fakes = self.values, None
         if not stored.journal()[0]:
             self.report.bound += 1
             reason = running.call_as(attempt, _bind, fn, payload, attempt)

@@ -8,6 +8,7 @@ load these modules.
 from __future__ import annotations
 
 import functools
+import importlib
 import weakref
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
@@ -56,7 +57,7 @@ def of_signal(name: str, kind: Any) -> Expected:
 
 def _of_result(what: str, fn: Any) -> Expected:
     def hint() -> Any:
-        return _fitting().hints.returned_by(fn)
+        return _module("hints").returned_by(fn)
 
     return Expected(what, hint, "annotate what the function returns")
 
@@ -189,15 +190,13 @@ def as_json(value: Any) -> Any:
 
 def fits(value: Any, expected: Expected | None) -> bool:
     """Return False if the annotation rules the value out."""
-    return expected is None or _fitting().fits(value, expected.hint())
+    return expected is None or _module("fitting").fits(value, expected.hint())
 
 
 @functools.cache
-def _fitting() -> Any:
+def _module(name: str) -> Any:
     """An import statement would take longer than the check of each step."""
-    from . import fitting
-
-    return fitting
+    return importlib.import_module(f"{__name__}.{name}")
 
 
 def show_hint(expected: Expected | None) -> str:

@@ -84,6 +84,14 @@ def of_parameter(fn: Any, name: str) -> Any:
 
 def returned_by(fn: Any) -> Any:
     """Return the annotation of what a function returns, yields, or lets its caller await."""
+    # A closure is new in each replay, and the cache would keep its variables.
+    is_lasting = (
+        type(fn) is types.FunctionType and "<" not in fn.__qualname__ and not fn.__closure__
+    )
+    return _returned_by_function(fn) if is_lasting else _returned_by(fn)
+
+
+def _returned_by(fn: Any) -> Any:
     function = _function_of(fn)
     if isinstance(function, type):
         return function
@@ -98,6 +106,9 @@ def returned_by(fn: Any) -> Any:
     return (
         (Any, *get_args(hint))[-1] if get_origin(hint) in (abc.Awaitable, abc.Coroutine) else hint
     )
+
+
+_returned_by_function = functools.lru_cache(_MAX_FUNCTIONS)(_returned_by)
 
 
 def _signature(fn: Any) -> list[inspect.Parameter]:
