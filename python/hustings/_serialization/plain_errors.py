@@ -60,9 +60,10 @@ def add_fields(body: bytes, error: BaseException) -> bytes:
     return body
 
 
-def restore_fields(error: BaseException) -> None:
+def restore_fields(error: BaseException, *, has_enums: bool = False) -> None:
     """Give the exception of a child the attributes of ``add_fields``."""
     for name, described in vars(error).pop(exceptions.FIELDS, {}).items():
+        described = with_enums(described, hints.enums_of(type(error))) if has_enums else described
         vars(error).setdefault(name, rebuild(described, f"error.{name}"))
 
 

@@ -38,11 +38,12 @@ const NO_ARGUMENTS: &str = "its arguments are not kept (keep_arguments, limits.a
 const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes; without \
                           resume it begins with its first step";
 const COMPENSATED: &str = "it cannot resume: it, its parent or its child made calls after the failure, which may have \
-                           undone earlier steps; add --force (force=True) if they have not; without resume it begins \
-                           with its first step";
+                           undone earlier steps; `hustings show` lists them. Only if they had no lasting effect, as \
+                           with an alert but not with a refund, a fallback or a next round, add --force (force=True): \
+                           the run then forgets them. Without resume it begins with its first step";
 const NOT_IN_HANDLERS: &str = "it cannot resume, also not by force: it, its parent or its child made calls after the \
-                               failure and outside of its handlers, or failed below feature level 16; without resume \
-                               it begins with its first step";
+                               failure that were not in the handlers of that one failure, or failed below feature \
+                               level 16; without resume it begins with its first step";
 const HANDLED: &str = "its workflow has seen this failure and has continued, perhaps with another call in its place; \
                        add --force (force=True) to run it all the same";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
@@ -143,7 +144,8 @@ impl ClusterState {
         let Some(journal) = journal else { return Vec::new() };
         let mut finished = Vec::from_iter(journal.entries_from(Key(0)).filter(|entry| {
             let child = journal.child(entry.key).and_then(|child| self.end_of(child));
-            matches!(entry.state, EntryState::Returned(_)) || child == Some(End::Succeeded)
+            (entry.position == 0 && matches!(entry.state, EntryState::Returned(_)))
+                || child == Some(End::Succeeded)
         }));
         finished.sort_by_key(|entry| entry.order);
         finished.into_iter().map(|entry| entry.name.as_str()).collect()

@@ -136,20 +136,23 @@ class DeclinedError(Exception):
         self.reasons, self.status = reasons, status
 
 
+@hs.task
 def decline():
     raise DeclinedError([Reason.FRAUD], HTTPStatus.OK)
 
 
 @hs.workflow
-def catch():
+def catch(is_child):
     try:
-        hs.get_context().step(decline)
+        decline.submit().result() if is_child else hs.get_context().step(decline)
     except DeclinedError as error:
         return repr((error.reasons, error.status))
 
 
 def test_an_annotated_enum_of_an_exception_is_rebuilt_only_in_new_runs(inline):
-    assert catch.submit().result() == repr(([Reason.FRAUD], 200))
+    assert (
+        catch.submit(False).result() == catch.submit(True).result() == repr(([Reason.FRAUD], 200))
+    )
     assert plain_errors.rebuild(
         plain_errors.describe(DeclinedError([Reason.FRAUD], 0))
     ).reasons == [1]

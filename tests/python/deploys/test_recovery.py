@@ -1,6 +1,7 @@
 """Retries, late patches and replays repeat no effect."""
 
 import asyncio
+import dataclasses
 import json
 
 import pytest
@@ -109,7 +110,7 @@ def test_json_of_the_command_is_built_into_annotations(nodes, command):
 async def first_receipt():
     (receipt,) = await asyncio.gather(hs.get_context().wait_for("paid", type=deployed_app.Receipt))
     await hs.get_context().sleep(10)
-    return getattr(receipt, "__dict__", receipt)["id"]
+    return receipt.id
 
 
 def test_json_that_does_not_fit_is_logged_once_and_the_wait_goes_on(inline, caplog):
@@ -120,13 +121,12 @@ def test_json_that_does_not_fit_is_logged_once_and_the_wait_goes_on(inline, capl
     assert caplog.text.count("waits for another") == 1
 
 
-@pytest.mark.parametrize(
-    ("new_type", "differs"), [(dict, False), (list[deployed_app.Receipt], True)]
-)
-def test_a_deploy_changes_no_verdict_on_a_signal(inline, monkeypatch, new_type, differs):
+@pytest.mark.parametrize(("field", "differs"), [("id", False), ("renamed", True)])
+def test_a_deploy_changes_no_verdict_on_a_signal(inline, monkeypatch, field, differs):
     future = first_receipt.submit()
     for value in ({"di": "a"}, {"id": "b"}):
         inline.signal(future, "paid", value)
+    new_type = dataclasses.make_dataclass("Receipt", [(field, str, "")])
     monkeypatch.setattr(deployed_app, "Receipt", new_type)
     assert "cannot be read" in str(future.exception()) if differs else future.result() == "b"
 

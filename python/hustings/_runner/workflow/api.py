@@ -12,6 +12,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
+from types import FunctionType
 from typing import Any
 
 from ..._base import around
@@ -93,15 +94,15 @@ class Workflow:
             describe = functools.partial(
                 fakes.describe, self.run.branch().coming_key(), fn, describe
             )
-        warn_of_limit(fn)
+        if type(fn) is not FunctionType:
+            warn_of_limit(fn)
         declared = policy_fields(fn._options) if is_task(fn) else {}
         policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
         step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
         call = step.place.call
         if is_async and call.is_plain and not call.is_awaited:
             self.run.differ(f"{call.text} has become async")
-        if step.place.key not in self.run.log.entries and not is_async:
-            step.place.call = call._replace(is_plain=True)
+        step.is_plain = not is_async
         if not calls.is_immutable(fn, args, kwargs):
             step.may_change_arguments = name is None
             step.check_sources()
@@ -252,19 +253,29 @@ class Workflow:
         raise error
 
     def _convert(self, place: Place, value: Any) -> Any:
-        """Build the JSON of a signal. A typing error of an operator must not undo an order, so it
-        is refused. That is recorded, since a deploy may change the type."""
+        """Build the JSON of a signal, or refuse it: a typing error must not undo an order. Either
+        is recorded, since a deploy may change the type."""
         run = self.run
-        refusal = run.reach_optional("refusal", run.main.key_for(f"refusal {place.key.hex()}"))
-        if refusal.key not in run.log.entries:
+        own = run.reach_optional("conversion", run.main.key_for(f"conversion {place.key.hex()}"))
+        own.expected, own.call = (
+            place.expected,
+            own.call._replace(text=f"type= of {place.call.text}"),
+        )
+        if own.key not in run.log.entries:
             try:
-                return typed.from_plain(value, place.expected)
+                if (built := typed.from_plain(value, place.expected)) is value:
+                    return value
+                stored, _ = outcomes.encode_value(run.attempt.codec, built, "type=", own.expected)
             except NotSerializableError as error:
                 if run.unreached:
                     run.differ(f"the stored value of {place.call.text} cannot be read: {error}")
-                run.ask(Change([refusal.record("elapsed")]))
+                run.ask(Change([own.record("elapsed")]))
                 logging.getLogger("hustings").error("%s; the workflow waits for another", error)
-        return _REFUSED
+            else:
+                if run.unreached:  # a deploy has added the type
+                    return built
+                run.ask(Change([own.record("returned", stored)]))
+        return run.value_of(own) if run.log.state(own.key) == "returned" else _REFUSED
 
     # --- for the client; see `RecordedCalls`
 

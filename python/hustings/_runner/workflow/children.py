@@ -242,7 +242,10 @@ class Child(Future[Any]):
                     f"for large ones limits.blobs_bytes ({error})"
                 )
             )
-        restore_fields(error)
+        try:
+            restore_fields(error, has_enums=run.log.has_run_level)
+        except LookupError as missing:
+            self._cannot_read(missing)
         run.failures.note(self.place.key, error, self._seen_at)
 
 

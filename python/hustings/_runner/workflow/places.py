@@ -36,8 +36,8 @@ class Branch:
     def next_key(self, abandoned: Container[bytes]) -> bytes:
         """Return the key of its next call, which is also the id of a child."""
         while True:
-            key, self._calls = self.coming_key(), self._calls + 1
-            if key not in abandoned:
+            self._calls += 1
+            if (key := self.key_for(f"call {self._calls}")) not in abandoned:
                 return key
 
     def coming_key(self) -> bytes:

@@ -97,7 +97,7 @@ class Step:
             self.place.call, run.attempt.task_key = self.place.call._replace(task_key=task_key), ""
         self.is_withdrawn = False
         """The coroutine that awaited it was cancelled."""
-        self.may_change_arguments = False
+        self.may_change_arguments = self.is_plain = False
         self.timeout_s: float | None = None
         self.began_at = 0.0
         self.scope = scope.for_step()
@@ -149,7 +149,9 @@ class Step:
         """Return the entry that must be stored before the next attempt."""
         if self._awaitable is not None:
             return self.place.record("running")
-        self.place.call = self.place.call._replace(attempts=self.place.call.attempts + 1)
+        self.place.call = self.place.call._replace(
+            attempts=self.place.call.attempts + 1, is_plain=self.is_plain
+        )
         limits = self._policy.timeout_ms, self.run.log.grace_ms * self.run.is_cancel_due()
         self.timeout_s = min((ms / 1000 for ms in limits if ms), default=None)
         self.began_at, self._counts = time.time(), Counter()
@@ -192,7 +194,7 @@ class Step:
         token = _current.set(self)
         outer = scope.current.set(self.scope)
         self.run.steps.add(self)
-        fn = self._in_hooks(around.call, self._fn)
+        fn = self._in_hooks(around.call, self._fn) if around.registered else self._fn
         try:
             if self.timeout_s is None:
                 return fn(), None

@@ -291,7 +291,7 @@ def _check_retry(arguments: Namespace) -> None:
 def define_retry(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "all")
     add_flag(parser, "--resume", "continue at the step that failed")
-    add_flag(parser, "--force", "with --resume: the calls of its handlers have undone nothing")
+    add_flag(parser, "--force", "with --resume: forget the calls of its handlers, such as alerts")
     add_flag(parser, "--current-options", "take the options that its function declares now")
     return connected(parser, retry, _check_retry)
 
