@@ -131,6 +131,14 @@ def test_a_result_fits_its_annotation_without_conversion(value, fitting, other):
     assert (fits(value, fitting), fits(value, other)) == (True, False)
 
 
+def test_an_annotation_that_cannot_be_checked_takes_all():
+    class Refusing(type):
+        def __subclasscheck__(cls, other):
+            raise TypeError("only for type checkers")
+
+    assert typed.fits(1, typed.of_signal("s", Refusing("Odd", (), {})))
+
+
 class DeclinedError(Exception):
     def __init__(self, reasons: list[Reason] | None, status):
         self.reasons, self.status = reasons, status

@@ -190,7 +190,10 @@ def as_json(value: Any) -> Any:
 
 def fits(value: Any, expected: Expected | None) -> bool:
     """Return False if the annotation rules the value out."""
-    return expected is None or _module("fitting").fits(value, expected.hint())
+    try:
+        return expected is None or _module("fitting").fits(value, expected.hint())
+    except (AttributeError, NameError, TypeError):  # such as a class that refuses `issubclass`
+        return True
 
 
 @functools.cache
