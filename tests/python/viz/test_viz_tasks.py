@@ -112,12 +112,18 @@ def test_tasks_that_only_waited_on_a_killed_node_are_not_drawn(gate: Any) -> Non
     with hs.Cluster.local(2, voters=1, slots=1, config=config) as cluster:
         eventually(lambda: len(cluster.members()) == 2)
         futures = [cluster.submit(wait_here, gate.path) for _ in range(30)]
-        eventually(lambda: cluster.members()[1].queued >= 2)
+
+        def has_queue():
+            # A member may be listed before it takes tasks, and nothing is stolen here.
+            futures.append(cluster.submit(wait_here, gate.path))
+            return cluster.members()[1].queued >= 2
+
+        eventually(has_queue)
         cluster.kill("n2")
         gate.open()
         hs.gather(*futures, timeout=60)
         nodes = [attempt.node for attempt in read_attempts(cluster)]
-    assert (nodes.count("n1"), nodes.count("n2")) == (30, 1)
+    assert (nodes.count("n1"), nodes.count("n2")) == (len(futures), 1)
 
 
 def test_a_bar_begins_when_its_runner_is_ready_and_ends_when_its_node_is_killed():
