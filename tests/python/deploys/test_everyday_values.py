@@ -108,6 +108,7 @@ def test_the_results_of_openai_travel():
         ("paid", Status, Status.PAID),
         ({"id": "a"}, Receipt | dict, {"id": "a"}),
         (None, Receipt, None),
+        ("stop", Receipt, "stop"),
         ("5", int, "5"),
         ({"other": 1}, Row, {"other": 1}),
     ],

@@ -167,7 +167,12 @@ def from_plain(value: Any, expected: Expected | None) -> Any:
 
     if type(value) not in (dict, list, str, int, float) or is_json(expected.hint()):
         return value
-    return value if fits(value, expected) else from_json(value, expected.hint(), expected.what)
+    try:
+        return value if fits(value, expected) else from_json(value, expected.hint(), expected.what)
+    except NotSerializableError:
+        if type(value) in (dict, list):
+            raise
+        return value  # released programs send words such as "stop" to a typed wait
 
 
 def unbuilt_argument(fn: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> str:
