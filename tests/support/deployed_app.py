@@ -61,7 +61,8 @@ def begin(ctx, items):
         if ctx.patched(name) if has("patched") else has(name):
             ctx.step(note, name)
     ctx.step(version_of_charge(), data)
-    while has("endless"):
+    is_endless = has("endless")
+    while is_endless:
         pass
     return pack.submit(data)
 
