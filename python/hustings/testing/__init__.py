@@ -30,7 +30,7 @@ def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineClu
     Within it ``submit`` runs the task at once, in this thread and process, so that mocks, database
     transactions and debuggers work. Its arguments, its function and its result are encoded, sent
     and checked as for a cluster; retries, delays, keys, ids and deadlines are decided by the same
-    code. There are no nodes, and nothing is waited for: whoever asks for a result moves the clock.
+    code. There are no nodes, and waiting for a result advances a simulated clock.
 
     Args:
         tasks: Modules whose tasks are known by their names, as ``--tasks``.

@@ -25,7 +25,7 @@ class Finding:
     has timed out, or needs pickle. ``unchecked``: no check is possible, which is no problem."""
     function: str
     reason: str
-    """That of the first call."""
+    """The reason for the first call of the group."""
     count: int = 0
     examples: list[str] = field(default_factory=list)
     """The ids of the first 20 tasks, or ``schedule NAME``."""

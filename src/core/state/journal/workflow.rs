@@ -33,7 +33,7 @@ pub struct Workflow {
     pub(super) repeated: Vec<Key>,
     /// It made calls after the failure that ended it.
     pub(super) has_compensated: bool,
-    /// Those calls, if they were all made by handlers, so that an operator may force a resume.
+    /// The calls of handlers after the failure. Empty if not even force can resume the workflow.
     pub(super) handler_calls: Vec<Key>,
     /// The feature level at which the run began; 0: below `Feature::RunLevels`.
     pub level: u32,
