@@ -182,7 +182,7 @@ def group_in_step(names):
     hs.get_context().step(raise_group, names)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs ExceptionGroup")
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="Python version: ExceptionGroup needs 3.11")
 @pytest.mark.parametrize("task", [raise_group, group_in_step])
 @pytest.mark.parametrize(
     ("names", "attempts"),
