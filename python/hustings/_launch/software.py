@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import importlib
 import io
 import os
 import tarfile
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._platform import IS_LINUX
 from .._serialization.names import is_one_line
 from ..errors import ConfigError
 from .host_agent import HostError, this_platform
@@ -47,15 +49,11 @@ def _is_wheel(text: str) -> bool:
 
 def _own_files() -> dict[str, Path]:
     """Return the files of hustings and its dependencies, by their names in ``site-packages``."""
-    import cloudpickle  # type: ignore[import-untyped,unused-ignore]
-
     found = {}
     extension = Path(_core.__file__)
-    for package in (
-        extension.parent,
-        extension.parent.with_suffix(".libs"),
-        Path(cloudpickle.__file__).parent,
-    ):
+    needed = map(importlib.import_module, ["cloudpickle", *([] if IS_LINUX else ["psutil"])])
+    others = [Path(str(module.__file__)).parent for module in needed]
+    for package in (extension.parent, extension.parent.with_suffix(".libs"), *others):
         for path in sorted(package.rglob("*")):
             is_spare = "__pycache__" in path.parts or (
                 path.match("_core*.so") and path != extension

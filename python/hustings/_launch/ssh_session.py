@@ -25,7 +25,7 @@ from .._platform import environments
 from .._serialization.names import in_one_line
 from .._serialization.unpickling import VERSION
 from ..errors import ConfigError
-from . import host_agent, multiplex
+from . import host_agent, jump_hosts, multiplex
 from .environment import after_setup
 from .host_agent import HostError
 
@@ -83,30 +83,32 @@ def _agent_source() -> bytes:
     return "\n".join([*lines, f"exec({Path(host_agent.__file__).read_bytes()!r})"]).encode()
 
 
-def _command(host: str, options: Mapping[str, Any]) -> list[str]:
+def _remote_command(options: Mapping[str, Any]) -> str:
     pythons = [sys.executable, f"python{VERSION}", "python3"]
     if options["python"]:
         pythons = [re.sub(r"^~/", "./", options["python"])]
     elif options["setup"]:  # it may have activated an environment
         pythons.reverse()
     remote = after_setup(options["setup"], f"set -- {shlex.join(pythons)}; {_FIND_PYTHON}")
-    settings = [word for option in _OPTIONS for word in ("-o", option)]
     # ssh joins the words of the remote command, and the host's shell splits them again.
-    return ["ssh", *options["ssh_options"], *settings, "-T", "--", host, shlex.join(remote)]
+    return shlex.join(remote)
 
 
 class Session:
     """A connection to the agent on one host. It ends with this process, however that ends."""
 
     def __init__(self, host: str, options: Mapping[str, Any]) -> None:
-        """Returns at once. Raises ``HostError`` if there is no ssh."""
+        """Does not wait for the login. Raises ``HostError`` if there is no ssh."""
         if shutil.which("ssh") is None:
             raise HostError("ssh cannot be run: it is not installed")
+        words = ["ssh", *options["ssh_options"], *(x for one in _OPTIONS for x in ("-o", one))]
         try:
+            self._configuration = jump_hosts.configuration_for(words, host, _OPTIONS)
+            words += [] if self._configuration is None else ["-F", self._configuration.path]
             # Not a pipe: a connection that ssh keeps for later would hold it open.
             self._errors = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
             self._process = subprocess.Popen(
-                [*_IGNORING_CTRL_C, *_command(host, options)],
+                [*_IGNORING_CTRL_C, *words, "-T", "--", host, _remote_command(options)],
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
