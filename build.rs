@@ -40,6 +40,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         "Limit",
         "Lineage",
         "CachedCall",
+        "KeyParts",
+        "Reads",
     ];
     let messages = described.iter().fold(messages, |messages, name| {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
@@ -63,6 +65,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         .iter()
         .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
     let messages = messages.boxed(".hustings.v1.Submit.task");
+    let messages = messages.boxed(".hustings.v1.Payload.reads");
     let messages = messages.boxed(".hustings.v1.AssignTaskRequest.failed");
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
     let messages = messages.boxed(".hustings.v1.Command.command.change_workflow");

@@ -11,7 +11,7 @@ FUZZ ?= 1800
 SOAK ?=
 LIMITS ?=
 
-ALL := exhaustive values exits leadership restarts limits cloudpickle otel upgrade workflows namespaces ssh slurm portable arm64 windows
+ALL := exhaustive values exits leadership restarts limits cloudpickle otel upgrade workflows embeddings namespaces ssh slurm portable arm64 windows
 .PHONY: all $(ALL) advisories versions sdist soak sim-hours sim-values fuzz
 
 all: $(ALL)
@@ -50,6 +50,10 @@ upgrade: $(OPTIMISED_BUILD)  ## a cluster of an earlier commit becomes one of to
 
 workflows: $(OPTIMISED_BUILD)  ## 10 000 generated programs under faults, as workflows and as tasks, 1 000 of them on real processes; SEED=7
 	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED)
+
+embeddings: $(OPTIMISED_BUILD)  ## the recipe with a real model, through a kill and a changed file; downloads 90 MB
+	$(PIP_INSTALL) --upgrade --target target/embeddings/site-packages onnxruntime tokenizers huggingface_hub
+	PYTHONPATH=$(abspath target/embeddings/site-packages) $(BIN)/python tests/embeddings.py
 
 namespaces: $(OPTIMISED_BUILD)  ## hosts that are cut off, far apart, moved, behind tunnels and NAT, at length; needs root
 	@$(NEEDS_ROOT)

@@ -505,7 +505,7 @@ class Call:
         traceparent: str | None = None,
         inputs: list[tuple[Future[Any], int, str]] | None = None,
         key: str | None = None,
-        cache: tuple[tuple[bytes, bytes, bytes], int] | None = None,
+        cache: tuple[tuple[bytes, bytes, bytes], int, list[tuple[int, str]], bool] | None = None,
     ) -> Future[Any]:
         """Queues a task and returns at once; a refusal arrives as the future's exception.
 
@@ -744,6 +744,17 @@ class Client:
     def list_cache(
         self, function: str, after: bytes, timeout: float
     ) -> list[tuple[bytes, str, int, int, int]]: ...
+    def watch_cache(self, report: Callable[[], object]) -> None: ...
+    def take_cache_notes(self) -> tuple[list[str], list[bytes]]: ...
+    def hold_calls(
+        self,
+        timeout: float,
+        function: str = "",
+        accepted: int = 0,
+        *,
+        with_assigned: bool = False,
+        continues: bool = False,
+    ) -> list[tuple[str, int, int]]: ...
     def clear_cache(self, function: str, timeout: float) -> int: ...
     def pause(self, function: str, paused: bool, timeout: float) -> None: ...
     def restart_runners(self, address: str, timeout: float = ...) -> int: ...

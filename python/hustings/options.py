@@ -8,6 +8,7 @@ from __future__ import annotations
 import builtins
 import json
 import math
+import os
 import re
 import sys
 import uuid
@@ -20,7 +21,7 @@ from ._base.durations import MAX_S, Duration, as_seconds, show
 from ._base.tracing import read_traceparent
 from ._core import Future
 from ._serialization import codec as codecs
-from ._serialization.names import class_names, is_one_line
+from ._serialization.names import class_names, is_one_line, is_task
 from .errors import ConfigError, InvalidTaskIdError, did_you_mean
 
 V = TypeVar("V")
@@ -51,6 +52,7 @@ RUN_IN = ("process", "thread")
 
 ExceptionClass = type[BaseException] | str
 """A class, or its full name, such as ``"requests.exceptions.Timeout"``."""
+Paths = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
 Check = Callable[[str, Any], Any]
 """Takes name and value; returns the value to keep, or raises."""
 Travel = Callable[[str, Any], Mapping[str, Any]]
@@ -241,6 +243,14 @@ def _check_cache(name: str, value: object) -> object:
     return value
 
 
+def _check_depends_on(name: str, value: object) -> object:
+    if value is None or (callable(value) and not is_task(value)):
+        return value
+    from ._serialization.caching.dependencies import check_paths
+
+    return check_paths(value)
+
+
 def _check_memory(name: str, value: object) -> object:
     if value is None:
         return None
@@ -404,6 +414,11 @@ class TaskOptions:
     """``True``: a call with the same code and arguments as an earlier one gets its result. A text
     such as ``"v2"`` stands for the code, so that only a new text or other arguments compute again.
     """
+    depends_on: Paths | Callable[..., Paths] | None = _option(  # noqa: RUF009
+        None, _check_depends_on, lambda name, value: {}
+    )
+    """Files, folders and patterns whose contents belong to the key of a cached call. A function
+    gets the arguments of each call, and returns those of that call."""
     workflow: bool = _flag()
     """It follows the rules of workflows. ``@workflow`` sets this."""
     concurrency: int | None = _option(None, _check_concurrency, _as_it_is)
@@ -486,7 +501,7 @@ def _keep(options: TaskOptions, given: Mapping[str, Any]) -> None:
     checked = {name: _DECLARED[name][1](name, value) for name, value in given.items()}
     vars(options).update(checked)
     # Tasks are pickled with their options, and earlier releases refuse one that they lack.
-    for name in ("cache", "workflow", "concurrency"):
+    for name in ("cache", "depends_on", "workflow", "concurrency"):
         if not getattr(options, name):
             vars(options).pop(name, None)
     if options.concurrency:

@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::ForcedResumes.level();
+pub const LATEST_LEVEL: u32 = Feature::HeldCalls.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -66,6 +66,10 @@ pub enum Feature {
     RunLevels,
     /// A task that is retried keeps its last error.
     LastErrors,
+    /// The cache keeps the parts of keys, and what results were computed from.
+    CacheRecords,
+    /// Cached calls of an earlier run can be held.
+    HeldCalls,
 }
 
 impl Feature {
@@ -88,6 +92,7 @@ impl Feature {
             StableDigests | ExplicitFields => 14,
             CallTimes | LoggedFailures => 15,
             ForcedResumes | RunLevels | LastErrors => 16,
+            CacheRecords | HeldCalls => 17,
         }
     }
 

@@ -364,6 +364,12 @@ pub enum Change {
         task: TaskId,
         node: NodeId,
     },
+    /// A cached call has no stored result, and other `parts` than calls that have one.
+    ComputedAgain {
+        task: TaskId,
+        session: SessionId,
+        parts: String,
+    },
     /// A task has got a large input, and waits for others.
     HoldsInput {
         task: TaskId,

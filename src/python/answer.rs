@@ -24,6 +24,7 @@ pub(super) enum Answer<'py> {
     Returned {
         body: Bound<'py, PyAny>,
         marks: u8,
+        reads: Bound<'py, PyBytes>,
     },
     Raised {
         pickled: Bound<'py, PyBytes>,
@@ -40,8 +41,12 @@ pub(super) enum Answer<'py> {
 }
 
 impl Answer<'_> {
-    pub(super) fn marks(&self) -> Marks {
-        if let Answer::Returned { marks, .. } = self { Marks(*marks) } else { Marks::NONE }
+    /// The marks of a result, and the record of its reads.
+    pub(super) fn marks(&self) -> (Marks, &[u8]) {
+        match self {
+            Answer::Returned { marks, reads, .. } => (Marks(*marks), reads.as_bytes()),
+            _ => (Marks::NONE, &[]),
+        }
     }
 
     /// Queues the answer of a run for the node, unless `is_stored` takes it.
@@ -52,9 +57,10 @@ impl Answer<'_> {
         loaded: bool,
         is_stored: impl FnOnce(RunResult<'_>) -> bool,
     ) -> PyResult<()> {
-        let marks = self.marks();
-        if marks != Marks::NONE {
-            line.queue(&Frame::Marked { seq, marks })?;
+        let (marks, reads) = self.marks();
+        let is_plain = marks == Marks::NONE && reads.is_empty();
+        if !is_plain {
+            line.queue(&Frame::Marked { seq, marks, reads })?;
         }
         if let Answer::Returned { body, .. } = self
             && !body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST)
@@ -67,10 +73,7 @@ impl Answer<'_> {
         }
         self.read(spec, line.payload_limit, loaded, |result| {
             // The result must follow its marks, and the notice that the runner is spent, through the socket.
-            match marks == Marks::NONE
-                && !line.is_spent.load(Ordering::Relaxed)
-                && is_stored(result)
-            {
+            match is_plain && !line.is_spent.load(Ordering::Relaxed) && is_stored(result) {
                 true => Ok(()),
                 false => line.queue(&Frame::Done { seq, result }),
             }

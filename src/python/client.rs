@@ -25,7 +25,7 @@ use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::load::Position;
 use hustings_core::proto::DescribeRequest;
 use hustings_core::proto::{Blob, Input, RunSchedule};
-use hustings_core::proto::{CachedCall, ListCacheRequest};
+use hustings_core::proto::{CachedCall, HoldCallsRequest, KeyParts, ListCacheRequest};
 use hustings_core::state::command::Function;
 use hustings_core::task::{Codec, id_bytes};
 use hustings_node::client::json;
@@ -41,8 +41,8 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PySet};
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Calls an async method of the native client, and waits.
 macro_rules! ask {
@@ -59,14 +59,25 @@ pub(super) struct Home {
     pub backend: Arc<dyn Backend>,
     /// The number of tasks that are being suspended. Their `finally` blocks must not cancel their children.
     ignores_cancels: AtomicIsize,
+    /// Takes the notes about cached calls, and reports them.
+    cache_reporter: OnceLock<Py<PyAny>>,
 }
 
 /// Key, function, size, and the times of storing and of the last use.
 type CacheRow = (Bytes, String, u64, u64, u64);
+/// The fields of `CachedCall` in `proto/`.
+type CacheKey<'py> = ([Bound<'py, PyBytes>; 3], u64, Vec<(u64, String)>, bool);
 
 impl Home {
     pub(super) fn new(client: Native, allow_pickle: bool, backend: Arc<dyn Backend>) -> Arc<Self> {
-        Arc::new(Home { client, allow_pickle, backend, ignores_cancels: AtomicIsize::new(0) })
+        let (ignores_cancels, cache_reporter) = Default::default();
+        Arc::new(Home { client, allow_pickle, backend, ignores_cancels, cache_reporter })
+    }
+
+    /// Called before the program gets a result.
+    pub(super) fn report_cache(&self, py: Python<'_>) -> PyResult<()> {
+        let is_due = |_: &_| self.client.check("client").is_ok() && self.client.has_cache_notes();
+        self.cache_reporter.get().filter(is_due).map_or(Ok(()), |it| it.call0(py).map(drop))
     }
 
     pub(super) fn may_cancel(&self, py: Python<'_>) -> bool {
@@ -591,6 +602,38 @@ impl Client {
         self.home.backend.clear_cache(function, timeout.0)
     }
 
+    /// `report` is called before a result is read, if there are notes. After a miss, a thread calls it at once.
+    fn watch_cache(&self, py: Python<'_>, report: Py<PyAny>) -> PyResult<()> {
+        let (resolver, shared) = (process(py)?.resolver.clone(), Arc::new(report.clone_ref(py)));
+        self.own()?.cache_reporter.get_or_init(|| report);
+        self.home.client.on_misses(move || {
+            resolver.push(Job::Call(shared.clone()));
+            drop(resolver.start());
+        });
+        Ok(())
+    }
+
+    fn take_cache_notes(&self) -> PyResult<(Vec<String>, Vec<Bytes>)> {
+        let notes = self.own()?.client.take_cache_notes();
+        Ok((notes.misses, notes.hits.iter().map(|reads| reads.encoded.clone()).collect()))
+    }
+
+    /// Takes the fields of `HoldCallsRequest`, and returns those of `UnfinishedCalls`.
+    #[pyo3(signature = (timeout, function="", accepted=0, *, with_assigned=false, continues=false))]
+    fn hold_calls(
+        &self,
+        timeout: Timeout,
+        function: &str,
+        accepted: u64,
+        with_assigned: bool,
+        continues: bool,
+    ) -> PyResult<Vec<(String, u64, u64)>> {
+        let function_name = function.to_owned();
+        let request = HoldCallsRequest { function_name, accepted, with_assigned, continues };
+        let rows = ask!(self.hold_calls(&request, timeout.0))?;
+        Ok(rows.into_iter().map(|it| (it.function_name, it.calls, it.held)).collect())
+    }
+
     fn pause(&self, function: String, paused: bool, timeout: Timeout) -> PyResult<()> {
         ask!(self.pause(&function, paused, timeout.0))
     }
@@ -824,7 +867,7 @@ impl Call {
     /// Queues a task and returns at once. A refusal arrives as the future's exception.
     ///
     /// `inputs` are futures whose values become arguments. Each has its position, counted from 1, or 0 and a name.
-    /// `key` replaces the key in the options. `cache` has the fields of `CachedCall` in `proto/`.
+    /// `key` replaces the key in the options.
     #[pyo3(signature = (payload, traceparent=None, inputs=None, key=None, cache=None))]
     fn submit(
         &self,
@@ -833,17 +876,26 @@ impl Call {
         traceparent: Option<String>,
         inputs: Option<Vec<(Py<Future>, u32, String)>>,
         key: Option<String>,
-        cache: Option<([Bound<'_, PyBytes>; 3], u64)>,
+        cache: Option<CacheKey<'_>>,
     ) -> PyResult<Future> {
         self.home.client.check("client")?;
         let (mut task, mut attachments) = (self.task.clone(), Attachments::default());
         if let Some(key) = &key {
             task.key.clone_from(key);
         }
-        if let Some((parts, code)) = cache {
+        if let Some((digests, code, parts, has_files)) = cache {
             let [digest, stable_digest, modules] =
-                parts.map(|x| Bytes::copy_from_slice(x.as_bytes()));
-            task.cache = Some(Box::new(CachedCall { digest, stable_digest, modules, code }));
+                digests.map(|x| Bytes::copy_from_slice(x.as_bytes()));
+            let parts =
+                parts.into_iter().map(|(subject, digests)| KeyParts { subject, digests }).collect();
+            task.cache = Some(Box::new(CachedCall {
+                digest,
+                stable_digest,
+                modules,
+                code,
+                parts,
+                has_files,
+            }));
         }
         // The journal of a parent keeps the outcomes of its children.
         task.reserves_outcome = task.parent.is_none() && task.keep_ms == 0;

@@ -138,6 +138,7 @@ impl Future {
 
     fn decode(&self, py: Python<'_>, settled: &Settled) -> PyResult<&Decoded> {
         self.home.client.note_read(&self.handle);
+        self.home.report_cache(py)?;
         self.decoded.get_or_try_init(py, || {
             if let Some(text) = self.handle.take_warning() {
                 errors::warn(py, &text)?;

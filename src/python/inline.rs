@@ -14,6 +14,7 @@ use hustings_core::messages::{Assignment, Ended, Progress};
 use hustings_core::proto::{self as pb, StepsRequest, StepsResponse};
 use hustings_core::proto::{CacheEntry, ListCacheRequest, Signal};
 use hustings_core::state::command::{FunctionSource, Report};
+use hustings_core::task::Reads;
 use hustings_core::task::id_bytes;
 use hustings_core::values::uploads::Purpose;
 use hustings_node::clock::Clock;
@@ -263,7 +264,8 @@ impl InlineCluster {
         };
         let limit = lock(&self.inline.cluster).payload_limit();
         let report = answer.read(&spec, limit, true, |r| runner::report(&r))?;
-        let report = report.marked(answer.marks());
+        let (marks, reads) = answer.marks();
+        let report = report.marked(marks).with_reads(Reads::copy_of(reads));
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
         lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
         self.inline.exchange();

@@ -64,6 +64,10 @@ pub(super) fn decode(
             if value.marks != Marks::NONE {
                 warn_of(py, task, value.marks)?;
             }
+            if let Some(reads) = &value.reads {
+                let parent = py.import(intern!(py, "hustings._client.parent"))?;
+                parent.call_method1(intern!(py, "note_reads"), (&reads.encoded[..],))?;
+            }
             return decode_value(py, value, allow_pickle).map(Decoded::Value);
         }
         Settled::Failed(error) => {

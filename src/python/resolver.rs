@@ -19,7 +19,7 @@ pub(super) enum Job {
     /// Copy the outcome into a `concurrent.futures.Future`.
     Complete { std_future: Py<PyAny>, future: Py<Future> },
     /// Call a function without arguments.
-    Call(Py<PyAny>),
+    Call(Arc<Py<PyAny>>),
     /// Give a `HustingsWarning`.
     Warn(String),
     /// Wake an `asyncio` future on its own loop.
@@ -112,7 +112,7 @@ pub(super) fn after_callbacks(py: Python<'_>, function: Py<PyAny>) -> PyResult<(
     let is_other = |thread: &JoinHandle<()>| thread.thread().id() != std::thread::current().id();
     match super::runtime::process(py) {
         Ok(process) if lock(&process.resolver.queue).thread.as_ref().is_some_and(is_other) => {
-            process.resolver.push(Job::Call(function));
+            process.resolver.push(Job::Call(function.into()));
             Ok(())
         }
         _ => function.call0(py).map(drop),

@@ -104,6 +104,8 @@ pub enum Bug {
     CacheIgnored,
     /// All cached calls of a function have one key.
     ArgumentsNotKeyed,
+    /// A call is held although the present run has made or joined it.
+    JoinedCallHeld,
     /// An unread outcome goes at its usual time, although its client has not closed.
     UnreadExpires,
     /// The log does not have the time at which a node will stop.
@@ -121,6 +123,8 @@ pub enum Bug {
     SignalOvertakes,
     /// The next round of a workflow is not recognised, so it lacks the signals that were left.
     RoundLosesSignals,
+    /// The log does not say that a resume was forced, so the workflow begins anew.
+    ForceForgotten,
     /// The result of a step is dropped if its workflow was cancelled meanwhile.
     LateStepDropped,
     /// A large value is listed although only the leader has it.
@@ -203,6 +207,13 @@ pub(super) fn distort(
                 Bug::ArgumentsNotKeyed => cache.iter_mut().for_each(|call| call.digest = 1),
                 _ => *reserves_outcome = false,
             }
+            vec![Command::Submit { spec, to }]
+        }
+        (Bug::JoinedCallHeld, Command::Hold { tasks, .. }) => {
+            vec![Command::Hold { tasks, accepted: u64::MAX }]
+        }
+        (Bug::ForceForgotten, Command::Submit { mut spec, to }) => {
+            Arc::make_mut(&mut spec).lineage.iter_mut().for_each(|it| it.is_forced = false);
             vec![Command::Submit { spec, to }]
         }
         (Bug::DroppedUnread, Command::Adopt(rules)) => {

@@ -61,6 +61,7 @@ class Attempt:
     gpus: str | None = None
     bundle: tuple[str, Any] | None = None  # name and content; only in a thread
     keyed_modules: bytes | None = None  # set for a cached call
+    has_keyed_files: bool = False  # it has `depends_on`
     is_loading: bool = False  # the node has not started its timeout yet
     # The fields of `Lineage` in proto/.
     first_id: str | None = None
@@ -85,6 +86,7 @@ class Attempt:
     knows_cancel: bool = False
     marks: int = 0
     has_marked_input: bool = False
+    read: Any = None  # the `recording.Inputs` of a cached call
     random: Random | None = None
     journal: Any = None  # has `finish(error)`, under the rules of tasks or of workflows
     journal_lock: Any = None

@@ -1,12 +1,19 @@
-"""Warnings that point at the user's code."""
+"""Warnings that point at the user's code, and plain notices."""
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import warnings
 from types import FrameType
 
 from ..errors import HustingsWarning
+
+
+def say(text: str) -> None:
+    """Print a notice to stderr."""
+    with contextlib.suppress(OSError, ValueError):  # stderr is closed
+        print(f"hustings: {text}", file=sys.stderr, flush=True)
 
 
 def warn(text: str) -> None:

@@ -89,6 +89,7 @@ class Connection(Protocol):
     _allow_pickle: bool
     _shipping: Shipping | None
     _is_nested: bool
+    _before_submit: Callable[[], None] | None
 
     @property
     def _project_code(self) -> ProjectCode: ...
@@ -168,6 +169,11 @@ class Bound:
     ) -> tuple[Send, bytes]:
         """Serialize a call, and return its send function and payload."""
         cluster = self.cluster
+        # No code of the script runs between the calls of a series that has an identity.
+        if cluster._before_submit is not None and (series is None or not series.is_prepared):
+            cluster._before_submit()
+            if series is not None:
+                series.is_prepared = series.identity is not None
         is_child = cluster._is_nested
         version = parent.task.child_digests(cluster._client) if is_child else 0
         payload, snapshot, inputs, digest = self._encoder.encode(

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import functools
+import os
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _core
 from .._serialization.caching import loaded as loaded  # notes imports, for tasks in threads
 from ..errors import NotSerializableError
 
 if TYPE_CHECKING:
+    from .._serialization.caching.dependencies import Scanner
     from .._serialization.caching.keys import Modules
     from .._serialization.capture.script import FunctionSnapshot
     from .._serialization.shipping.sources import ScriptSources
+    from .cache_reports import CacheReports
     from .earlier_work import EarlierWork
 
 
@@ -41,6 +45,14 @@ def list_cache(client: _core.Client, function: str, timeout: float) -> Iterator[
             yield CachedResult(key.hex(), name, size, stored_ms / 1000, used_ms / 1000)
 
 
+class LocalRunners(NamedTuple):
+    """How the runners of a local cluster differ from their script."""
+
+    folder: str | None = None
+    variables: Collection[str] = ()
+    data_dir: str | None = None
+
+
 class ProjectCode:
     """The code that the calls of one cluster run besides their functions."""
 
@@ -49,16 +61,48 @@ class ProjectCode:
         sources: ScriptSources | None,
         initializer: Callable[[], bytes] | None,
         earlier_work: EarlierWork | None,
-        *,
-        is_local: bool,
+        client: _core.Client,
+        local: LocalRunners | None,
     ) -> None:
         """``sources``: those that are shipped. ``initializer``: see ``initializer_key``."""
         from .._serialization.shipping.sources import ScriptSources
 
         self.sources = sources or ScriptSources(warns=False)
         self.initializer = initializer or bytes
-        self.earlier_work, self._is_local = earlier_work, is_local
+        self.earlier_work, self._client, self._local = earlier_work, client, local
+        self._called: set[str] = set()
         self._modules: tuple[int, Modules] | None = None
+
+    @functools.cached_property
+    def reports(self) -> CacheReports:
+        """Explains misses and hits."""
+        from .cache_reports import CacheReports
+
+        return CacheReports(
+            self._client, self._folder(), None if self._local is None else self._local.variables
+        )
+
+    @functools.cached_property
+    def scanner(self) -> Scanner:
+        """Digests the files of ``depends_on``."""
+        from .._serialization.caching.dependencies import Scanner
+
+        return Scanner(self._folder(), None if self._local is None else self._local.data_dir)
+
+    def _folder(self) -> Callable[[], str]:
+        folder = None if self._local is None else self._local.folder
+        return lambda: folder or os.getcwd()
+
+    def report(self) -> None:
+        """Say what is left to say about cached calls."""
+        if "reports" in vars(self):
+            self.reports.report()
+
+    def is_first_call(self, function: str) -> bool:
+        """Return True once for each function, on a local cluster with a data directory."""
+        is_first = self.earlier_work is not None and function not in self._called
+        self._called.add(function)
+        return is_first
 
     def version_for(self, function: Any, snapshot: FunctionSnapshot | None) -> int:
         """Return a hash of the modules behind a function and its globals, for a reused task id.
@@ -82,7 +126,8 @@ class ProjectCode:
             initializer = b""
             with suppress(NotSerializableError):  # calls that name their code need none
                 initializer = self.initializer()
-            made = Modules.of(sources, initializer, is_complete=self._is_local)
+            is_complete = self._local is not None and self._local.folder is not None
+            made = Modules.of(sources, initializer, is_complete=is_complete)
             last = self._modules = version, made
         return last[1]
 

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
-from .._serialization import future_arguments
-from .._serialization.caching.keys import CallKeys, Modules, of_module_state, short_hash
+from .._serialization import future_arguments, initializers
+from .._serialization.caching.dependencies import Files, check_paths
+from .._serialization.caching.keys import (
+    CallDigests,
+    CallKeys,
+    Modules,
+    is_pickled_whole,
+    of_module_state,
+    short_hash,
+)
 from .._serialization.caching.loaded import HEAD_BYTES, PARTIAL
+from .._serialization.caching.parts import Description, Parts, brief
 from .._serialization.calls import Series
+from .._serialization.capture.script import this_script
 from ..errors import ConfigError
 from . import parent
 from .cache import ProjectCode
@@ -21,6 +32,13 @@ if TYPE_CHECKING:
 
 _HOW_IT_RUNS = ("timeout", "limit", "resources", "labels", "memory")
 """Options that a user corrects after an interrupt. Unfinished calls would keep the old ones."""
+MAX_ALWAYS_SENT, SENT_EVERY = 512, 64
+"""Parts of more bytes go only with the first so many calls, and then with one in so many."""
+_REPORT_EVERY = 1024
+"""Calls after which a script that reads no results hears of stale hits."""
+_NO_FILES = Files(b"", {}, [])
+KeyParts = tuple[int, str]
+"""The fields of the message of that name."""
 
 
 class CachedCalls:
@@ -46,7 +64,9 @@ class CachedCalls:
         self._options = options
         self._code: int | None = None
         """A hash of the code and the options of the first call."""
-        self._of_state: tuple[object, object, bytes] = self, self, b""
+        self._described: tuple[object, Description, KeyParts] | None = None
+        self._count = 0
+        self._of_state: tuple[object, object, tuple[bytes, Parts]] = self, self, (b"", {})
         """The state that the last call expected, the places that it writes, and their digest."""
         if version is None:
             project.sources.note(function)
@@ -59,36 +79,100 @@ class CachedCalls:
         series: Series | None,
         *,
         has_inputs: bool,
-    ) -> tuple[tuple[bytes, bytes, bytes], int]:
+    ) -> tuple[tuple[bytes, bytes, bytes], int, list[KeyParts], bool]:
         """Return the fields of ``CachedCall``. The cluster adds the values of futures."""
-        key, listed = b"", b""
+        key, listed, files = b"", b"", self._files_of(call, series)
+        is_per_call = callable(self._options.depends_on)
+        common, own = (_NO_FILES, files) if is_per_call else (files, _NO_FILES)
         if has_inputs:
             paths = list(future_arguments.find_futures(call))
             key, call = (
                 ascii(paths).encode(),
                 future_arguments.replace(call, [(x, None) for x in paths]),
             )
-        released, stable = self._calls.of(
-            *call, snapshot, None if series is None else series.digests
-        )
+        digests = self._calls.of(*call, snapshot, None if series is None else series.digests)
         around = b""
+        others: tuple[Parts, ...] = ()
         if not self._is_named:
-            modules, listed = _modules_of_parent() or self._project.modules()
+            modules, listed, of_modules = _modules_of_parent() or self._project.modules()
             self._project.initializer()  # raises if it has no digest
-            around = modules + self._state_digest(expected)
+            state, of_state = self._state_digest(expected)
+            around, others = modules + state, (of_modules, of_state)
         elif self._project.earlier_work is not None:
             # The next run may have other modules, and another text for them.
             listed = PARTIAL + self._project.modules().listed[1:]
         if self._code is None:
             how = ascii([getattr(self._options, name) for name in _HOW_IT_RUNS]).encode()
-            code = _core.fingerprint(self._calls.code() + how + (around or listed)) % (1 << 64)
-            if self._project.earlier_work is not None:
-                self._project.earlier_work.replace(self._name, code)
-            self._code = code
-        stable = b"" if stable == released else short_hash(key + stable + around)
-        return (short_hash(key + released + around), stable, listed), self._code
+            code = self._calls.code() + how + (around or listed) + common.digest
+            self._code = _core.fingerprint(code) % (1 << 64)
+        if self._project.earlier_work is not None:
+            self._project.earlier_work.note_call(self._name, self._code)
+        described = self._described
+        if described is None or described[0] != (digests.callable, around, common.digest):
+            named = self._calls.parts(digests, snapshot)
+            named |= {name: x for more in others for name, x in more.items()}
+            described = self._describe((digests.callable, around, common.digest), named, common)
+        parts = self._parts_of(described[1:], call, digests, own)
+        around += files.digest
+        released = short_hash(key + digests.released + around)
+        is_same = digests.stable == digests.released
+        stable = b"" if is_same else short_hash(key + digests.stable + around)
+        return (released, stable, listed), self._code, parts, files is not _NO_FILES
 
-    def _state_digest(self, expected: object) -> bytes:
+    def _files_of(self, call: future_arguments.Call, series: Series | None) -> Files:
+        if (given := self._options.depends_on) is None:
+            return _NO_FILES
+        if callable(given):
+            args, kwargs = call
+            given = given(*args, **{k: x for k, x in kwargs.items() if k != initializers.ARGUMENT})
+        return self._project.scanner.scan(check_paths(given), series and series.identity)
+
+    def _describe(
+        self, identity: object, parts: Parts, files: Files
+    ) -> tuple[object, Description, KeyParts]:
+        script = this_script()
+        version = script.version[:4].hex() if script.file else ""
+        if callable(self._options.depends_on):
+            files = files._replace(parts={"a file of each call": ""})
+        made = Description(self._name, parts, files.parts, {}, version, brief(script.process))
+        self._project.reports.note_call(made, ())
+        self._count, self._described = 0, (identity, made, (self._subject(), made.encode()))
+        return self._described
+
+    def _parts_of(
+        self,
+        of_function: tuple[Description, KeyParts],
+        call: future_arguments.Call,
+        digests: CallDigests,
+        files: Files,
+    ) -> list[KeyParts]:
+        """Return what the cluster compares: the parts of the function, the files of this call, and
+        the arguments of a run's first call, which show a value that differs in each process."""
+        (described, encoded), project = of_function, self._project
+        self._count = count = self._count + 1
+        is_due = len(encoded[1]) <= MAX_ALWAYS_SENT or count < SENT_EVERY or not count % SENT_EVERY
+        parts = [encoded] if is_due and _modules_of_parent() is None else []
+        if files is not _NO_FILES:
+            own = Description(self._name, {}, files.parts, {}, "", "")
+            project.reports.note_call(own, files.paths)
+            parts.append((self._subject(digests.stable), own.encode()))
+        if count == 1 and project.is_first_call(self._name):
+            given = [*enumerate(call[0], 1), *call[1].items()]
+            names = [k for k, x in given if not is_pickled_whole(x)]
+            values = [x[1] for x in digests.arguments if isinstance(x, tuple)]
+            found = {f"argument {k}": brief(x) for k, x in zip(names, values, strict=True)}
+            first = described._replace(arguments=found)
+            parts += [(self._subject(b"first"), first.encode())] if found else []
+        if not count % _REPORT_EVERY:
+            project.reports.report()
+        return parts
+
+    def _subject(self, detail: bytes = b"") -> int:
+        """Scripts that share a cluster are not compared, nor a script with its tasks."""
+        script, is_child = os.path.basename(this_script().file or ""), bool(parent.task.attempt())
+        return _core.fingerprint(ascii((self._name, script, is_child, detail)).encode()) >> 64
+
+    def _state_digest(self, expected: object) -> tuple[bytes, Parts]:
         written = () if self._state is None else self._state.written_places()
         if (state := self._of_state)[0] is not expected or state[1] is not written:
             changed = [] if self._state is None else self._state.changed_values()
@@ -101,4 +185,4 @@ def _modules_of_parent() -> Modules | None:
     """Return the modules in the key of the running task. Its runner has imported only some."""
     attempt = parent.task.attempt()
     listed = None if attempt is None else attempt.keyed_modules
-    return Modules(listed[1:HEAD_BYTES], listed) if listed else None
+    return Modules(listed[1:HEAD_BYTES], listed, {}) if listed else None

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import sys
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from .._base.durations import Duration
-from ..options import ExceptionClass, Limit
+from ..options import ExceptionClass, Limit, Paths
 
 if sys.version_info >= (3, 11):
     from typing import Unpack as Unpack
@@ -56,6 +56,7 @@ class _SharedOptions(StepOptions, total=False):
     run_in: str
     traceparent: str | None
     cache: bool | str
+    depends_on: Paths | Callable[..., Paths] | None
     workflow: bool
     concurrency: int | None
 

@@ -95,6 +95,12 @@ def note_marked_result(marks: int) -> None:
         attempt.marks |= marks
 
 
+def note_reads(record: bytes) -> None:
+    """The caller has read a cached result, so its own depends on the same files."""
+    if (attempt := task.attempt()) is not None and attempt.read is not None:
+        attempt.read.add_record(record)
+
+
 def is_suspended() -> bool:
     """While some task is being suspended: return True unless the caller is another one."""
     attempt = task.attempt()

@@ -28,7 +28,7 @@ from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import offload, parent
 from .binding import CALL_CARRIED as CALL_CARRIED, Bound, NamedCall, Send as Send, Shipping
-from .cache import CachedResult, ProjectCode, list_cache
+from .cache import CachedResult, LocalRunners, ProjectCode, list_cache
 from .earlier_work import EarlierWork
 from .insight import arguments
 from .map_results import Results, check_map, chunks
@@ -59,6 +59,8 @@ class BaseCluster:
     _earlier_work: EarlierWork | None = None
     _initializer_key: Callable[[], bytes] | None = None
     """Returns the digest of the runners' initializer, which cached results depend on."""
+    _local_runners: LocalRunners | None = None
+    _before_submit: Callable[[], None] | None = None
     _is_local = False
     """True for ``Cluster.local``."""
     _inline: Any = None
@@ -319,8 +321,13 @@ class BaseCluster:
             getattr(self._shipping, "sources", None),
             self._initializer_key,
             self._earlier_work,
-            is_local=self._is_local,
+            self._client,
+            self._local_runners if self._inline is None else LocalRunners(),
         )
+
+    def _report_cache(self) -> None:
+        if "_project_code" in vars(self):
+            self._project_code.report()
 
     def gather(
         self,

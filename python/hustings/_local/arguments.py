@@ -83,7 +83,7 @@ def check_data_dir(value: object) -> str | None:
         return None
     if not isinstance(value, (str, os.PathLike)) or not os.fspath(value):
         raise ConfigError(f"data_dir={value!r}: give the path of a folder, or None")
-    return str(os.fspath(value))
+    return os.path.abspath(value)
 
 
 def check_slots(value: object, least: int = 1) -> int:

@@ -412,9 +412,8 @@ class ProcessNode(LocalNode):
 class LocalNodes:
     """All nodes of one local cluster."""
 
-    def __init__(self, nodes: list[LocalNode], voters: int) -> None:
+    def __init__(self, nodes: list[LocalNode]) -> None:
         self.nodes = nodes
-        self._voters = voters
         self._founders: list[str] = []
         self._recovery = Recovery(self)
         self.on_new_id: Callable[[LocalNode], None] = lambda _node: None
@@ -427,7 +426,7 @@ class LocalNodes:
                 node.launch()
             for node in self.nodes:
                 node.listen()
-            founders = self._founders = sorted(x.address for x in self.nodes[: self._voters])
+            founders = self._founders = sorted(x.address for x in self.nodes if x.voter)
             for node in self.nodes:
                 node.enter(founders if node.voter else [], [] if node.voter else founders)
         except BaseException:

@@ -12,6 +12,8 @@ class Returned(NamedTuple):
 
     body: Body
     marks: int = 0
+    reads: bytes = b""
+    """The record of a cached call."""
 
 
 class Raised(NamedTuple):

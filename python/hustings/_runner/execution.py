@@ -77,6 +77,10 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
             raise
         attempt.unbuilt = error  # a workflow that has begun waits for fitting code
         args, kwargs = (), {}
+    if attempt.keyed_modules is not None and prepares:
+        from . import recording
+
+        recording.begin(attempt, fn, args, kwargs)
     if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
         fn = _as_workflow(fn, payload, attempt)
     return fn, args, kwargs
@@ -117,7 +121,9 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
         finish_children(attempt)
     # The cancelled task has its outcome already.
     value, marks = None if attempt.cleanup_of else value, 0
-    thread = names.here
+    thread, reads = names.here, b""
+    if attempt.read is not None:
+        reads = attempt.read.finish(attempt.name, has_keyed_files=attempt.has_keyed_files)
     if gpus.is_watching:
         thread.warnings += tuple(gpus.warnings_after(attempt))
     edited = edits.newly_imported() if edits.since and attempt.codec == "pickle" else {}
@@ -128,7 +134,7 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
         value = differences.with_warnings(value, attempt, edited)
     if attempt.timeout_s or attempt.keyed_modules is not None or attempt.marks:
         marks = marks_of(attempt, has_other_state=verification is not None and verification.differs)
-    return _answer_of(attempt, value, marks)
+    return _answer_of(attempt, value, marks, reads)
 
 
 def _as_workflow(fn: Any, payload: Any, attempt: Attempt) -> Any:
@@ -145,7 +151,7 @@ def is_cancellation(error: BaseException) -> bool:
     return isinstance(error, (CancelledError, asyncio.CancelledError))
 
 
-def _answer_of(attempt: Attempt, value: Any, marks: int) -> Answer:
+def _answer_of(attempt: Attempt, value: Any, marks: int, reads: bytes) -> Answer:
     """The answer of a function that has ended. It is not called again if its result cannot travel:
     its work is done, and the next result would be no better."""
     body: attempts.Body
@@ -169,7 +175,7 @@ def _answer_of(attempt: Attempt, value: Any, marks: int) -> Answer:
             body = typed.dumps_result(value, "result", payload_limit(), attempt)
         else:
             body = attempts.encode_result(codec, value, payload_limit(), "result")
-        return tuple.__new__(Returned, (body, marks))  # its constructor is Python code
+        return tuple.__new__(Returned, (body, marks, reads))  # its constructor is Python code
     except TaskTimeoutError:
         raise
     except Exception as exc:

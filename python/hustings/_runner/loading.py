@@ -38,11 +38,13 @@ def set_up() -> None:
         for module in filter(None, os.environ.get("HUSTINGS_TASKS", "").split(",")):
             importlib.import_module(module)
     for initializer in filter(None, initializers):
+        from . import recording
+
         with ignoring_seeds():
             function, arguments, buffers = pickle.loads(_read_initializer(initializer))
             called = find(function) if isinstance(function, str) else function.enter()
             args, kwargs = load(arguments, buffers)  # they may need what the function brought
-        unwrap(called)(*args, **kwargs)
+        recording.initialize("node", unwrap(called), args, kwargs)
 
 
 def _read_initializer(initializer: str) -> bytes:

@@ -24,6 +24,7 @@ from .._inspect.digests.released import digest
 from .._inspect.signatures import signature_of
 from .._serialization.capture import changes
 from .._serialization.unpickling import home
+from . import recording, running
 from .leftovers.variables import Initializing
 from .limits import NODE, here
 from .reads import Reads, can_be_pickled
@@ -46,7 +47,8 @@ def per_runner(fn: Callable[..., Any], /) -> Callable[..., Any]:
 
     The value never travels, so it need not be picklable. A generator yields the value, and
     continues when the runner ends. The function is evaluated again after it has raised, and when
-    its code or a global that it reads has changed.
+    its code or a global that it reads has changed. For a call with ``depends_on``, a file that it
+    has read counts too.
 
     The value of an ``async def`` is awaited: ``pool = await get_pool()``. Coroutines and threads
     that the function starts go on after the task.
@@ -91,8 +93,22 @@ class _Made:
     reads: Reads
     arguments: object
     """Kept, since the key may have their ids."""
+    inputs: recording.Inputs | None
     keeper: Keeper | None = None
     process: int = field(default_factory=os.getpid)
+
+    def is_current(self, fn: FunctionType) -> bool:
+        """A call with files in its key must not get a value that was loaded from earlier ones."""
+        attempt, user = running.find(), recording.current()
+        is_keyed = attempt is not None and attempt.has_keyed_files
+        if is_keyed and user and self.inputs and not user.has_added(self.inputs):
+            return not self.inputs.is_outdated() and self.reads.is_current(fn)
+        return self.reads.is_current(fn)
+
+    def note_use(self) -> None:
+        """What the function has read counts for the calling code too."""
+        if self.inputs is not None and (user := recording.current()) is not None:
+            user.add(self.inputs)
 
     def clean_up(self) -> None:
         """Run the rest of the generator, unless a fork has copied it."""
@@ -123,9 +139,10 @@ class Values:
         if _is_async(fn):
             return self._get_async((key, asyncio.get_running_loop()), fn, args, kwargs)
         with self._locks.setdefault(key, threading.RLock()):
-            if key not in self._made or not self._made[key].reads.is_current(fn):
-                with Initializing():
-                    self._make(key, fn, args, kwargs)
+            if key not in self._made or not self._made[key].is_current(fn):
+                with Initializing(), recording.nested(fn, args, kwargs) as inputs:
+                    self._make(key, fn, (args, kwargs), inputs)
+            self._made[key].note_use()
             return self._made[key].value
 
     async def _get_async(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> Any:
@@ -136,12 +153,14 @@ class Values:
                 made is None
                 or keeper is None
                 or keeper.is_over
-                or (keeper.ready.done() and not made.reads.is_current(fn))
+                or (keeper.ready.done() and not made.is_current(fn))
             ):
                 keeper = self._make_async(
                     key, fn, args, kwargs, keeper.next_patience_s if keeper else 0
                 )
             if await keeper.wait():
+                if (made := self._made.get(key)) is not None:
+                    made.note_use()
                 return keeper.ready.result()
 
     def _make_async(
@@ -151,6 +170,8 @@ class Values:
 
         def on_ready() -> None:
             reads.ignore_own_changes()
+            if inputs is not None:
+                inputs.close()
             # It goes last, so that it is cleaned up before the values that it has asked for.
             self._made[key] = self._made.pop(key, made)
 
@@ -159,8 +180,9 @@ class Values:
         for other, old in list(self._made.items()):
             if old.keeper is not None and old.keeper.loop.is_closed():
                 self._made.pop(other, None)
-        keeper = Keeper(functools.partial(fn, *args, **kwargs), on_ready, patience_s)
-        made = self._made[key] = _Made(None, None, reads, (args, kwargs), keeper)
+        with recording.nested(fn, args, kwargs) as inputs:
+            keeper = Keeper(functools.partial(fn, *args, **kwargs), on_ready, patience_s)
+        made = self._made[key] = _Made(None, None, reads, (args, kwargs), inputs, keeper)
         return keeper
 
     def _drop(self, key: Hashable) -> None:
@@ -171,8 +193,10 @@ class Values:
         if not any(host and host.others_run() for host in hosts):
             self._clean_up_replaced()
 
-    def _make(self, key: Hashable, fn: FunctionType, args: Any, kwargs: Any) -> None:
-        reads = Reads(fn)
+    def _make(
+        self, key: Hashable, fn: FunctionType, call: Any, inputs: recording.Inputs | None
+    ) -> None:
+        reads, (args, kwargs) = Reads(fn), call
         self._drop(key)
         value, rest = fn(*args, **kwargs), None
         if isinstance(value, GeneratorType) and inspect.isgeneratorfunction(inspect.unwrap(fn)):
@@ -184,7 +208,9 @@ class Values:
             atexit.unregister(self.close)
             atexit.register(self.close)
         reads.ignore_own_changes()
-        self._made[key] = _Made(value, rest, reads, (args, kwargs))
+        if inputs is not None:
+            inputs.close()
+        self._made[key] = _Made(value, rest, reads, call, inputs)
 
     def _clean_up_replaced(self) -> None:
         while self._replaced:

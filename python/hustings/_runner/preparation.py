@@ -11,7 +11,7 @@ from typing import Any
 from .. import _core
 from .._serialization.names import find, here, unwrap
 from ..errors import TaskNotRegisteredError
-from . import messages
+from . import messages, recording
 from .interpreter import process_state
 
 _lock = threading.RLock()
@@ -29,7 +29,7 @@ def prepare_for(given: list[Any]) -> None:
             return _last[2]()
         _last = None
         initializer, arguments = _open(call)
-        unwrap(initializer)(*arguments)
+        recording.initialize("executor", unwrap(initializer), arguments, {})
         _last = (
             executor,
             here.main,

@@ -29,6 +29,11 @@ def main() -> None:
     loading.initializers = [os.environ.pop(f"HUSTINGS_{x}", "") for x in ("HOOKS", "INITIALIZER")]
     atexit.register(_flush_files)  # registered first, so it runs after the hooks of tasks
     extend_path(os.environ.get("HUSTINGS_SYS_PATH", ""))
+    if file := os.environ.pop("HUSTINGS_SCRIPT_PROCESS", ""):
+        from .script_process import ScriptFollower
+
+        with contextlib.suppress(OSError):  # the script has ended
+            sys.meta_path.insert(0, ScriptFollower(file, extend_path))
     if os.environ.pop("HUSTINGS_AHEAD", "") == "1":
         prepare()
     messages.begin()

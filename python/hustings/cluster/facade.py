@@ -21,7 +21,7 @@ from .. import _core
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._client import current, parent, retries, selection
-from .._client.cache import initializer_key
+from .._client.cache import LocalRunners, initializer_key
 from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, reporting_wait, warn_of_undeclared
 from .._client.stream import Stream
@@ -50,6 +50,7 @@ from .._local.nodes import (
 from .._local.resolver import AnyNode, resolve_member
 from .._local.runners import pack_initializer, runner_env, runner_settings
 from .._local.scoring import ScoreFn, check_score_fn
+from .._local.stored_voters import with_stored_voters
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from .._serialization import edits
 from .._serialization.portable import refuse_import
@@ -158,6 +159,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     def _reconnect(self, client: _core.Client) -> None:
         """Give a connection that a forked child has inherited a client of its own."""
         self._pid, self._streams, self._streamed = os.getpid(), weakref.WeakSet(), []
+        vars(self).pop("_project_code", None)
         if self._shipping is not None:
             self._shipping.send_again()
         self._client, self._events, self._deployment = (
@@ -214,7 +216,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         ``idle`` and ``score_fn`` are as for :class:`Node`. ``config.faults`` makes the nodes fail
         at random, see :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a
         folder of its own below it; started again with the same one, the cluster goes on where it
-        ended. Raises ``StorageError`` and its kinds.
+        ended. Its stored voters always start, those beyond ``n`` without slots. Raises
+        ``StorageError`` and its kinds.
 
         ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh
         one after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory``
@@ -244,7 +247,13 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             initializer=pack_initializer(initializer, initargs, with_script=True),
         )
         prepared[edits.SINCE] = str(edits.accept())
-        if not HAS_PROCESSES:
+        folder, data_dir, script = prepared.get("HUSTINGS_FOLDER"), check_data_dir(data_dir), None
+        if HAS_PROCESSES:
+            from .._local.script_process import VARIABLE, ScriptProcess
+
+            script = ScriptProcess(folder)
+            prepared[VARIABLE] = script.file.path
+        else:
             prepared[LOCAL_ONLY] = "1"
         nodes: list[LocalNode] = []
         for i, load in enumerate(resolve(choose_load("loads", idle, loads), names)):
@@ -260,14 +269,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 "load": load,
                 "score_fn": score_fn,
                 "config": settings,
-                "data_dir": node_dir(check_data_dir(data_dir), names[i]),
+                "data_dir": node_dir(data_dir, names[i]),
                 "runner_env": prepared,
             }
             options = share_gpus(options, nodes)
             nodes.append((ProcessNode if isolated else InProcessNode)(options, voter=i < voting))
         name = _free_name(name) if name == UNNAMED else name
         _close_namesake(name)
-        local, client = start_nodes(nodes, voting)
+        local, client = start_nodes(with_stored_voters(nodes, data_dir))
         made = cls(
             client,
             name,
@@ -275,8 +284,11 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             local=local,
             isolated=isolated,
             on_exit=on_exit,
-            data_dir=check_data_dir(data_dir),
+            data_dir=data_dir,
         )
+        own = [*prepared, "CUDA_VISIBLE_DEVICES"]
+        made._local_runners = LocalRunners(folder or "", own, data_dir)
+        made._before_submit = None if script is None else script.before_submit
         if data_dir is not None:
             made._earlier_work = made._shutdown.report_earlier_work()
         made._initializer_key = initializer_key(initializer, initargs)

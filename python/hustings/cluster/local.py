@@ -16,6 +16,7 @@ from .._local.faults import CALL_TIMEOUT_S
 from .._local.injector import fault_row
 from .._local.nodes import MAX_NODES, POLL_S, LocalNode, LocalNodes, wait_admitted
 from .._local.seats import wait_seat
+from .._local.stored_voters import mark_removed
 from ..errors import ConfigError, HustingsError, HustingsWarning, StoppedError, WaitTimeoutError
 from ..history.members import Member, Snapshot
 from .deployment import STATUS_TIMEOUT_S, Deployment
@@ -24,9 +25,9 @@ if TYPE_CHECKING:
     pass
 
 
-def start_nodes(nodes: list[LocalNode], voting: int) -> tuple[LocalNodes, _core.Client]:
+def start_nodes(nodes: list[LocalNode]) -> tuple[LocalNodes, _core.Client]:
     """Start the nodes, connect, and wait until all are members. On failure, stop them."""
-    local = LocalNodes(nodes, voting)
+    local = LocalNodes(nodes)
     local.start()
     try:
         with contextlib.ExitStack() as on_failure:
@@ -69,6 +70,7 @@ class LocalDeployment(Deployment):
         super().forget(node)
         if isinstance(node, LocalNode):
             self._local.dismiss(node)
+            mark_removed(node.options["data_dir"])
 
     def describe(self) -> str:
         alive = sum(node.alive for node in self._local.nodes)

@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from .._base.warning import say
 from .._client import current
 from .._client.callbacks import after_callbacks
 from .._client.earlier_work import EarlierWork
@@ -81,7 +82,7 @@ class Shutdown:
             _say_all(rest)
 
     def _notify(self, text: str) -> None:
-        _say(f"cluster {self._cluster.name!r} {text}")
+        say(f"cluster {self._cluster.name!r} {text}")
 
     def close(
         self, timeout: float | None = None, *, cancel: bool = False, reports: bool = False
@@ -106,6 +107,7 @@ class Shutdown:
                         self._report("by close()", self._count_last(), "dropped")
                 else:
                     self._flush_last(self._close_timeout if timeout is None else timeout)
+                self._cluster._report_cache()
             finally:
                 try:
                     self._client.close(cancel)
@@ -172,7 +174,7 @@ class Shutdown:
                 if error is None:
                     raise
                 # The caller shall see what ended the block.
-                _say(str(rest))
+                say(str(rest))
             return
         if self._on_exit == "cancel" or not self._cluster._open:
             return self._cluster.close()
@@ -204,17 +206,26 @@ class Shutdown:
         left = max(unfinished, self._client.pending()) - streamed
         # A disk keeps only what the cluster has accepted.
         unsent = 0 if self._data_dir is None else self._client.unanswered()
+        if counted := self._count_with_earlier():
+            left = counted[0] + unsent - streamed
         fate = fate if self._data_dir is None else f"kept in {self._data_dir}"
         told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
         told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
         if told:
             self._notify(f"ends ({why}): {'; '.join(told)}")
 
+    def _count_with_earlier(self) -> tuple[int, int] | None:
+        """See ``EarlierWork.count``; ``None`` if the plain counters do, or nobody leads."""
+        earlier = self._cluster._earlier_work
+        with contextlib.suppress(HustingsError):
+            return earlier.count("", _LAST_LOOK_S) if earlier and earlier.is_joined else None
+        return None
+
     def report_earlier_work(self) -> EarlierWork | None:
         """Print the unfinished tasks that an earlier run has left, if a leader lists them."""
         try:
             self._client.wait_leader(_PATIENCE_S)
-            found = EarlierWork(self._client, _say)
+            found = EarlierWork(self._client)
         except HustingsError:
             return None
         if text := found.describe(str(self._data_dir)):
@@ -268,7 +279,13 @@ class Shutdown:
             return None
         counts = status["counters"]
         later = 0 if delayed else counts["delayed"]
-        return int(here + counts["pending"] + counts["assigned"] - later)
+        left = int(here + counts["pending"] + counts["assigned"] - later)
+        # What still waits then, waits for held calls.
+        is_idle = later and left == counts["blocked"]
+        return 0 if is_idle and self._count_held() else left
+
+    def _count_held(self) -> int:
+        return (self._count_with_earlier() or (0, 0))[1]
 
     def _describe(self, left: int | None) -> str:
         """Summarize the unfinished tasks of a closing cluster."""
@@ -314,6 +331,12 @@ class Shutdown:
     def _settle(self) -> str:
         """Wait until the outcomes of all finished tasks have reached their futures."""
         later = self._client.status()["counters"]["delayed"]
+        if held := later and self._count_held():
+            later = max(0, later - held)
+            self._notify(
+                f"ends: {held} cached calls of an earlier run, which this run has not asked for, "
+                f"are held in {self._data_dir}"
+            )
         if later and self._data_dir is not None:
             self._notify(f"ends: {later} delayed tasks are kept in {self._data_dir}")
         end = time.monotonic() + self._deployment.delivery_s
@@ -334,17 +357,11 @@ class Shutdown:
             _say_all(rest)
 
 
-def _say(text: str) -> None:
-    """Print a notice to stderr."""
-    with contextlib.suppress(OSError, ValueError):  # stderr is closed
-        print(f"hustings: {text}", file=sys.stderr, flush=True)
-
-
 def _say_all(rest: UnacceptedError) -> None:
     """Print the unaccepted tasks where no exception can be raised."""
     ids = rest.task_ids[:MAX_PRINTED]
     more = len(rest.task_ids) - len(ids)
-    _say("\n  ".join([str(rest), *ids, *([f"... and {more} more"] if more else [])]))
+    say("\n  ".join([str(rest), *ids, *([f"... and {more} more"] if more else [])]))
 
 
 @atexit.register

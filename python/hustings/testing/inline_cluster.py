@@ -130,6 +130,7 @@ class InlineCluster(BaseCluster):
         with current.lock:
             current.open_clusters.pop(self.name, None)
         self._values.close()
+        self._report_cache()
 
     def executor(
         self,

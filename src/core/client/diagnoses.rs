@@ -39,6 +39,7 @@ impl<F: Future> Session<F> {
                 self.warn_once(task, text)
             }
             (DiagnosisKind::CacheFull, text) => self.output.push_back(Effect::Warn(None, text)),
+            (DiagnosisKind::ComputedAgain, text) => self.note_miss(text),
             _ => {}
         }
     }

@@ -49,7 +49,7 @@ pub(super) fn supply(
         if input.position == 0 && input.name.is_empty() {
             continue;
         }
-        let (mut value, size) = (value.clone(), value.body.len());
+        let (mut value, size) = (value.as_input(), value.body.len());
         if value.blob.is_none() && size <= payload_limit && carried + size <= CARRIED_BYTES {
             carried += size;
         } else {

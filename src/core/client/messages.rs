@@ -89,6 +89,8 @@ pub enum Effect<F> {
     Progress(Arc<F>, Progress),
     /// Warn the program: when it reads this future, or else now.
     Warn(Option<Arc<F>>, String),
+    /// Let the program take its [`CacheNotes`](super::CacheNotes) now.
+    ExplainMisses,
     Settle(Arc<F>, Settled),
     /// Settles the future of a task that was never accepted.
     Refuse(Arc<F>, Settled),

@@ -17,6 +17,7 @@
 //! 3. Wait for an event, or until [`Session::next_deadline`]; the latter is [`Event::TimerFired`].
 
 mod backoff;
+mod cache_notes;
 mod checks;
 mod connection;
 mod diagnoses;
@@ -34,6 +35,7 @@ mod tests;
 pub mod wire;
 
 pub use backoff::Backoff;
+pub use cache_notes::CacheNotes;
 pub use checks::{MAX_BODY, MAX_KEY};
 pub use downloads::DownloadId;
 pub use functions::{Functions, hash_of};
@@ -72,6 +74,7 @@ pub struct Session<F: Future> {
     /// The end of the session is never sent, so that its reservations outlast it.
     keeps_unread: bool,
     warnings: Warnings,
+    cache_notes: CacheNotes,
     /// Maximum size of arguments in bytes that the cluster accepts; 0 if unknown.
     payload_limit: usize,
     is_closing: bool,
@@ -93,6 +96,7 @@ impl<F: Future> Session<F> {
             has_reservations: false,
             keeps_unread: false,
             warnings: Warnings::default(),
+            cache_notes: CacheNotes::default(),
             payload_limit: 0,
             is_closing: false,
             reconnects: Backoff::default(),

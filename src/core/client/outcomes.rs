@@ -117,6 +117,9 @@ impl<F: Future> Session<F> {
         let Ok(outcome) = Outcome::read(message.result, None) else { return };
         let blob = if let Outcome::Value(Payload { blob, .. }) = outcome { blob } else { None };
         let (attempts, node, output) = (message.attempts, NodeId(message.node), message.output);
+        if let (Outcome::Value(Payload { reads: Some(reads), .. }), 0) = (&outcome, attempts) {
+            self.note_hit(reads);
+        }
         let settled = Settled::Outcome { outcome, attempts, node, output };
         let futures = self.finish(id).into_iter().map(|entry| entry.future);
         let Some(blob) = blob else {

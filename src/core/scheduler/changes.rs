@@ -2,11 +2,15 @@
 
 use super::Scheduler;
 use super::diagnoses::other_call;
+use super::pending_tasks::Place;
 use super::queue::Turn;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::messages::{Assignment, Change, Effect, Finished, RequeueReason, ToClient, ToWorker};
+use crate::messages::{
+    Assignment, Change, Diagnosis, Effect, Finished, RequeueReason, ToClient, ToWorker,
+};
 use crate::outbox::Outbox;
+use crate::proto::DiagnosisKind;
 use crate::record::{Record, RecordKind};
 use crate::scheduler::workers::WorkerState;
 use crate::state::ClusterState;
@@ -57,6 +61,9 @@ impl Scheduler {
             }
             // The state may have been ahead of the changes, so that the task is on its way to a node already.
             Change::Unblocked { task } if self.pending.proposed_to(task).is_some() => {}
+            // It is queued when its last attempt has ended.
+            Change::Unblocked { task }
+                if matches!(self.pending.place(task), Some(Place::Replacing(_))) => {}
             Change::Unblocked { task } => {
                 self.pending.remove(task);
                 if let Some(live) = state.live().get(&task).filter(|live| live.holder.is_none()) {
@@ -66,6 +73,10 @@ impl Scheduler {
             }
             Change::Progressed { task, progress } => self.on_progress(state, task, progress, out),
             Change::GraceEnded { task, node } => out.tell_worker(node, ToWorker::Kill(vec![task])),
+            Change::ComputedAgain { task, session, parts: text } => {
+                let kind = DiagnosisKind::ComputedAgain;
+                out.tell_client(session, ToClient::Diagnosis(Diagnosis { task, kind, text }));
+            }
             Change::HoldsInput { task } => self.prefer_inputs_of(state, task),
             Change::Finished { finished, session, from, token, loser } => {
                 self.on_finished(state, &finished, session, from, token, out);

@@ -261,6 +261,11 @@ impl Question<'_> {
                 );
                 Explanation { kind: "queued", sentence, ..Explanation::default() }
             }
+            Some(Place::Delayed(_)) if live.is_held => Explanation {
+                kind: "delayed",
+                sentence: "an earlier run has left it, and it is held until a call joins it".into(),
+                ..Explanation::default()
+            },
             Some(Place::Delayed(due)) => delayed(live, due.since(self.now).as_secs_f64()),
             Some(_) if self.leader.values.holds_back(&live.spec) => {
                 self.store_full("it does not start while results of its function wait", Vec::new())

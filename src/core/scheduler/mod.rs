@@ -539,7 +539,11 @@ impl Scheduler {
                 // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
                 Command::Value(_) => {}
                 // Its sender repeats it.
-                Command::Journal { .. } | Command::ClearCache { .. } | Command::EvictCached(_) => {}
+                Command::Journal { .. }
+                | Command::ClearCache { .. }
+                | Command::EvictCached(_)
+                | Command::Hold { .. }
+                | Command::EndHold { .. } => {}
                 other => self.proposals.retry(now, other),
             }
         }

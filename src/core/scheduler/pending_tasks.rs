@@ -193,7 +193,8 @@ impl PendingTasks {
     }
 
     pub(super) fn delay(&mut self, live: &ActiveTask, due: MonotonicTime) {
-        let (task, is_postponed) = (live.spec.id, live.attempt == 0 || live.is_suspended);
+        let (task, is_postponed) =
+            (live.spec.id, live.attempt == 0 || live.is_suspended || live.is_held);
         self.postponed += usize::from(is_postponed);
         self.delayed.insert((due, task), is_postponed);
         self.places.insert(task, Place::Delayed(due));

@@ -66,6 +66,9 @@ impl Scheduler {
     }
 
     fn enqueue_now(&mut self, live: &ActiveTask, turn: Turn) {
+        if live.is_held {
+            return self.pending.delay(live, NEVER);
+        }
         if !self.scan.holds_back(live) && !self.pending.hold(&live.spec.function.name, live.spec.id)
         {
             let mut charge = self.cost_of(&live.spec);

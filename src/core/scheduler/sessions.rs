@@ -270,6 +270,9 @@ impl Scheduler {
                     // Voters of an older release do not know this field and would wait for a different time.
                     failure.retry = Retry::default();
                 }
+                if !state.supports(Feature::CacheRecords) {
+                    report = report.with_reads(None);
+                }
                 if !state.supports(Feature::Cache) {
                     report = report.marked(Marks::NONE);
                 }

@@ -57,12 +57,14 @@ pub struct Activity {
     pub(crate) other_failure: Option<FailedOn>,
     /// The exception that it or its step is retried for, in one line; empty if there is none.
     pub last_error: String,
+    /// It does not start until a task waits for it; see `cache/holds.rs`.
+    pub is_held: bool,
 }
 
 record! {
     Activity = pb::UnfinishedTask {
         holder, copy, attempts as attempt, steals, deaths, joined, failures, crashes, reported,
-        output, polls, is_suspended, last_error
+        output, polls, is_suspended, last_error, is_held
     }
     write(it) {
         replaced_task: it.replaced.as_ref().map(|it| it.0).write(),
@@ -103,6 +105,7 @@ static NO_ACTIVITY: Activity = Activity {
     replaced: None,
     other_failure: None,
     last_error: String::new(),
+    is_held: false,
 };
 
 /// `None` stands for [`NO_ACTIVITY`].
@@ -399,7 +402,7 @@ pub fn spec_bytes(spec: &TaskSpec) -> u64 {
     let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();
     let shared = (spec.shared.len() + usize::from(spec.bundle.is_some())) * 64;
     let limit = spec.limit.as_ref().map_or(0, |limit| limit.key.len() + 48);
-    let cache = spec.cache.as_ref().map_or(0, |call| call.modules.len() + 48);
+    let cache = spec.cache.as_ref().map_or(0, |call| call.size());
     let more = key + needs + trace + given + rules + inputs + shared + limit + cache;
     (spec.payload.len() + spec.function.name.len() + more + 96) as u64
 }

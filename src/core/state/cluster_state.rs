@@ -359,6 +359,8 @@ impl ClusterState {
             Command::EvictCached(keys) => {
                 keys.iter().for_each(|key| self.cache.evict(*key, &mut self.blobs))
             }
+            Command::Hold { tasks, accepted } => self.hold(tasks, *accepted, out),
+            Command::EndHold { tasks } => tasks.iter().for_each(|task| self.end_hold(*task, out)),
             Command::Register(function) => {
                 self.register(function);
                 out.push(Change::Registered { function: function.clone() });
@@ -457,6 +459,7 @@ impl ClusterState {
             let moves = live.holder.is_some() && !is_copy;
             live.token() == replaces
                 && member
+                && !live.is_held
                 && !self.paused.contains(&live.spec.function.name)
                 && !twin
                 && !taken

@@ -103,6 +103,14 @@ pub enum Command {
     },
     /// Removes the cached results with these keys.
     EvictCached(Vec<u128>),
+    /// Holds those of the tasks that [`super::ClusterState::holdable`] returns.
+    Hold {
+        tasks: Vec<TaskId>,
+        accepted: u64,
+    },
+    EndHold {
+        tasks: Vec<TaskId>,
+    },
     /// Adds a function that a client sent. Tasks refer to it by its hash.
     Register(Arc<Function>),
     /// Adds or updates a member.
@@ -169,7 +177,9 @@ impl Command {
             Command::Submit { spec, .. } => super::active::spec_bytes(spec) as usize,
             Command::Complete { report, output, .. } => report.size() + output.len() + 48,
             Command::Journal { change, .. } => change.size() + 48,
-            Command::Acknowledge { tasks, .. } => tasks.len() * 16 + 24,
+            Command::Acknowledge { tasks, .. }
+            | Command::Hold { tasks, .. }
+            | Command::EndHold { tasks } => tasks.len() * 16 + 24,
             Command::ReleaseOutcomes { released, .. } => {
                 (released.received.len() + released.dropped.len()) * 16 + 32
             }

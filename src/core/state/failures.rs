@@ -197,7 +197,7 @@ impl Failures {
             let input = &mut Arc::make_mut(&mut failed.spec).inputs[at];
             self.missing_inputs.remove(&key);
             self.bytes -= input.size() as u64;
-            (input.has_come, input.value) = (true, Some(value.clone()));
+            (input.has_come, input.value) = (true, Some(value.as_input()));
             self.bytes += input.size() as u64;
             if let Some(blob) = value.blob {
                 let place = (failed.at_ms(), task);

@@ -37,12 +37,14 @@ pub(super) struct TaskIndex {
     pub(super) assigned: SharedMap<TaskId, ()>,
     /// Number of tasks that wait for others.
     pub(super) blocked: usize,
+    pub(super) held: usize,
 }
 
 impl TaskIndex {
     pub(super) fn insert(&mut self, live: &ActiveTask) {
         self.by_start.insert(StartOrder::of(live), ());
         self.blocked += usize::from(live.is_blocked());
+        self.held += usize::from(live.is_held);
         if live.holder.is_some() {
             self.assigned.insert(live.spec.id, ());
         }
@@ -51,6 +53,7 @@ impl TaskIndex {
     pub(super) fn remove(&mut self, live: &ActiveTask) {
         self.by_start.remove(&StartOrder::of(live));
         self.blocked -= usize::from(live.is_blocked());
+        self.held -= usize::from(live.is_held);
         if live.holder.is_some() {
             self.assigned.remove(&live.spec.id);
         }

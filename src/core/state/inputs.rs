@@ -112,6 +112,7 @@ impl ClusterState {
                 Arc::make_mut(&mut live.spec).inputs[at].task = parent;
             }
         }
+        self.end_holds_for(task, out);
         if self.supports(Feature::LateInputs) {
             // A task that fails with one input keeps the values of the others for its retry.
             over.sort_by_key(|(.., outcome)| !matches!(outcome, Outcome::Value(_)));
@@ -137,7 +138,7 @@ impl ClusterState {
         input.has_come = true;
         let large = payload.blob.filter(|_| !input.is_order_only());
         if !input.is_order_only() {
-            input.value = Some(payload.clone());
+            input.value = Some(payload.as_input());
             self.live_bytes += payload.body.len() as u64;
         }
         large.into_iter().for_each(|blob| self.blobs.hold(blob, Use::Work));
@@ -154,7 +155,7 @@ impl ClusterState {
 
     /// A task has all its inputs. Returns its outcome if that is cached.
     fn unblock(&mut self, task: TaskId, out: &mut Vec<Change>) -> Option<Outcome> {
-        let cached = self.consult_cache(task);
+        let cached = self.consult_cache(task, out);
         let live = self.live.get_mut(&task)?;
         if cached.is_none() && !live.is_blocked() {
             live.ready_ms = live.ready_ms.max(self.clock_ms);

@@ -95,6 +95,7 @@ impl ClusterState {
         }
         self.retention.write(&mut records)?;
         self.cache.to_proto().try_for_each(|entry| records.put(Record::Cached(entry)))?;
+        self.cache.parts_to_proto().try_for_each(|parts| records.put(Record::KeyParts(parts)))?;
         self.blobs.to_proto().try_for_each(|held| records.put(Record::Blob(held)))?;
         for function in self.functions.values() {
             records.put(Record::Function(function.to_proto()))?;
@@ -243,6 +244,7 @@ impl ClusterState {
                 self.adopted.insert(task_id(&pair.task_id)?, task_id(&pair.existing)?);
             }
             Record::Cached(entry) => self.cache.take(entry, keep)?,
+            Record::KeyParts(parts) => self.cache.take_parts(parts)?,
             Record::Finished(_)
             | Record::OpenSessions(_)
             | Record::Dated(_)

@@ -1,6 +1,6 @@
 //! One attempt of a task: its assignment and its report.
 
-use super::{Failure, Marks, Payload, Retry, TaskSpec};
+use super::{Failure, Marks, Payload, Reads, Retry, TaskSpec};
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{FencingToken, TaskId};
 use crate::proto::report::Result as Case;
@@ -62,6 +62,7 @@ impl Report {
             Report::Failure(failure) if failure.retry != Retry::AfterBackoff => {
                 Feature::RetryReports.level()
             }
+            Report::Value(value) if value.reads.is_some() => Feature::CacheRecords.level(),
             Report::Value(value) if value.marks != Marks::NONE => Feature::Cache.level(),
             Report::Stopped => Feature::RetryReports.level(),
             Report::CrashedTogether(..) => Feature::SharedRunners.level(),
@@ -77,9 +78,17 @@ impl Report {
         self
     }
 
+    /// Sets what a result was computed from.
+    pub fn with_reads(mut self, reads: Option<Arc<Reads>>) -> Self {
+        if let Report::Value(value) = &mut self {
+            value.reads = reads;
+        }
+        self
+    }
+
     pub fn size(&self) -> usize {
         match self {
-            Report::Value(payload) => payload.body.len(),
+            Report::Value(payload) => payload.size(),
             Report::Failure(failure) | Report::NotLoaded(failure) => {
                 failure.type_name.len()
                     + failure.message.len()

@@ -1,8 +1,8 @@
 //! Converts a task and its ids from and to protobuf.
 
 use super::{
-    CachedCall, Codec, DEFAULT_PRIORITY, DedupKey, FunctionRef, GivenId, Input, Invalid, Lineage,
-    OnDuplicate, Parent, RetryRules, SharedPart, TaskSpec, Timing,
+    CachedCall, Codec, DEFAULT_PRIORITY, DedupKey, FunctionRef, GivenId, Input, Invalid, KeyParts,
+    Lineage, OnDuplicate, Parent, RetryRules, SharedPart, TaskSpec, Timing,
 };
 use crate::convert::Convert;
 use crate::ids::{BlobId, BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
@@ -151,11 +151,13 @@ impl GivenId {
 }
 
 record! {
-    CachedCall = pb::CachedCall { digest, stable_digest as stable, code }
+    CachedCall = pb::CachedCall { digest, stable_digest as stable, code, parts, has_files }
     write(it) { modules: it.modules.clone() }
     // Copied, so that a queued task does not keep its whole message in memory.
     read(it, keep) { modules: Bytes::copy_from_slice(&it.modules) }
 }
+
+record! { KeyParts = pb::KeyParts { subject, digests } }
 
 /// Reads the digest in a field; 0 if it is empty.
 pub fn digest(field: &str, bytes: &[u8]) -> Result<u128, String> {

@@ -158,7 +158,7 @@ impl Outcome {
 
     pub fn size(&self) -> usize {
         match self {
-            Outcome::Value(payload) => payload.body.len(),
+            Outcome::Value(payload) => payload.size(),
             Outcome::Failure(failure) => {
                 failure.traceback.len() + failure.pickled.len() + failure.message.len()
             }

@@ -4,6 +4,7 @@ use crate::convert::Convert;
 use crate::ids::BlobRef;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Codec {
@@ -36,6 +37,23 @@ pub struct Payload {
     /// from its runner to the voters.
     pub blob: Option<BlobRef>,
     pub marks: Marks,
+    /// Only the results of cached calls have it.
+    pub reads: Option<Arc<Reads>>,
+}
+
+/// The files and variables that a result was computed from; see `_serialization/caching/record.py`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reads {
+    pub encoded: Bytes,
+}
+
+record! { Reads = pb::Reads { encoded } }
+
+impl Reads {
+    /// `None` for an empty record.
+    pub fn copy_of(encoded: &[u8]) -> Option<Arc<Self>> {
+        (!encoded.is_empty()).then(|| Arc::new(Reads { encoded: Bytes::copy_from_slice(encoded) }))
+    }
 }
 
 /// Reasons to doubt a result. Its reader is warned, and it is not cached.
@@ -58,15 +76,25 @@ impl Marks {
     }
 }
 
-record! { Payload = pb::Payload { codec, body, blob, marks } }
+record! { Payload = pb::Payload { codec, body, blob, marks, reads } }
 convert!(Marks = u32, |it| it.0.into(), |it, _| Ok(Marks(it as u8)));
 
 impl Payload {
     pub fn inline(codec: Codec, body: Bytes) -> Self {
-        Payload { codec, body, blob: None, marks: Marks::NONE }
+        Payload { codec, body, blob: None, marks: Marks::NONE, reads: None }
     }
 
     pub fn large(codec: Codec, body: Bytes, blob: BlobRef) -> Self {
-        Payload { codec, body, blob: Some(blob), marks: Marks::NONE }
+        Payload { codec, body, blob: Some(blob), marks: Marks::NONE, reads: None }
+    }
+
+    /// Bytes in the log.
+    pub fn size(&self) -> usize {
+        self.body.len() + self.reads.as_ref().map_or(0, |reads| reads.encoded.len())
+    }
+
+    /// A result as the argument of another task.
+    pub(crate) fn as_input(&self) -> Self {
+        Payload { body: self.body.clone(), reads: None, ..*self }
     }
 }

@@ -105,6 +105,22 @@ pub struct CachedCall {
     pub modules: Bytes,
     /// A hash of the code alone.
     pub code: u64,
+    pub parts: Vec<KeyParts>,
+    /// It has `depends_on`.
+    pub has_files: bool,
+}
+
+/// Digests of the parts of a key. Calls with the same `subject` are compared, to explain a miss.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyParts {
+    pub subject: u64,
+    pub digests: Arc<str>,
+}
+
+impl CachedCall {
+    pub(crate) fn size(&self) -> usize {
+        self.modules.len() + self.parts.iter().map(|it| it.digests.len() + 40).sum::<usize>() + 48
+    }
 }
 
 /// The earlier tasks that a task continues, and the schedule's time that it runs for.
@@ -268,6 +284,10 @@ impl TaskSpec {
             || self.cache.as_ref().is_some_and(|call| call.stable != 0)
     }
 
+    fn has_key_parts(&self) -> bool {
+        self.cache.as_ref().is_some_and(|call| !call.parts.is_empty() || call.has_files)
+    }
+
     /// Clears the fields that a cluster at `level` lacks, and that the task can do without.
     pub(crate) fn fit_to_level(self: &mut Arc<Self>, level: u32) {
         if !Feature::Reservations.exists_at(level) && self.has_hints() {
@@ -282,6 +302,10 @@ impl TaskSpec {
             spec.given_id.iter_mut().for_each(|given| given.stable = 0);
             spec.cache.iter_mut().for_each(|call| call.stable = 0);
         }
+        if !Feature::CacheRecords.exists_at(level) && self.has_key_parts() {
+            let call = Arc::make_mut(self).cache.iter_mut();
+            call.for_each(|call| (call.parts, call.has_files) = Default::default());
+        }
         if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
             Arc::make_mut(self).explicit = ExplicitFields::default();
         }
@@ -289,9 +313,13 @@ impl TaskSpec {
 
     /// The code of a cached call whose result a later client is meant to get only from the cache; else 0.
     pub fn cached_code(&self) -> u64 {
+        self.cache.as_ref().filter(|_| self.is_anonymous()).map_or(0, |call| call.code)
+    }
+
+    /// True if no id, key, `keep` or parent refers to the task.
+    pub(crate) fn is_anonymous(&self) -> bool {
         let is_named = self.given_id.is_some() || self.dedup_key.is_some() || self.keep_ms > 0;
-        let is_alone = !is_named && self.parent.is_none() && !self.is_cleanup();
-        self.cache.as_ref().filter(|_| is_alone).map_or(0, |call| call.code)
+        !is_named && self.parent.is_none() && !self.is_cleanup()
     }
 
     pub(crate) fn code_version(&self) -> u32 {
@@ -301,6 +329,7 @@ impl TaskSpec {
     /// The lowest feature level that every member must know before this task may enter the log.
     pub fn level(&self) -> u32 {
         match self.newest_option() {
+            _ if self.has_key_parts() => Feature::CacheRecords.level(),
             _ if self.lineage.as_ref().is_some_and(|it| it.is_forced) => {
                 Feature::ForcedResumes.level()
             }

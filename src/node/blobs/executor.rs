@@ -162,7 +162,8 @@ impl BlobExecutor {
                 self.spawn(attempt, Stage::Uploading, upload, next);
             }
             Report::Value(value @ Payload { body, blob: Some(_), .. }) => {
-                let value = Payload { body: Bytes::copy_from_slice(body), blob: None, ..*value };
+                let value =
+                    Payload { body: Bytes::copy_from_slice(body), blob: None, ..value.clone() };
                 self.tell(Ended { report: Report::Value(value), ..end });
             }
             _ => self.tell(end),
@@ -171,7 +172,7 @@ impl BlobExecutor {
 
     /// Uploads a result, however long there is no leader or no room, and returns the report.
     async fn upload(self, (task, token): (TaskId, FencingToken), value: Payload) -> Report {
-        let (values, Payload { codec, body, blob, marks }) = (&self.values, value);
+        let (values, Payload { codec, body, blob, marks, reads }) = (&self.values, value);
         let blob = match blob {
             Some(blob) => blob,
             None => name_in_steps(&body).await,
@@ -184,7 +185,8 @@ impl BlobExecutor {
                         // The task that waits for this result prefers this machine.
                         values.cache.insert(values.clock.now(), blob, body);
                     }
-                    return Report::Value(Payload::large(codec, Bytes::new(), blob)).marked(marks);
+                    let (body, blob) = (Bytes::new(), Some(blob));
+                    return Report::Value(Payload { codec, body, blob, marks, reads });
                 }
                 Err(TransferError::Denied(Denial::TooLarge { limit, setting })) => {
                     let text = format!(

@@ -363,6 +363,15 @@ impl Client {
         Ok(self.ask(timeout, "function", rpc!(clear_cache, request)).await?.entries)
     }
 
+    /// Holds the cached calls of an earlier run, and counts the unfinished calls.
+    pub async fn hold_calls(
+        &self,
+        request: &proto::HoldCallsRequest,
+        timeout: Duration,
+    ) -> Result<Vec<proto::UnfinishedCalls>> {
+        Ok(self.ask(timeout, "function", rpc!(hold_calls, *request)).await?.functions)
+    }
+
     /// Stops or resumes the starts of a function's tasks.
     pub async fn pause(&self, function: &str, paused: bool, timeout: Duration) -> Result<()> {
         let request = proto::PauseFunctionRequest { function_name: function.to_owned(), paused };

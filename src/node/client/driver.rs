@@ -60,6 +60,7 @@ impl Shared {
                 Effect::Warn(None, text) => {
                     self.on_warning.get().into_iter().for_each(|warn| warn(text.clone()))
                 }
+                Effect::ExplainMisses => self.on_misses.get().into_iter().for_each(|tell| tell()),
                 Effect::Settle(handle, settled) => settlements.push((handle, settled)),
                 Effect::Refuse(handle, settled) => {
                     flushes.refuse(handle.clone());

@@ -144,6 +144,7 @@ struct Shared {
     /// Idle connections; see [`journal_socket`].
     journal_sockets: Mutex<Vec<BlockingStream>>,
     on_warning: OnceLock<Box<dyn Fn(String) + Send + Sync>>,
+    on_misses: OnceLock<Box<dyn Fn() + Send + Sync>>,
     deadline_moved: Notify,
     /// Closed together with the client, which wakes all waiting tasks.
     closing: Semaphore,
@@ -184,6 +185,7 @@ impl Shared {
             recent_values: Mutex::default(),
             journal_sockets: Mutex::default(),
             on_warning: OnceLock::new(),
+            on_misses: OnceLock::new(),
             deadline_moved: Notify::new(),
             closing: Semaphore::new(0),
             contact: Mutex::default(),
@@ -394,6 +396,19 @@ impl Client {
     /// Sets the receiver of warnings for the program, once. It must be short, and must not use this client.
     pub fn on_warning(&self, warn: impl Fn(String) + Send + Sync + 'static) {
         self.shared.on_warning.get_or_init(|| Box::new(warn));
+    }
+
+    /// Like [`Client::on_warning`], for cached calls that are computed again.
+    pub fn on_misses(&self, tell: impl Fn() + Send + Sync + 'static) {
+        self.shared.on_misses.get_or_init(|| Box::new(tell));
+    }
+
+    pub fn has_cache_notes(&self) -> bool {
+        lock(&self.shared.state).session.has_cache_notes()
+    }
+
+    pub fn take_cache_notes(&self) -> hustings_core::client::CacheNotes {
+        lock(&self.shared.state).session.take_cache_notes()
     }
 
     /// Number of handles without an outcome.

@@ -33,7 +33,10 @@ pub fn describe(
     };
     let arguments = spec.filter(|_| stored.has_arguments).map(|spec| {
         let (body, blob) = (spec.payload.clone(), spec.blob.as_deref().cloned());
-        values::show_arguments(&pb::Payload { codec: spec.codec, body, blob, marks: 0 }, texts)
+        values::show_arguments(
+            &pb::Payload { codec: spec.codec, body, blob, ..Default::default() },
+            texts,
+        )
     });
     let mut entries: Vec<_> = stored.entries.iter().collect();
     entries.sort_by_key(|entry| (entry.began_ms, entry.order, entry.number));

@@ -95,6 +95,7 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/ListTasks", SCRIPT),
     row("hustings.v1.ClientService/ListFailed", SCRIPT),
     row("hustings.v1.ClientService/ListCache", SCRIPT),
+    row("hustings.v1.ClientService/HoldCalls", SCRIPT),
     row("hustings.v1.ClientService/ClearCache", SCRIPT),
     row("hustings.v1.ClientService/Retry", SCRIPT),
     row("hustings.v1.ClientService/Requeue", SCRIPT),

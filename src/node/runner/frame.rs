@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 17;
+pub const PROTOCOL: u16 = 18;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub(crate) const CACHED_FUNCTIONS: usize = 1024;
@@ -134,10 +134,11 @@ pub enum Frame<'a> {
         /// False if the value must be sent.
         is_whole: bool,
     },
-    /// The result of this run, which follows, has these marks.
+    /// The result of this run, which follows, has these marks, and was computed from these files and variables.
     Marked {
         seq: u64,
         marks: Marks,
+        reads: &'a [u8],
     },
     /// A call in a shared runner waits for other tasks, or goes on.
     Paused {

@@ -41,7 +41,7 @@ fn samples() -> Vec<Frame<'static>> {
             place: "/proc/8/fd/5",
         },
         Frame::Fetched { seq: 4, is_whole: false },
-        Frame::Marked { seq: 3, marks: Marks::TIMED_OUT },
+        Frame::Marked { seq: 3, marks: Marks::TIMED_OUT, reads: b"a" },
         Frame::Waiting { seq: 3, next: 5 },
         Frame::Item { seq: 3, index: u64::MAX, body: b"[1]" },
         Frame::Taken { seq: 3, next: 7, chain: u128::MAX - 3 },

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use hustings_core::ids::FencingToken;
 use hustings_core::messages::{Ended, Event, Progress};
 use hustings_core::state::command::{Failure, Payload, Report};
-use hustings_core::task::Marks;
+use hustings_core::task::Reads;
 use std::sync::Arc;
 
 /// Maximum number of ended attempts to report together while a runner goes from one waiting attempt to the next.
@@ -93,7 +93,7 @@ impl Inner {
         let mut frames = FrameReader::new(hearing, limit);
         let mut outflow = Outflow::new(&self.streams, runner);
         let mut values = Handover::new(runner, self.options.payload_limit);
-        let mut marked = (0, Marks::NONE);
+        let mut marked = None;
         let problem = loop {
             let body = match frames.read_body() {
                 Ok(Some(body)) => body,
@@ -126,8 +126,8 @@ impl Inner {
                     Ok(ended) => ended,
                     Err(problem) => break problem,
                 },
-                Ok(Frame::Marked { seq, marks }) => {
-                    marked = (seq, marks);
+                Ok(Frame::Marked { seq, marks, reads }) => {
+                    marked = Some((seq, marks, Reads::copy_of(reads)));
                     None
                 }
                 Ok(Frame::Ready { protocol }) => {
@@ -200,8 +200,11 @@ impl Inner {
             if let Some((seq, report)) = ended {
                 outflow.close();
                 values.end_run();
-                let marks = if marked.0 == seq { marked.1 } else { Marks::NONE };
-                let heard = (report.marked(marks), frames.source_mut().take_output());
+                let report = match marked.take_if(|(of, ..)| *of == seq) {
+                    Some((_, marks, reads)) => report.marked(marks).with_reads(reads),
+                    None => report,
+                };
+                let heard = (report, frames.source_mut().take_output());
                 let patience = self.finish((id, seq), heard, held);
                 frames.source_mut().set_patience(patience);
             }

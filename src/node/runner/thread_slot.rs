@@ -14,7 +14,7 @@ use bytes::Bytes;
 use hustings_core::messages::{Assignment, Progress};
 use hustings_core::proto::RunnerStack;
 use hustings_core::state::command::Function;
-use hustings_core::task::Marks;
+use hustings_core::task::{Marks, Reads};
 use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -144,9 +144,10 @@ impl ThreadSlot {
     }
 
     /// Reports the end of attempt `seq`. Never blocks.
-    pub fn end(&self, seq: u64, result: &RunResult<'_>, marks: Marks) {
+    pub fn end(&self, seq: u64, result: &RunResult<'_>, (marks, reads): (Marks, &[u8])) {
         if let Some(inner) = self.inner.upgrade() {
-            let heard = (report(result).marked(marks), Bytes::new());
+            let heard =
+                (report(result).marked(marks).with_reads(Reads::copy_of(reads)), Bytes::new());
             inner.update(|roster, now, acts| roster.on_done(now, self.id, seq, heard, acts));
         }
     }

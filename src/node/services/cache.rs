@@ -1,4 +1,4 @@
-//! Lists and clears the results of cached calls, on the leader.
+//! Lists and clears the results of cached calls, and holds abandoned ones, on the leader.
 
 use crate::driver::{DriverHandle, Request};
 use crate::platform::background::aside;
@@ -7,13 +7,15 @@ use crate::raft::{Replica, State};
 use hustings_core::feature::Feature;
 use hustings_core::scheduler::LogClock;
 use hustings_core::state::ClusterState;
+use hustings_core::state::active::ActiveTask;
 use hustings_core::state::command::Command;
 use hustings_core::task::{digest, digest_bytes};
+use std::collections::BTreeMap;
 use tonic::Status;
 
 /// Entries in one answer.
 const PER_ANSWER: usize = 2_000;
-/// Entries that one command removes.
+/// Entries that one command removes, or tasks that it holds.
 const PER_COMMAND: usize = 4_096;
 
 pub fn list(
@@ -57,4 +59,57 @@ pub(super) async fn clear(
         super::commit(state, driver, Request::Propose(command.into()), is_cleared).await?;
     }
     Ok(keys.len() as u64)
+}
+
+/// Returns the unfinished calls of each function, once the change is committed.
+pub(super) async fn hold(
+    state: &Replica,
+    driver: &DriverHandle,
+    request: &pb::HoldCallsRequest,
+) -> Result<Vec<pb::UnfinishedCalls>, Status> {
+    let pb::HoldCallsRequest { ref function_name, accepted, with_assigned, continues } = *request;
+    let is_chosen = |live: &ActiveTask| match continues {
+        true => live.is_held,
+        false => {
+            live.spec.function.name == *function_name && (with_assigned || live.holder.is_none())
+        }
+    };
+    let copy = || ClusterState::clone(&state.lock());
+    let tasks = aside(|| {
+        let state = copy();
+        let chosen = state.live().values().filter(|live| is_chosen(live));
+        let tasks = Vec::from_iter(chosen.map(|live| live.spec.id));
+        match continues {
+            true => tasks,
+            false if state.supports(Feature::HeldCalls) => state.holdable(&tasks, accepted),
+            false => Vec::new(),
+        }
+    });
+    for slice in tasks.chunks(PER_COMMAND) {
+        let command = match continues {
+            true => Command::EndHold { tasks: slice.to_vec() },
+            false => Command::Hold { tasks: slice.to_vec(), accepted },
+        };
+        let is_done = |state: &State| match continues {
+            true => slice.iter().filter_map(|task| state.live().get(task)).all(|it| !it.is_held),
+            false => state.holdable(slice, accepted).is_empty(),
+        };
+        super::commit(state, driver, Request::Propose(command.into()), is_done).await?;
+    }
+    Ok(aside(|| count_unfinished(&copy())))
+}
+
+fn count_unfinished(state: &ClusterState) -> Vec<pb::UnfinishedCalls> {
+    let mut counts = BTreeMap::<&str, (u64, u64)>::new();
+    for live in state.live().values().filter(|live| !state.has_joined_equal(live)) {
+        let (calls, held) = counts.entry(&live.spec.function.name).or_default();
+        *calls += 1;
+        *held += u64::from(live.is_held);
+    }
+    let row = |(name, (calls, held)): (&str, _)| pb::UnfinishedCalls {
+        function_name: name.to_owned(),
+        calls,
+        held,
+    };
+    counts.into_iter().map(row).collect()
 }

@@ -467,6 +467,17 @@ impl ClientService for Client {
         self.answer(from, listed).await
     }
 
+    async fn hold_calls(
+        &self,
+        request: Request<pb::HoldCallsRequest>,
+    ) -> Reply<pb::HoldCallsResponse> {
+        let (from, request) = on_leader!(self.hold_calls(request));
+        self.confirm().await?;
+        let state = leading(&self.consensus)?.state();
+        let functions = super::cache::hold(&state, &self.driver, &request).await?;
+        self.answer(from, pb::HoldCallsResponse { functions }).await
+    }
+
     async fn clear_cache(
         &self,
         request: Request<pb::ClearCacheRequest>,

@@ -33,7 +33,9 @@ pub struct Folder {
 impl Folder {
     /// The folder at `path`, which need not exist.
     pub fn new(path: &Path) -> Self {
-        Folder { path: path.to_owned(), is_shared: false }
+        // The process may change its working folder.
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        Folder { path, is_shared: false }
     }
 
     /// Allows network file systems and those without locks. The caller ensures that no other process uses the folder.

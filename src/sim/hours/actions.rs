@@ -30,6 +30,8 @@ pub(crate) enum Input {
     /// The attempt of a task with a journal goes on.
     Replay(Replay),
     Workflow(super::strict_workflows::Attempt),
+    /// So does that of a workflow in `resumes.rs`.
+    Alerting(TaskId, FencingToken),
     /// An attempt or a client asks the leader to change a journal, or an operator to pause a function.
     Write(Command),
     Wake,
@@ -71,6 +73,12 @@ pub(crate) enum Action {
         task: TaskId,
         names: &'static [&'static str],
     },
+    /// An operator resumes a failed workflow.
+    Resume {
+        task: TaskId,
+    },
+    /// The script of the cached calls starts again.
+    Rerun,
     /// An operator compares the schedules with what they should be.
     Operate,
 }

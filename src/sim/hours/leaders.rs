@@ -173,9 +173,9 @@ impl HoursSim {
             }
         }
         let flaws = [self.sweeps.read(batch.at_ms, changes), self.services.read(changes)].concat();
-        for (kind, problem) in
-            flaws.into_iter().chain(self.sweeps.check_unread(self.cluster.state()))
-        {
+        let state = self.cluster.state();
+        let of_state = [self.sweeps.check_unread(state), self.sweeps.check_held(state)];
+        for (kind, problem) in flaws.into_iter().chain(of_state.into_iter().flatten()) {
             self.find(kind, problem);
         }
         let entry = LogEntry { index: *index, wall_ms: *wall_ms, batch, changes };

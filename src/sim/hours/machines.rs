@@ -108,6 +108,7 @@ impl HoursSim {
             }
             Input::RunnerDies(attempt) => self.kill_runner(machine, attempt),
             Input::Replay(replay) => self.replay(machine, replay),
+            Input::Alerting(task, token) => self.continue_alerting(machine, task, token),
             Input::Workflow(attempt) => self.continue_workflow(machine, attempt),
             Input::Write(command) => self.on_write(machine, command),
             Input::Wake => {
@@ -202,6 +203,9 @@ impl HoursSim {
             && !assignment.spec.is_cleanup()
         {
             return self.begin_workflow(machine, task, token);
+        }
+        if assignment.spec.payload == super::resumes::PAYLOAD {
+            return self.tell(machine, Duration::ZERO, Input::Alerting(task, token));
         }
         if self.begin_request(machine, assignment) {
             return;

@@ -17,6 +17,7 @@ mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod resumes;
 mod retries;
 mod services;
 mod strict_workflows;
@@ -91,7 +92,7 @@ pub enum Broken {
     OverLimit,
     /// Something that a journal had recorded was done again, or a sleep ended early.
     AgainstJournal,
-    /// A cached call was computed twice, or got the result of another one.
+    /// A cached call was computed twice, got the result of another one, or was held although it was needed.
     AgainstCache,
 }
 
@@ -118,6 +119,10 @@ pub struct HoursRun {
     pub suspensions: u64,
     /// Calls that got the result of an equal one.
     pub cache_hits: u64,
+    /// The most cached calls that were held at once.
+    pub most_held: usize,
+    /// Attempts that have finished a workflow after its handlers had run.
+    pub forced_resumes: u64,
     /// The most calls that shared the slots of one node.
     pub most_sharing: usize,
     pub leaders: u64,
@@ -171,6 +176,7 @@ pub fn run(spec: &HoursSpec) -> Result<HoursRun> {
         hours: spec.hours,
         trace: sim.log.trace(),
         cache_hits: sim.sweeps.hits,
+        most_held: sim.sweeps.most_held,
         ..sim.run
     })
 }
@@ -239,6 +245,8 @@ impl HoursSim {
             Action::Resend => self.resend(),
             Action::Cancel { task } => self.cancel(task),
             Action::Signal { task, names } => self.signal(task, names),
+            Action::Resume { task } => self.resume(task),
+            Action::Rerun => self.rerun(),
             Action::Operate => self.operate(),
         }
     }

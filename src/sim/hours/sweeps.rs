@@ -23,6 +23,9 @@ pub(super) struct Sweeps {
     unread: VecDeque<(u64, TaskId)>,
     /// Calls that got a result without an attempt.
     pub(super) hits: u64,
+    /// The tasks that were accepted before the script began its latest run.
+    pub(super) accepted: u64,
+    pub(super) most_held: usize,
 }
 
 impl Sweeps {
@@ -59,6 +62,22 @@ impl Sweeps {
             _ => None,
         };
         Some((Broken::AgainstCache, problem?))
+    }
+
+    pub(super) fn unfinished(&self) -> Vec<TaskId> {
+        self.arguments.keys().copied().collect()
+    }
+
+    /// Checks that no held call has a node, and that the latest run needs none.
+    pub(super) fn check_held(&mut self, state: &ClusterState) -> Option<(Broken, String)> {
+        let calls = || self.arguments.keys().filter_map(|task| state.live().get(task));
+        self.most_held = self.most_held.max(calls().filter(|live| live.is_held).count());
+        let is_held = |task| state.live().get(&task).is_some_and(|live| live.is_held);
+        let wrong = calls().find(|live| match live.number > self.accepted {
+            true => live.is_held || live.spec.inputs.iter().any(|input| is_held(input.task)),
+            false => live.is_held && live.holder.is_some(),
+        })?;
+        Some((Broken::AgainstCache, format!("{} is held wrongly", wrong.spec.id)))
     }
 
     /// Checks that the oldest unread outcome is still there.

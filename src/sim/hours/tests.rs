@@ -14,6 +14,7 @@ fn no_run_is_created_twice_or_forgotten_and_no_task_starts_before_its_inputs() {
         assert!(run.findings.is_empty(), "seed {seed}: {:#?}", run.findings);
         assert!(run.runs.created > 1_000 && run.waiting > 500, "seed {seed}: {run:?}");
         assert!(run.suspensions > 100 && run.cache_hits > 100, "seed {seed}: {run:?}");
+        assert!(run.forced_resumes > 10 && run.most_held > 2, "seed {seed}: {run:?}");
         assert!(run.most_sharing >= 16, "seed {seed}: {run:?}");
         for (kind, count) in run.faults {
             *faults.entry(kind).or_insert(0) += count;
@@ -42,6 +43,8 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::ReplacedNotAwaited, Broken::OverLimit),
         (Bug::CacheIgnored, Broken::AgainstCache),
         (Bug::ArgumentsNotKeyed, Broken::AgainstCache),
+        (Bug::JoinedCallHeld, Broken::AgainstCache),
+        (Bug::ForceForgotten, Broken::AgainstJournal),
         (Bug::UnreadExpires, Broken::Lost),
         (Bug::ResumeForgotten, Broken::Lost),
         (Bug::TimeLeftIgnored, Broken::OverLimit),

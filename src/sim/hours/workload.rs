@@ -10,7 +10,7 @@ use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::schedules::ScheduleChange;
 use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Schedule};
-use hustings_core::task::{CachedCall, Input as Awaited, Limit};
+use hustings_core::task::{CachedCall, Input as Awaited, KeyParts, Limit};
 use hustings_core::task::{DedupKey, OnDuplicate};
 use hustings_node::clock::START;
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,9 +187,33 @@ impl HoursSim {
         let argument = self.cluster.now.since(START).as_secs() / 3_600 + self.rng.below(3) as u64;
         self.sweeps.expect(task, argument);
         if let Some(spec) = self.workload.open.get_mut(&task).map(Arc::make_mut) {
-            let call = CachedCall { digest: u128::from(argument) + 1, ..Default::default() };
+            let parts =
+                vec![KeyParts { subject: argument % 2, digests: argument.to_string().into() }];
+            let call = CachedCall { digest: u128::from(argument) + 1, parts, ..Default::default() };
             (spec.session, spec.cache, spec.reserves_outcome) =
                 (sweeps::SESSION, Some(call.into()), true);
+        }
+    }
+
+    /// The script makes some of its calls again, and holds the others.
+    pub(super) fn rerun(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        let accepted = self.cluster.state().counters().accepted;
+        self.sweeps.accepted = accepted;
+        (0..2).for_each(|_| self.new_cached_call());
+        self.submit_until_accepted();
+        let (tasks, latency) = (self.sweeps.unfinished(), self.latency());
+        if self.cluster.state().supports(Feature::HeldCalls) {
+            self.tell(leader, latency, Input::Write(Command::Hold { tasks, accepted }));
+        }
+    }
+
+    /// Now and then the held calls continue, as at the start of a script.
+    fn end_holds(&mut self, leader: usize) {
+        let (mut tasks, live) = (self.sweeps.unfinished(), self.cluster.state().live());
+        tasks.retain(|task| live.get(task).is_some_and(|live| live.is_held));
+        if !tasks.is_empty() && self.once_in(10) {
+            self.tell(leader, Duration::ZERO, Input::Write(Command::EndHold { tasks }));
         }
     }
 
@@ -216,9 +240,22 @@ impl HoursSim {
         }
         if self.once_in(20) {
             (0..6).for_each(|_| self.new_cached_call());
+            self.agenda.add(self.cluster.now.after(SHORT / 3), Action::Rerun);
+        }
+        if self.once_in(20) {
+            self.new_alerting_workflow();
         }
         let excess = self.workload.recent.len().saturating_sub(20);
         self.workload.recent.drain(..excess);
+        self.submit_until_accepted();
+    }
+
+    pub(super) fn submit_task(&mut self, spec: Arc<TaskSpec>) {
+        self.workload.open.insert(spec.id, spec);
+        self.submit_until_accepted();
+    }
+
+    fn submit_until_accepted(&mut self) {
         self.submit_open();
         if !std::mem::replace(&mut self.workload.resends, true) {
             self.agenda.add(self.cluster.now.after(RESEND), Action::Resend);
@@ -255,11 +292,10 @@ impl HoursSim {
                     Input::Asked(Event::FromClient { session, message }),
                 );
             }
-            // These tasks share no keys, report no progress and are not followed.
-            ToClient::Joined { .. }
-            | ToClient::Progress { .. }
-            | ToClient::Unknown(_)
-            | ToClient::Diagnosis(_) => {}
+            // A resume is answered under the id of the failed task.
+            ToClient::Joined { existing, .. } => self.workload.on_accepted(&[existing]),
+            // These tasks report no progress and are not followed.
+            ToClient::Progress { .. } | ToClient::Unknown(_) | ToClient::Diagnosis(_) => {}
         }
     }
 
@@ -318,6 +354,7 @@ impl HoursSim {
             self.find_run(flaw);
         }
         self.pause_or_resume(leader);
+        self.end_holds(leader);
         let mut changes = Vec::new();
         for wanted in SCHEDULES {
             let name = wanted.0;

@@ -33,7 +33,7 @@ SAYS = {
 def test_every_recipe_is_known_short_and_on_its_page() -> None:
     page = (EXAMPLES.parent / "docs" / "recipes.md").read_text()
     recipes = {path.stem: path for path in (EXAMPLES / "recipes").glob("*.py")}
-    assert set(recipes) == set(SAYS)
+    assert set(recipes) == {*SAYS, "embeddings"}  # a suite runs that one, since it downloads
     assert [name for name in recipes if f"examples/recipes/{name}.py" not in page] == []
     assert [n for n, path in recipes.items() if len(path.read_text().splitlines()) > 65] == []
 

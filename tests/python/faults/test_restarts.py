@@ -434,9 +434,11 @@ def test_a_rolling_restart_of_a_local_cluster_in_memory_loses_nothing():
 @pytest.mark.slow
 def test_a_local_cluster_that_lacks_its_stored_voters_says_so(tmp_path):
     local(3, data_dir=tmp_path).close()
+    for name in "n2", "n3":
+        shutil.rmtree(tmp_path / name)
     with pytest.raises(hs.ConfigError, match="also has the voters n2, n3"):
         local(1, data_dir=tmp_path)
-    with pytest.raises(hs.ConfigError, match="also has the voters n2"):
+    with pytest.raises(hs.ConfigError, match="also has the voters n3, n2"):
         local(2, data_dir=tmp_path)
 
 

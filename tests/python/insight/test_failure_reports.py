@@ -158,7 +158,9 @@ def test_a_task_that_is_still_retried_names_its_error(nodes, command):
     future.cancel()
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="Python version: asyncio.TaskGroup needs 3.11")
+@pytest.mark.skipif(
+    sys.version_info < (3, 11), reason="Python version: asyncio.TaskGroup needs 3.11"
+)
 def test_a_group_of_exceptions_names_its_member(nodes, caplog):
     async def fetch():
         raise ConnectionError("refused\ntwice")

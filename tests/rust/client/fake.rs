@@ -54,7 +54,7 @@ pub struct State {
 impl State {
     fn finish(&mut self, session: &Bytes, id: &Bytes) {
         let body = self.tasks[id].payload.clone();
-        let value = Payload { marks: 0, codec: Codec::Json.into(), body, blob: None };
+        let value = Payload { marks: 0, reads: None, codec: Codec::Json.into(), body, blob: None };
         let result = Some(outcome::Result::Value(value));
         let outcome =
             Outcome { task_id: id.clone(), attempts: 1, node: 1, result, ..Default::default() };
@@ -394,6 +394,13 @@ impl ClientService for Service {
         _: Request<ListCacheRequest>,
     ) -> Result<Response<ListCacheResponse>, Status> {
         Ok(Response::new(ListCacheResponse::default()))
+    }
+
+    async fn hold_calls(
+        &self,
+        _: Request<HoldCallsRequest>,
+    ) -> Result<Response<HoldCallsResponse>, Status> {
+        Ok(Response::new(HoldCallsResponse::default()))
     }
 
     async fn clear_cache(

@@ -75,12 +75,22 @@ def content_digests(value: Any, code: Code) -> tuple[bytes, bytes]:
     return found, _Pass(code, is_stable=True).digest(value) if first.needs_stable else found
 
 
+def definition_digest(value: Any) -> tuple[bytes, bool]:
+    """Digest a global of the script without the others, and say if it reads the command line."""
+    alone = _Pass(Code.SENT, is_stable=True)
+    alone.definitions = [unwrap(value)]
+    return alone.digest(value), alone.reads_arguments
+
+
 class _Pass:
     """The state that the picklers of one digest share."""
 
     def __init__(self, code: Code, *, is_stable: bool = False) -> None:
         self.code, self.is_stable, self.needs_stable = code, is_stable, False
         self.sets: dict[int, tuple[Any, Any]] = {}
+        self.definitions: list[Any] = []
+        """They count by their code, and then no function counts by the command line."""
+        self.reads_arguments = False
 
     def digest(self, value: Any) -> bytes:
         sink = _Sink()
@@ -210,6 +220,7 @@ class _KeyPickler(Pickler):
         name = f"{module}:{obj.__qualname__}"
         if module == "__main__":
             is_enough = is_found and self._code is not Code.WHOLE
+            is_enough &= all(obj is not x for x in self._pass.definitions)
         else:
             is_enough = is_found and (self._code is Code.NAMED or can_be_imported(module))
         if is_enough or module == "builtins":
@@ -229,6 +240,8 @@ class _KeyPickler(Pickler):
             return [*held, fn.__code__ if fn.__name__ == "<lambda>" else None]
         hints = _as_text(annotations_of(fn))
         arguments = sys.argv[1:] if scan(fn.__code__).words.intersection(READS_ARGUMENTS) else None
+        if arguments is not None and self._pass.definitions:
+            self._pass.reads_arguments, arguments = True, None
         return [*held, fn.__code__, vars(fn), fn.__doc__, hints, arguments, self._globals_for(fn)]
 
     def _globals_for(self, fn: FunctionType) -> dict[str, Any]:

@@ -1,12 +1,11 @@
-"""Reports the environment variables that a project's code reads on a launched node.
-
-Scripts compare the digests with their own, so nothing of their environment leaves their machine.
-"""
+"""Watches which environment variables a project's code reads."""
 
 from __future__ import annotations
 
+import opcode
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -18,25 +17,41 @@ from ..._serialization.state.values import Summary
 _WRAPPERS = frozenset({"os", "collections.abc", "_collections_abc", "posixpath"})
 _MAX_DEPTH = 8
 """How many frames of a library may be between a project's code and the read."""
+Report = Callable[[str, str, str | None], None]
+"""Takes a variable, the module that reads it, and the default that this sets."""
+_watchers: list[tuple[Callable[[str], bool], Report]] = []
 
 
 def install(run: Path) -> None:
-    """Report reads from now on."""
-    kind: Any = type(os.environ)
-    get, iterate, first = kind.__getitem__, kind.__iter__, dict(os.environ)
-    reported: set[str] = set()
-    is_installed_path("")  # its first call reads variables itself
+    """Report the reads on a launched node. Scripts compare the digests with their own, so nothing
+    of their environment leaves their machine."""
+    first, reported = dict(os.environ), set[str]()
 
-    def report(name: str, module: str, default: str | None = None) -> None:
+    def report(name: str, module: str, default: str | None) -> None:
         reported.add(name)
         # Otherwise the project has set it here.
         if os.environ.get(name) == first.get(name):
             digest = Summary(first.get(name, default)).digest
             relay.append(run, "variables", [(name, digest, module)])
 
+    watch(lambda name: name not in reported, report)
+
+
+def watch(is_wanted: Callable[[str], bool], report: Report) -> None:
+    """Report the reads of wanted variables from now on."""
+    if not _watchers:
+        _patch()
+    _watchers.append((is_wanted, report))
+
+
+def _patch() -> None:
+    kind: Any = type(os.environ)
+    get, iterate = kind.__getitem__, kind.__iter__
+    is_installed_path("")  # its first call reads variables itself
+
     def watched_get(self: Any, name: Any) -> Any:
-        if type(name) is str and name not in reported:
-            frame = sys._getframe().f_back
+        for is_wanted, report in _watchers:
+            frame = sys._getframe().f_back if type(name) is str and is_wanted(name) else None
             if frame is not None and (module := _reader(frame, name)):
                 sets = frame.f_code.co_name == "setdefault"
                 report(name, module, frame.f_locals.get("value") if sets else None)
@@ -45,8 +60,8 @@ def install(run: Path) -> None:
     def watched_iterate(self: Any) -> Any:
         if "pydantic_settings" in sys.modules:
             for name, module in _settings_fields(sys._getframe().f_back):
-                if name not in reported:
-                    report(name, module)
+                for report in [x for is_wanted, x in _watchers if is_wanted(name)]:
+                    report(name, module, None)
         return iterate(self)
 
     kind.__getitem__, kind.__iter__ = watched_get, watched_iterate
@@ -68,16 +83,16 @@ def _reader(frame: FrameType | None, name: str) -> str:
         elif (module, code.co_name) == ("__main__", "<module>"):
             break  # the script's globals travel by value
         else:
-            # `dict(os.environ)` reads every variable, but all of those exist.
             is_named = name in code.co_consts and name != "_"
-            is_computed = is_direct and (frame is not sys._getframe(2) or not _exists(name))
+            is_computed = is_direct and (frame is not sys._getframe(2) or _subscripts(frame))
             return module if is_named or is_computed else ""
         frame = frame.f_back
     return ""
 
 
-def _exists(name: str) -> bool:
-    return os.fsencode(name) in os.environb
+def _subscripts(frame: FrameType) -> bool:
+    """Return False for ``dict(os.environ)`` and the like, which read every variable."""
+    return opcode.opname[frame.f_code.co_code[frame.f_lasti]].startswith(("BINARY_", "CACHE"))
 
 
 def _settings_fields(frame: FrameType | None) -> list[tuple[str, str]]:

@@ -13,7 +13,13 @@ from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from ..._inspect.code import Path, name_of
-from ..._inspect.digests.contents import READS_ARGUMENTS, Code, content_digest, content_digests
+from ..._inspect.digests.contents import (
+    READS_ARGUMENTS,
+    Code,
+    content_digest,
+    content_digests,
+    definition_digest,
+)
 from ..._inspect.digests.released.digest import hash_of
 from ...errors import NotSerializableError
 from .. import initializers
@@ -21,8 +27,9 @@ from ..capture.watch import ABSENT
 from ..names import SCALARS, is_named, unwrap
 from ..state.source import Source, source_of
 from ..state.suspects import MAX_WATCHED, Watched
-from ..state.values import Summary, look_up
+from ..state.values import Summary, look_up, spell
 from . import loaded
+from .parts import CODE, COMMAND_LINE, GLOBAL, HELD, VERSION, Parts, brief
 
 if TYPE_CHECKING:
     from ..capture.script import FunctionSnapshot
@@ -45,29 +52,38 @@ class Modules(NamedTuple):
     digest: bytes
     listed: bytes
     """For runners; see ``loaded``."""
+    parts: Parts
 
     @classmethod
     def of(cls, sources: Mapping[str, bytes], initializer: bytes, *, is_complete: bool) -> Modules:
         """Describe these modules, given by name, with the digest of the initializer."""
         named = sorted(sources.items())
         parts = [part for name, source in named for part in (name.encode(), source)]
+        described = {_file_of(name): brief(source) for name, source in named}
+        described["the initializer"] = brief(initializer)
         if any(word.encode() in source for _, source in named for word in READS_ARGUMENTS):
             parts.append(ascii(sys.argv[1:]).encode())
-        reading = (name for name, text in named if name in sys.modules and _READS.search(text))
-        parts += [x for name in reading for x in _loaded_values(source_of(name), name)]
+            described[COMMAND_LINE] = brief(sys.argv[1:])
+        for module in (name for name, text in named if name in sys.modules and _READS.search(text)):
+            for name, value in _loaded_values(source_of(module), module).items():
+                parts.append(value)
+                described[f"what {module}.{name} is loaded from"] = brief(value)
         entries = b"".join(loaded.entry_of(name, source) for name, source in named)
         kind = loaded.COMPLETE if is_complete else loaded.PARTIAL
         digest = hash_of("modules", [initializer, *parts])
-        return cls(digest, kind + digest + entries)
+        return cls(digest, kind + digest + entries, described)
+
+
+def _file_of(module: str) -> str:
+    return module.replace(".", "/") + ".py"
 
 
 @functools.lru_cache(maxsize=MAX_WATCHED)
-def _loaded_values(source: Source, module: str) -> list[bytes]:
+def _loaded_values(source: Source, module: str) -> dict[str, bytes]:
     """Digest what an import has read from files. It counts like the source, since it may have gone
     anywhere, such as into a default argument."""
-    return [
-        ascii(Summary(look_up((module, x))).digest).encode() for x in source.loaded_from_files()
-    ]
+    names = source.loaded_from_files()
+    return {x: ascii(Summary(look_up((module, x))).digest).encode() for x in names}
 
 
 def keyed(what: str, value: Any, code: Code) -> bytes:
@@ -85,16 +101,18 @@ def _explained(digest: Callable[[Any, Code], T], what: str, value: Any, code: Co
 
 
 def of_module_state(
-    changed: Iterable[Watched], written: Iterable[Path], defaults: Iterable[str]
-) -> bytes:
+    changed: Iterable[Watched], written: Iterable[Path], defaults: list[str]
+) -> tuple[bytes, Parts]:
     """Return the digest of globals of modules, which a runner may have from the script's import."""
-    parts = [_first_digest(source_of(name_of(place[0])), place) for place in written]
+    parts = [(place, _first_digest(source_of(name_of(place[0])), place)) for place in written]
     for watched in changed:
-        parts.append(ascii((watched.place, watched.digest)).encode())
+        parts.append((watched.place, ascii((watched.place, watched.digest)).encode()))
         # Its summary is all there is of a value that cannot be pickled.
         with suppress(Exception):
-            parts.append(content_digest(look_up(watched.place), Code.WHOLE))
-    return hash_of("state", [*parts, *map(str.encode, defaults)])
+            parts.append((watched.place, content_digest(look_up(watched.place), Code.WHOLE)))
+    described = {f"{GLOBAL}`{spell(place)}`": brief(digest) for place, digest in parts}
+    described |= {"a default argument in a module": brief(defaults)} if defaults else {}
+    return hash_of("state", [*(x for _, x in parts), *map(str.encode, defaults)]), described
 
 
 @functools.lru_cache(maxsize=MAX_WATCHED)
@@ -105,6 +123,15 @@ def _first_digest(_source: Source, place: Path) -> bytes:
         return content_digest(look_up(place), Code.WHOLE)
     except Exception:
         return ascii(Summary(look_up(place)).digest).encode()
+
+
+class CallDigests(NamedTuple):
+    """The digests of a call, and those that they are made of."""
+
+    released: bytes
+    stable: bytes
+    callable: list[bytes | Digests]
+    arguments: list[bytes | Digests]
 
 
 class CallKeys:
@@ -123,7 +150,7 @@ class CallKeys:
         kwargs: dict[str, Any],
         snapshot: FunctionSnapshot | None,
         known: dict[Any, tuple[Any, Digests]] | None,
-    ) -> Digests:
+    ) -> CallDigests:
         """Return the digests of a call. ``known`` keeps digests between calls, for as long as the
         script cannot change anything."""
         if self._version is not None:
@@ -139,12 +166,13 @@ class CallKeys:
         parts: list[bytes | Digests] = [sent[1]]
         if code is Code.WHOLE or not self._is_fixed:
             parts.append(_part("the function", self._fn, code, known, -1))
+        callable_parts = len(parts)
         if kwargs:
             parts.append(ascii(list(kwargs)).encode())
             args = *args, *map(_without_executor, kwargs.items())
         places: dict[int, int] = {}
         for at, value in enumerate(args):
-            if type(value) in SCALARS and sys.getsizeof(value) < 1024:
+            if is_pickled_whole(value):
                 parts.append(pickle.dumps(value, 3))
             else:
                 parts.append(_part(f"argument {at + 1}", value, code, known, at))
@@ -154,7 +182,28 @@ class CallKeys:
         released, stable = (
             b"".join(x if isinstance(x, bytes) else x[at] for x in parts) for at in (0, 1)
         )
-        return short_hash(released), short_hash(stable)
+        return CallDigests(
+            short_hash(released), short_hash(stable), parts[:callable_parts], parts[callable_parts:]
+        )
+
+    def parts(self, digests: CallDigests, snapshot: FunctionSnapshot | None) -> Parts:
+        """Name the parts of ``CallDigests.callable``."""
+        found = {VERSION: "" if self._version is None else brief(self._version)}
+        inner = unwrap(self._fn.func if isinstance(self._fn, functools.partial) else self._fn)
+        if not self._is_fixed:
+            found[HELD] = brief(digests.callable[-1])
+        if self._version is not None:
+            return found
+        found["the version of Python"] = brief(sys.version_info[:2])
+        found |= _described({CODE: getattr(inner, "__code__", None)})
+        if snapshot is not None:
+            if snapshot.cache_parts is None:
+                held = snapshot.watch.values.items()
+                labelled = {_label(k, x): x for k, x in held if x is not ABSENT}
+                snapshot.cache_parts = _described(labelled)
+            found |= snapshot.cache_parts
+            found[CODE] += found.pop(_label(getattr(inner, "__name__", ""), inner), "")
+        return found
 
     def code(self) -> bytes:
         """Return the digest of the code and the globals of the last call, without what its callable
@@ -170,6 +219,26 @@ class CallKeys:
         # The function's own code counts also if it is in an installed package.
         own = keyed("the function", (fn, getattr(fn, "__code__", None)), Code.NAMED)
         return own if snapshot is None else own + _of_globals(snapshot)
+
+
+def is_pickled_whole(argument: Any) -> bool:
+    """Return True for a number or a short text, which has no digest of its own."""
+    return type(argument) in SCALARS and sys.getsizeof(argument) < 1024
+
+
+def _label(name: str, value: Any) -> str:
+    is_definition = issubclass(type(unwrap(value)), (FunctionType, type))
+    return f"`{name}`" if is_definition else f"{GLOBAL}`{name}`"
+
+
+def _described(values: Mapping[str, Any]) -> Parts:
+    found = dict.fromkeys(values, "")
+    for label, value in values.items():
+        with suppress(Exception):  # the call has its key, and only a notice would lack this part
+            digest, reads_arguments = definition_digest(value)
+            found[label] = brief(digest)
+            found |= {COMMAND_LINE: brief(sys.argv[1:])} if reads_arguments else {}
+    return found
 
 
 def short_hash(data: bytes) -> bytes:

@@ -151,6 +151,7 @@ class FunctionSnapshot:
         """Stands for the snapshot without keeping its data."""
         self.cache_digest: bytes | None = None
         """Of the globals, once a cached call has needed it."""
+        self.cache_parts: dict[str, str] | None = None
         self.function = function = PortableFunction()
         """The function without its ``pieces``; see ``whole``."""
         function.target = target

@@ -136,6 +136,10 @@ class _Analysis:
             self._stored, is_remote=is_remote
         )
 
+    def _may_vary(self, value: Watched) -> bool:
+        is_own = ledger.is_changed_by_runners(value.place)
+        return value.digest is not None and value.is_per_process and not is_own
+
     def _may_be_set(self, value: Watched) -> bool:
         """Return True for a value that belongs into a key, although runners do not compare it."""
         return value.has_inputs and not is_generator(look_up(value.place))
@@ -179,10 +183,12 @@ class _Analysis:
         now, last = (self._digests, clears, generators, self._variables), self._last
         if now != last[0]:
             values = [x for x in self._values if self._is_suspect(x, self._is_remote)]
+            varying = [x for x in self._values if x not in values and self._may_vary(x)]
             made = Expected(
                 process="",
                 values=[(x.place, x.digest, x.checksum) for x in values],
-                ignored=sorted(self._reads.stored) if values else [],
+                varying=[(x.place, x.digest, x.checksum) for x in varying],
+                ignored=sorted(self._reads.stored) if values or varying else [],
                 lazy=self._lazy if values else [],
                 variables=self._variables,
                 generators=generators,

@@ -144,6 +144,22 @@ class Source:
                 case ast.Expr(ast.Call(called, [_, *_])) if _word(called) == "seed":
                     yield tuple(ast.unparse(called).split("."))
 
+    def effects(self) -> Iterator[tuple[ast.stmt, list[ast.stmt]]]:
+        """Yield the statements that neither define, import nor bind a name, each with the
+        statements that it depends on."""
+        for statement, _ in _simple_statements(self._tree.body):
+            match statement:
+                case ast.Assign([target, *_]) | ast.AugAssign(target) | ast.AnnAssign(target):
+                    is_effect = isinstance(target, (ast.Attribute, ast.Subscript))
+                case ast.Expr(value):
+                    is_effect = not isinstance(value, ast.Constant)
+                case _:
+                    is_effect = isinstance(statement, ast.Delete)
+            if is_effect:
+                # Other modules are in the key, and the statements about one are independent.
+                behind = self._behind_node(statement, {(self, x) for x in self._imports})
+                yield statement, [x for x in behind if isinstance(x, ast.stmt)]
+
     def erasing_calls(self) -> list[ast.Call]:
         """Return the calls by which another import erases what the first process has written."""
         appends = any(_opens(x, "a") for x in ast.walk(self._tree) if isinstance(x, ast.Call))

@@ -113,6 +113,13 @@ class Watched:
         """True if the value may be a setting, even if it differs in each process."""
         return self._source.has_inputs(name_of(self.place[1]))
 
+    @functools.cached_property
+    def is_per_process(self) -> bool:
+        """True if each import of its module may give it another value."""
+        name = name_of(self.place[1])
+        is_compared = self.place[0] != "__main__" and not is_generator(look_up(self.place))
+        return is_compared and self._source.varies(name, between_machines=False)
+
     def is_suspect(self, stored: Collection[str], *, is_remote: bool) -> bool:
         """Return True if another value in a runner would mean that it has missed a change."""
         if self.digest is None or self.digest != self._imported:

@@ -27,6 +27,8 @@ class Expected(TypedDict):
 
     process: str
     values: list[Value]
+    varying: list[Value]
+    """Like ``values``, for those that each import makes anew. Earlier releases send none."""
     ignored: list[str]
     """Attributes that the digests leave out."""
     lazy: list[Path]
@@ -60,6 +62,7 @@ class Verification:
     def __init__(self, expected: Expected) -> None:
         self._expected, self._process = expected, expected["process"]
         self._values = [x for x in expected["values"] if (self._process, x) not in _matched]
+        self._varying = list(expected.get("varying", ()))
         self._variables = list(expected["variables"])
         self._generators: list[Path] = [
             *expected["generators"],
@@ -115,6 +118,14 @@ class Verification:
         self._values = [x for x in self._values if x not in values]
         self.differs = self.differs or bool(values or self._variables)
         yield from (_describe_value(place) for place, _, _ in values)
+        for value in [x for x in self._varying if x[0][0] in sys.modules]:
+            self._varying.remove(value)
+            if not self._matches(value):
+                yield (
+                    f"{spell(value[0])} differs in each process that imports {value[0][0]}, so "
+                    "tasks see another value than the script. Pass it as an argument; if each "
+                    "runner should have its own, make it in a function with @hs.per_runner"
+                )
         variables, self._variables = self._variables, []
         for name in variables:
             yield (

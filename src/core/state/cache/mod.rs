@@ -3,6 +3,8 @@
 //! Once a task has all its inputs, it ends with the stored result of its key, or waits for a task that computes that
 //! result, or computes it itself. A task that waited computes it if the other one was cancelled or lost.
 
+mod holds;
+mod parts;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -13,6 +15,7 @@ use super::ClusterState;
 use super::active::ActiveTask;
 use super::history::{Step, StepKind};
 use crate::ids::{NodeId, TaskId};
+use crate::messages::Change;
 use crate::task::{Input, Marks, Outcome, TaskSpec};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,7 +45,7 @@ fn key_by(spec: &TaskSpec, digest: u128) -> u128 {
 
 impl ClusterState {
     /// Called when a task has all its inputs. Returns its stored outcome. Without one, the task may be blocked again.
-    pub(super) fn consult_cache(&mut self, task: TaskId) -> Option<Outcome> {
+    pub(super) fn consult_cache(&mut self, task: TaskId, out: &mut Vec<Change>) -> Option<Outcome> {
         let live = self.live.get(&task)?;
         let key = key_of(&live.spec)?;
         let call = live.spec.cache.as_ref()?;
@@ -60,11 +63,28 @@ impl ClusterState {
         let equal = self.cache.computing.range((key, TaskId(0))..).take(MAX_EXAMINED);
         let equal = equal.take_while(|((other, _), ())| *other == key).map(|((_, id), ())| *id);
         let first = { equal }.find(|id| self.live.get(id).is_some_and(|other| is_as_soon(other)));
-        match first {
-            Some(first) => self.await_equal(task, first),
-            None => self.cache.computing.insert((key, task), ()),
+        if let Some(first) = first {
+            self.await_equal(task, first);
+            self.end_holds_for(task, out);
+            return None;
+        }
+        self.cache.computing.insert((key, task), ());
+        let mut parts = String::new();
+        for own in &call.parts {
+            let former = self.cache.parts.replace(own);
+            parts.extend(former.map(|former| format!("{former}\n{}\n", own.digests)));
+        }
+        if !parts.is_empty() {
+            out.push(Change::ComputedAgain { task, session: live.spec.session, parts });
         }
         None
+    }
+
+    /// True if the task only waits for an equal cached call.
+    pub fn has_joined_equal(&self, live: &ActiveTask) -> bool {
+        let last = live.spec.inputs.last().filter(|it| !it.has_come && live.missing_inputs == 1);
+        let other = last.and_then(|input| key_of(&self.live.get(&input.task)?.spec));
+        other.is_some() && other == key_of(&live.spec)
     }
 
     /// Stores the result of a task that has computed one.
@@ -75,9 +95,11 @@ impl ClusterState {
             && value.marks == Marks::NONE
         {
             let (function, now_ms) = (spec.function.name.as_str().into(), self.clock_ms);
+            let parts = spec.cache.as_ref().map_or(&[][..], |call| &call.parts);
+            let (value, subjects) = (value.clone(), parts.iter().map(|it| it.subject).collect());
             let entry =
-                CacheEntry { function, value: value.clone(), stored_ms: now_ms, used_ms: now_ms };
-            self.cache.store(key, entry, rules, &mut self.blobs);
+                CacheEntry { function, value, stored_ms: now_ms, used_ms: now_ms, subjects };
+            self.cache.store(key, (entry, parts), rules, &mut self.blobs);
         }
     }
 

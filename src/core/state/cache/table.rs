@@ -1,14 +1,15 @@
 //! The stored results of cached calls, and the tasks that compute further ones.
 
 use super::key_of;
-use crate::Keep;
+use super::parts::PartsTable;
 use crate::ids::{BlobRef, TaskId};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
 use crate::state::active::ActiveTask;
 use crate::state::command::Rules;
-use crate::task::{Payload, digest, digest_bytes};
+use crate::task::{KeyParts, Payload, digest, digest_bytes};
 use crate::values::table::{Use, ValueTable};
+use crate::{Convert, Keep};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -24,12 +25,19 @@ pub struct CacheEntry {
     /// By the clock of the log.
     pub stored_ms: u64,
     pub used_ms: u64,
+    /// Those of the parts of its key.
+    pub(super) subjects: Box<[u64]>,
 }
 
 impl CacheEntry {
     /// Bytes of the value.
     pub fn size(&self) -> u64 {
         self.value.blob.map_or(self.value.body.len() as u64, |blob| blob.size)
+    }
+
+    /// Bytes that count against the limit.
+    fn cost(&self) -> u64 {
+        self.value.blob.map_or(0, |blob| blob.size) + self.value.size() as u64 + ENTRY_BYTES
     }
 }
 
@@ -41,6 +49,7 @@ pub struct CacheTable {
     large_by_use: BTreeSet<(u64, u128)>,
     bytes: u64,
     inline_bytes: u64,
+    pub(super) parts: PartsTable,
     /// The unfinished tasks that wait for no other, by their keys.
     pub(super) computing: SharedMap<(u128, TaskId), ()>,
 }
@@ -63,7 +72,7 @@ impl CacheTable {
 
     /// Bytes of the values that are not large.
     pub(crate) fn inline_bytes(&self) -> u64 {
-        self.inline_bytes
+        self.inline_bytes + self.parts.bytes
     }
 
     pub(crate) fn blobs(&self) -> impl Iterator<Item = BlobRef> {
@@ -83,12 +92,13 @@ impl CacheTable {
     pub(super) fn store(
         &mut self,
         key: u128,
-        entry: CacheEntry,
+        (entry, parts): (CacheEntry, &[KeyParts]),
         rules: &Rules,
         blobs: &mut ValueTable,
     ) {
-        if entry.size() + ENTRY_BYTES <= rules.cache_bytes {
+        if entry.cost() <= rules.cache_bytes {
             entry.value.blob.into_iter().for_each(|blob| blobs.hold(blob, Use::Spare));
+            parts.iter().for_each(|parts| self.parts.add(parts));
             self.evict(key, blobs);
             self.insert(key, entry);
         }
@@ -100,7 +110,8 @@ impl CacheTable {
     }
 
     pub(crate) fn exceeds(&self, rules: &Rules) -> bool {
-        self.bytes > rules.cache_bytes || self.entries.len() as u64 > rules.outcomes
+        self.bytes + self.parts.bytes > rules.cache_bytes
+            || self.entries.len() as u64 > rules.outcomes
     }
 
     /// A task that computes a result, if there is no room for one more of the usual size.
@@ -108,8 +119,9 @@ impl CacheTable {
         let (&(_, task), ()) = self.computing.first_key_value()?;
         let large = self.large_by_use.last().and_then(|(_, key)| self.get(*key));
         let count = self.entries.len() as u64;
-        let size = large.map_or(self.bytes / count.max(1), |entry| entry.size() + ENTRY_BYTES);
-        (self.bytes + size > rules.cache_bytes || count >= rules.outcomes).then_some(task)
+        let size = large.map_or(self.bytes / count.max(1), CacheEntry::cost);
+        (self.bytes + self.parts.bytes + size > rules.cache_bytes || count >= rules.outcomes)
+            .then_some(task)
     }
 
     /// Evicts the results that were unused for longest, while there are too many. Large ones go first while they take
@@ -119,7 +131,8 @@ impl CacheTable {
             let oldest = self.exceeds(rules).then(|| self.by_use.first_key_value()).flatten();
             let Some((&(_, key), ())) = oldest else { return };
             let small_bytes = self.inline_bytes + self.entries.len() as u64 * ENTRY_BYTES;
-            let is_by_size = self.bytes > rules.cache_bytes && small_bytes < self.bytes / 2;
+            let is_by_size =
+                self.bytes + self.parts.bytes > rules.cache_bytes && small_bytes < self.bytes / 2;
             let large = self.large_by_use.first().filter(|_| is_by_size);
             self.evict(large.map_or(key, |(_, large)| *large), blobs);
         }
@@ -137,14 +150,16 @@ impl CacheTable {
     }
 
     pub(crate) fn evict(&mut self, key: u128, blobs: &mut ValueTable) {
-        if let Some(blob) = self.remove(key).and_then(|entry| entry.value.blob) {
+        let Some(entry) = self.remove(key) else { return };
+        entry.subjects.iter().for_each(|subject| self.parts.remove(*subject));
+        if let Some(blob) = entry.value.blob {
             blobs.release(blob, Use::Spare);
         }
     }
 
     fn insert(&mut self, key: u128, entry: CacheEntry) {
-        self.bytes += entry.size() + ENTRY_BYTES;
-        self.inline_bytes += entry.value.body.len() as u64;
+        self.bytes += entry.cost();
+        self.inline_bytes += entry.value.size() as u64;
         self.by_use.insert((entry.used_ms, key), ());
         if entry.value.blob.is_some() {
             self.large_by_use.insert((entry.used_ms, key));
@@ -154,8 +169,8 @@ impl CacheTable {
 
     fn remove(&mut self, key: u128) -> Option<Arc<CacheEntry>> {
         let entry = self.entries.remove(&key)?;
-        self.bytes -= entry.size() + ENTRY_BYTES;
-        self.inline_bytes -= entry.value.body.len() as u64;
+        self.bytes -= entry.cost();
+        self.inline_bytes -= entry.value.size() as u64;
         self.by_use.remove(&(entry.used_ms, key));
         self.large_by_use.remove(&(entry.used_ms, key));
         Some(entry)
@@ -169,16 +184,29 @@ impl CacheTable {
             value: Some(entry.value.to_proto()),
             stored_ms: entry.stored_ms,
             used_ms: entry.used_ms,
+            subjects: entry.subjects.to_vec(),
         })
+    }
+
+    pub(crate) fn parts_to_proto(&self) -> impl Iterator<Item = pb::KeyParts> {
+        self.parts.all().map(|parts| parts.to_proto())
+    }
+
+    pub(crate) fn take_parts(&mut self, record: pb::KeyParts) -> Result<(), String> {
+        self.parts.replace(&KeyParts::from_proto(record)?);
+        Ok(())
     }
 
     /// Reads a record of a snapshot.
     pub(crate) fn take(&mut self, record: pb::CachedResult, keep: Keep<'_>) -> Result<(), String> {
-        let pb::CachedResult { key, function_name, value, stored_ms, used_ms } = record;
-        let value = Payload::from_proto(value.ok_or("cached value: missing")?)?;
-        let (function, value) =
-            (function_name.into(), Payload { body: keep(&value.body), ..value });
-        self.insert(digest("key", &key)?, CacheEntry { function, value, stored_ms, used_ms });
+        let pb::CachedResult { key, function_name, value, stored_ms, used_ms, subjects } = record;
+        let value = Payload::read(value.ok_or("cached value: missing")?, Some(keep))?;
+        for &subject in &subjects {
+            self.parts.add(&KeyParts { subject, ..KeyParts::default() });
+        }
+        let (function, subjects) = (function_name.into(), subjects.into());
+        let entry = CacheEntry { function, value, stored_ms, used_ms, subjects };
+        self.insert(digest("key", &key)?, entry);
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::state::cluster_state::tests::{Log, failure, spec, value};
 use crate::state::command::{Command, Report};
 use crate::state::needs::Needs;
-use crate::task::CachedCall;
+use crate::task::{CachedCall, KeyParts, Reads};
 use crate::values::{Stamp, ValueCommand};
 
 fn call(id: u128, digest: u128) -> TaskSpec {
@@ -157,4 +157,50 @@ fn a_released_key_only_finds_results_and_new_ones_get_the_stable_key() {
     assert!(hits(&mut log, both(3, 7, 70)) && hits(&mut log, both(4, 9, 80)));
     assert_eq!((report_of(&log, 3), report_of(&log, 4)), (value("7"), value("8")));
     assert!(!hits(&mut log, both(5, 8, 81)));
+}
+
+#[test]
+fn a_miss_is_told_the_former_parts_while_its_subject_has_results() {
+    let mut log = Log::latest(|_| {});
+    let told = |log: &mut Log, id, digest, digests: &str| {
+        let mut spec = call(id, digest);
+        spec.cache.as_mut().unwrap().parts = vec![KeyParts { subject: 5, digests: digests.into() }];
+        log.submit(&Arc::new(spec), None).into_iter().find_map(|change| match change {
+            Change::ComputedAgain { parts, .. } => Some(parts),
+            _ => None,
+        })
+    };
+    assert_eq!([told(&mut log, 1, 7, "a"), told(&mut log, 2, 8, "z")], [None, None]);
+    let result = value("4").with_reads(Reads::copy_of(b"file"));
+    log.compute(1, result.clone());
+    assert_eq!(told(&mut log, 3, 9, "b").as_deref(), Some("a\nb\n"));
+    assert_eq!([told(&mut log, 4, 10, "b"), told(&mut log, 5, 7, "a")], [None, None]);
+    assert_eq!(report_of(&log, 5), result);
+    log.say(Command::ClearCache { name: String::new() });
+    assert_eq!((told(&mut log, 6, 11, "c"), log.state.cache.inline_bytes()), (None, 0));
+}
+
+#[test]
+fn only_calls_that_nobody_wants_are_held_until_one_is_joined() {
+    let mut log = Log::latest(|_| {});
+    let after = |id, input| TaskSpec { inputs: vec![Input::of(TaskId(input))], ..call(id, id) };
+    let earlier = [
+        call(1, 1),
+        call(2, 2),
+        call(3, 3),
+        after(4, 3),
+        TaskSpec { keep_ms: 1, ..after(5, 4) },
+        call(6, 6),
+        TaskSpec { cache: None, ..after(7, 6) },
+    ];
+    earlier.into_iter().chain([call(8, 2)]).for_each(|spec| assert!(!hits(&mut log, spec)));
+    log.say(Command::Hold { tasks: (1..9).map(TaskId).collect(), accepted: 7 });
+    let held = |log: &Log| {
+        Vec::from_iter(log.state.live().values().filter(|it| it.is_held).map(|it| it.spec.id.0))
+    };
+    assert_eq!(held(&log), [1, 6]);
+    hits(&mut log, call(9, 1));
+    assert_eq!(held(&log), [6]);
+    hits(&mut log, TaskSpec { session: crate::ids::SessionId(77), ..after(10, 7) });
+    assert!(held(&log).is_empty());
 }

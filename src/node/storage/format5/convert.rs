@@ -227,7 +227,7 @@ impl From<old::BlobRef> for pb::Blob {
 impl From<old::Payload> for pb::Payload {
     fn from(payload: old::Payload) -> Self {
         let blob = payload.blob.map(Into::into);
-        pb::Payload { codec: codec(payload.codec), body: payload.body, blob, marks: 0 }
+        pb::Payload { codec: codec(payload.codec), body: payload.body, blob, ..Default::default() }
     }
 }
 

@@ -1,0 +1,163 @@
+"""Tells a script why cached calls are computed again, and which of its hits may be stale."""
+
+from __future__ import annotations
+
+import os
+import threading
+import weakref
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterator
+from contextlib import suppress
+
+from .. import _core
+from .._base.warning import say, warn
+from .._serialization.caching import record
+from .._serialization.caching.files import MAX_REMEMBERED, Stamp, stamp_of
+from .._serialization.caching.parts import CODE, GLOBAL, HELD, VERSION, Description, changed
+from .._serialization.caching.record import File, Record
+from .._serialization.capture.script import reloads
+
+MAX_NOTICES = 5
+"""Of each kind for one function, in a script or in a cell of a notebook."""
+_NAMED = 3
+_PINNING = 'With cache="v1" instead of True, only a new text computes again'
+
+
+class CacheReports:
+    """The reports of one client. Each cause is named once."""
+
+    def __init__(
+        self, client: _core.Client, folder: Callable[[], str], own_variables: Collection[str] | None
+    ) -> None:
+        """``own_variables``: those that runners do not take from this process; ``None`` unless the
+        cluster is local."""
+        self._client, self._folder, self._own_variables = client, folder, own_variables
+        self._lock = threading.RLock()
+        self._said: dict[Hashable, list[Collection[Hashable]]] = defaultdict(list)
+        self._submitted: set[tuple[str, str, str]] = set()
+        self._excused: set[tuple[str, str, bool]] = set()
+        """A function, a file that it writes or has in its keys, and ``File.is_opened``."""
+        report = weakref.WeakMethod(self.report)
+        client.watch_cache(lambda: (report() or bool)())
+
+    def note_call(self, described: Description, keyed: Collection[str]) -> None:
+        """Note the parts of a call that this process makes, and its files of ``depends_on``."""
+        for known in (self._submitted, self._excused):
+            if len(known) > MAX_REMEMBERED:
+                known.clear()
+        self._submitted.update((described.function, *x) for x in described.parts.items())
+        self._excused.update((described.function, path, False) for path in keyed)
+
+    def report(self) -> None:
+        """Say what the cluster has told since the last call."""
+        with self._lock:
+            misses, hits = self._client.take_cache_notes()
+            lines = [Description.decode(x) for text in misses for x in text.splitlines()]
+            self._report_misses(list(zip(lines[::2], lines[1::2], strict=True)))
+            self._report_hits(list(map(Record.decode, hits)))
+
+    def _report_misses(self, pairs: list[tuple[Description, Description]]) -> None:
+        found: dict[tuple[str, str], dict[Hashable, str]] = defaultdict(dict)
+        for former, present in pairs:
+            causes, advice = self._causes(former, present)
+            found[present.function, advice] |= {x: x for x in causes}
+        for (function, advice), named in found.items():
+            if text := self._news(("miss", function), named):
+                say(f"computing `{_short(function)}` again: {text}{advice}")
+
+    def _causes(self, former: Description, present: Description) -> tuple[list[str], str]:
+        parts = changed(former.parts, present.parts)
+        own = [x for x in parts if (present.function, x, former.parts[x]) in self._submitted]
+        if HELD in own or (CODE in own and "<" in present.function):
+            return [], ""  # another callable of the same name
+        is_unedited = former.script == present.script != "" and former.process != present.process
+        if present.arguments:
+            is_same = is_unedited and (former.parts, former.files) == (present.parts, present.files)
+            names = changed(former.arguments, present.arguments) if is_same else []
+            return [f"{x} of its first call differs from the last run" for x in names], ""
+        if VERSION in parts:
+            return [f"{VERSION} changed"], ""
+        causes = [f"{x} changed" for x in parts]
+        causes += [f"{x} is new" for x in present.parts if x not in former.parts and _is_module(x)]
+        causes += [f"{x} is gone" for x in former.parts if x not in present.parts and _is_module(x)]
+        advice = f". {_PINNING}" if causes and HELD not in parts else ""
+        if is_unedited and parts and not own and all(x.startswith((GLOBAL, HELD)) for x in causes):
+            advice = (
+                ", although no code was edited. If a value differs in each process, make it inside "
+                f"of the task or in a function with @hs.per_runner{advice}"
+            )
+        files = [f"{x} changed" for x in changed(former.files, present.files)]
+        files += [f"{x} is new in depends_on" for x in present.files if x not in former.files]
+        files += [f"{x} has left depends_on" for x in former.files if x not in present.files]
+        return files + causes, advice
+
+    def _report_hits(self, records: list[Record]) -> None:
+        found: dict[tuple[str, str], dict[Hashable, str]] = defaultdict(dict)
+        for one in records:
+            paths = map(self._path_of, one.written)
+            self._excused.update((one.function, x, way) for x in paths for way in (False, True))
+        for function, name, file in {(x.function, *f) for x in records for f in x.files.items()}:
+            path = self._path_of(name)
+            if (function, path, file.is_opened) not in self._excused and (
+                now := self._later_version(path, file)
+            ):
+                found[function, "Put files into the key with depends_on=, or call"][path, now] = (
+                    name
+                )
+        for one in records:
+            for remedy, cause, text in self._other_changes(one):
+                found[one.function, remedy][cause] = text
+        for (function, remedy), named in found.items():
+            if text := self._news(("hit", function), named):
+                warn(
+                    f"cached results of `{_short(function)}` may be stale: {text} changed since "
+                    f"they were computed. {remedy} clear_cache({_short(function)!r})"
+                )
+
+    def _path_of(self, name: str) -> str:
+        return os.path.normpath(os.path.join(self._folder(), name))
+
+    def _later_version(self, path: str, file: File) -> Stamp | None:
+        """A missing file says nothing: it was temporary, or is on another machine. There, a path
+        may also mean another file, so only a change after the task's read counts."""
+        if (now := stamp_of(path)) is None:
+            return None
+        if self._own_variables is None:
+            with suppress(OSError):
+                changed_ns = max(now.changed_ns, now.modified_ns, os.lstat(path).st_ctime_ns)
+                if changed_ns < file.seen_ns:
+                    return None
+        return now if file.differs_from(path, now) else None
+
+    def _other_changes(self, one: Record) -> Iterator[tuple[str, Hashable, str]]:
+        for name, digests in one.variables.items():
+            now = record.variable_digest(name, os.environ.get(name))
+            is_inherited = self._own_variables is not None and name not in self._own_variables
+            if is_inherited and now not in digests and not name.startswith("HUSTINGS_"):
+                yield "Pass it as an argument, or call", (name, now), f"the variable {name}"
+        script, statements = record.top_statements()
+        is_pinned = (one.function, VERSION, "") not in self._submitted
+        if one.script == script and not is_pinned:
+            for digest in statements.keys() ^ one.statements.keys():
+                text = f"`{(statements | one.statements)[digest]}` at the top of {script}"
+                yield "If that matters, call", text, text
+
+    def _news(self, topic: Hashable, causes: dict[Hashable, str]) -> str:
+        """Return a list of the causes that were not named yet."""
+        said = self._said[topic, reloads.cell, reloads.count]
+        texts = sorted({x for cause, x in causes.items() if all(cause not in y for y in said)})
+        if not texts or len(said) >= MAX_NOTICES:
+            return ""
+        said.append(causes)
+        more = f" and {len(texts) - _NAMED} more" if len(texts) > _NAMED else ""
+        last = " (further causes are not listed)" if len(said) == MAX_NOTICES else ""
+        shown = (x if x.isprintable() else ascii(x) for x in texts[:_NAMED])
+        return ", ".join(shown) + more + last
+
+
+def _is_module(part: str) -> bool:
+    return part.endswith(".py") and " " not in part
+
+
+def _short(function: str) -> str:
+    return function.removeprefix("__main__.")

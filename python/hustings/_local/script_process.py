@@ -1,0 +1,49 @@
+"""Lets the runners of a local cluster find what their script finds.
+
+They read the script's import path and its key for ``multiprocessing`` from a private file. Their
+folder stays that of the start, since tasks that wait in the queue may rely on it.
+"""
+
+from __future__ import annotations
+
+import json
+import multiprocessing.process
+import os
+import sys
+
+from .._base.warning import warn
+from .._platform.files import TemporaryPath
+from .._serialization.names import can_be_imported
+
+VARIABLE = "HUSTINGS_SCRIPT_PROCESS"
+"""Names the file. Its first line has the key, and each further one a version of ``sys.path``."""
+
+
+class ScriptProcess:
+    """The side of the script."""
+
+    def __init__(self, folder: str | None) -> None:
+        key = bytes(multiprocessing.process.current_process().authkey)
+        self.file = TemporaryPath(key.hex().encode() + b"\n")
+        self._folder, self._path = folder, list(sys.path)
+        self._absolute = {"": folder or ""}
+
+    def before_submit(self) -> None:
+        """Pass on a change of ``sys.path``, and warn of one of the folder."""
+        if sys.path != self._path:
+            path = list(sys.path)
+            entries = [self._absolute.setdefault(x, os.path.abspath(x)) for x in map(str, path)]
+            with open(self.file.path, "ab") as file:
+                file.write(json.dumps(list(dict.fromkeys(entries))).encode() + b"\n")
+            self._path = path
+            can_be_imported.cache_clear()
+        try:
+            if self._folder is None or (now := os.getcwd()) == self._folder:
+                return
+        except OSError:  # a removed folder has no files to confuse
+            return
+        first, self._folder = self._folder, None
+        warn(
+            f"the script has changed its folder to {now}, but tasks still run in {first}. Give "
+            "them absolute paths, or start the cluster after os.chdir"
+        )

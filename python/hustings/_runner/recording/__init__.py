@@ -1,0 +1,102 @@
+"""Records the files and variables that cached calls read; see ``caching.record``."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import sys
+from collections.abc import Iterator
+from contextvars import ContextVar
+from types import FrameType
+from typing import Any
+
+from ..._base.attempt import Attempt
+from .. import messages, running
+from ..interpreter import environment
+from .inputs import Inputs as Inputs
+from .named import named_paths
+
+_nested: ContextVar[Inputs | None] = ContextVar("hustings_inputs", default=None)
+_of_initializers: dict[str, Inputs] = {}
+_EVENTS = frozenset(["open", "os.rename", "sqlite3.connect"])
+
+
+def current() -> Inputs | None:
+    """Return what records the calling code, if anything does."""
+    inputs = _nested.get()
+    if inputs is None or inputs.is_closed:
+        inputs = None if (attempt := running.find()) is None else attempt.read
+    return None if inputs is None or inputs.is_closed else inputs
+
+
+def begin(attempt: Attempt, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
+    """Record a cached call from now on."""
+    inputs = _inputs_of(fn, args, kwargs)
+    for earlier in _of_initializers.values():
+        inputs.add(earlier)
+    attempt.read = inputs
+
+
+@contextlib.contextmanager
+def nested(fn: Any, args: Any, kwargs: dict[str, Any]) -> Iterator[Inputs | None]:
+    """Record a call whose value later tasks use. The caller closes the result."""
+    # A script's own process gets no hooks unless it runs cached calls.
+    is_wanted = messages.is_runner() or current() is not None
+    token = _nested.set(inputs := _inputs_of(fn, args, kwargs) if is_wanted else None)
+    try:
+        yield inputs
+    finally:
+        _nested.reset(token)
+
+
+def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
+    """Call the initializer of a node or of an executor. Its reads count for all later calls."""
+    with nested(fn, args, kwargs) as inputs:
+        fn(*args, **kwargs)
+    if inputs is not None:
+        inputs.close()
+        _of_initializers[owner] = inputs
+
+
+def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any]) -> Inputs:
+    inputs = Inputs(_install())
+    for path in named_paths(fn, args, kwargs):
+        inputs.note_file(path, is_opened=False)
+    return inputs
+
+
+@functools.cache
+def _install() -> dict[str, str] | None:
+    """Returns the environment of a runner, which its tasks may still change."""
+    first = dict(os.environ) if messages.is_runner() else None
+    environment.watch(_wants_variable, _on_variable)
+    sys.addaudithook(_audit)
+    return first
+
+
+def _wants_variable(name: str) -> bool:
+    return (inputs := current()) is not None and name not in inputs.variables
+
+
+def _on_variable(name: str, _module: str, default: str | None) -> None:
+    if (inputs := current()) is not None:
+        inputs.note_variable(name, default)
+
+
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event not in _EVENTS or (inputs := current()) is None or _is_ours(sys._getframe().f_back):
+        return
+    with contextlib.suppress(TypeError, OSError, ValueError):  # a descriptor, or no folder
+        if event == "os.rename":
+            inputs.note_write(os.fsdecode(arguments[1]))
+        elif event == "open" and arguments[2] & (os.O_WRONLY | os.O_TRUNC | os.O_APPEND):
+            inputs.note_write(os.fsdecode(arguments[0]))
+        else:
+            # A file that is opened for both counts as written if it changes.
+            is_read = event == "open" and not arguments[2] & os.O_RDWR
+            inputs.note_file(os.fsdecode(arguments[0]), is_opened=is_read)
+
+
+def _is_ours(frame: FrameType | None) -> bool:
+    return frame is not None and str(frame.f_globals.get("__name__")).startswith("hustings.")

@@ -1,0 +1,178 @@
+"""Collects the files and variables of one call, and tells its inputs from its outputs."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import os
+import time
+
+from ..._inspect.modules import is_installed_path
+from ..._serialization import names
+from ..._serialization.caching import record
+from ..._serialization.caching.files import (
+    MAX_DIGESTED_BYTES,
+    MAX_REMEMBERED,
+    Stamp,
+    digest_of,
+    is_settled,
+    stamp_of,
+)
+from ..._serialization.caching.record import File, Record
+
+MAX_FILES = 2_000
+"""Files that one record has."""
+MAX_DIGESTED_TOTAL = 64 << 20
+"""Bytes that are read for the digests of one call. Further files count by size and time."""
+_CODE = (".py", ".pyc", ".so", ".pyd")
+_SYSTEM = ("/proc/", "/sys/", "/usr/lib/", "/usr/share/")
+_last_opened: dict[str, File] = {}
+"""The version that this process may still have in memory."""
+
+
+class Inputs:
+    """What a task, a ``per_runner`` function or an initializer has read."""
+
+    def __init__(self, first_environment: dict[str, str] | None) -> None:
+        self._first, self._began_ns, self._folder = first_environment, time.time_ns(), os.sep
+        with contextlib.suppress(OSError):
+            self._folder = os.getcwd()
+        self._files: dict[str, File] = {}
+        self._inherited: dict[str, File] = {}
+        self._added: set[Inputs] = set()
+        self._written: set[str] = set()
+        self.variables: dict[str, list[str]] = {}
+        self.is_closed = False
+        self.is_doubtful = False
+        """The call may have used another version of a file than its key has."""
+
+    def _name_of(self, path: str) -> str:
+        """A relative path stays relative, since the script may have a copy of the folder."""
+        is_plain = os.path.isabs(path) or os.getcwd() == self._folder
+        return os.path.normpath(path) if is_plain else os.path.abspath(path)
+
+    def _path_of(self, name: str) -> str:
+        return os.path.join(self._folder, name)
+
+    def note_file(self, path: str, *, is_opened: bool) -> None:
+        """Note the present version of a file, if it has data."""
+        if path.endswith(_CODE) or len(self._files) > MAX_FILES or not (stamp := stamp_of(path)):
+            return
+        whole = self._path_of(name := self._name_of(path))
+        if whole.startswith(_SYSTEM) or is_installed_path(whole) or "__pycache__" in name:
+            return
+        if is_opened and self._began_ns <= stamp.changed_ns <= time.time_ns():
+            self._written.add(name)  # by native code or by a program
+        elif name not in self._files or is_opened > self._files[name].is_opened:
+            is_old = is_settled(stamp, now := time.time_ns())
+            self._files[name] = File(stamp, "", is_opened, _seen(whole, stamp) if is_old else now)
+
+    def note_write(self, path: str) -> None:
+        """Note a file that is no input."""
+        if "__pycache__" not in path:
+            self._written.add(self._name_of(path))
+
+    def note_variable(self, name: str, default: str | None) -> None:
+        """Note the present value of an environment variable."""
+        self.variables[name] = []  # so that the next line is not recorded
+        values = [os.environ.get(name, default)]
+        values += [] if self._first is None else [self._first.get(name)]
+        self.variables[name] = sorted({record.variable_digest(name, x) for x in values})
+
+    def add(self, other: Inputs) -> None:
+        """The call uses a value that was made from these inputs."""
+        if other not in self._added:
+            self._added.add(other)
+            self._inherited |= other._files
+            self.variables |= other.variables
+
+    def add_record(self, encoded: bytes) -> None:
+        """The call uses the result of a cached child."""
+        if not self.is_closed:
+            found = Record.decode(encoded)
+            self._inherited |= found.files if len(self._inherited) <= MAX_FILES else {}
+            self._written.update(found.written)
+            self.variables |= found.variables
+
+    def has_added(self, other: Inputs) -> bool:
+        """Return True if the call already uses the value of these inputs."""
+        return other in self._added
+
+    def is_outdated(self) -> bool:
+        """Return True if one of the files has changed."""
+        return any(_differs(self._path_of(name), x) for name, x in self._files.items())
+
+    def close(self) -> None:
+        """Stop recording, drop the outputs, and digest the rest."""
+        self.is_closed, left, files = True, MAX_DIGESTED_TOTAL, {}
+        if len(_last_opened) > MAX_REMEMBERED:
+            _last_opened.clear()
+        for name, file in (self._files | self._inherited).items():
+            if name in self._written or self._has_changed_unseen(name, file):
+                self._written.add(name)
+                _last_opened.pop(self._path_of(name), None)
+                for other in self._added:
+                    other._files.pop(name, None)
+                continue
+            path, size = self._path_of(name), file.stamp.size
+            if not file.digest and size <= min(left, MAX_DIGESTED_BYTES):
+                file, left = file._replace(digest=digest_of(path, file.stamp)), left - size
+            if file.is_opened:
+                _last_opened[path] = file
+            files[name] = file
+        self._files = files
+
+    def _has_changed_unseen(self, name: str, file: File) -> bool:
+        if file.is_opened:
+            return False
+        now = stamp_of(path := self._path_of(name))
+        if (log := stamp_of(f"{path}-wal")) and log.size:  # SQLite changes the file itself later
+            return True
+        if name in self._files:
+            return now != self._files[name].stamp
+        return now != file.stamp and (now is None or not is_settled(now, self._began_ns))
+
+    def finish(self, function: str, *, has_keyed_files: bool) -> bytes:
+        """Return the record of a cached call."""
+        self.close()
+        if has_keyed_files:
+            self._warn_of_loaded(function)
+        script, count = record.top_statements(), MAX_FILES
+        while True:
+            files = dict(itertools.islice(self._files.items(), count))
+            written = sorted(self._written)[: count // 20]
+            encoded = Record(function, files, written, self.variables, *script).encode()
+            if len(encoded) <= record.MAX_BYTES or not count:
+                break
+            count //= 2
+        if len(self._files) > count and not has_keyed_files:
+            names.here.warnings += (
+                f"{function} reads more than {count} files, so a later hit cannot warn of changes "
+                "to all of them. Give their folder in depends_on=",
+            )
+        is_empty = not (files or written or self.variables or script[0])
+        return b"" if is_empty or len(encoded) > record.MAX_BYTES else encoded
+
+    def _warn_of_loaded(self, function: str) -> None:
+        """The key has the new file, but a global or an initializer may have kept the old one."""
+        for name, file in self._files.items():
+            path = self._path_of(name)
+            loaded = file if file.is_opened or name in self._inherited else _last_opened.get(path)
+            if loaded is not None and _differs(path, loaded):
+                self.is_doubtful = True
+                names.here.warnings += (
+                    f"{name} has changed since a runner of {function} read it, so the result may "
+                    "be of the old file. Load it in a function with @hs.per_runner, or call "
+                    "restart_runners()",
+                )
+
+
+def _differs(path: str, file: File) -> bool:
+    now = stamp_of(path)
+    return now is not None and file.differs_from(path, now)
+
+
+@functools.lru_cache(maxsize=MAX_REMEMBERED)
+def _seen(_path: str, _stamp: Stamp) -> int:
+    return time.time_ns()

@@ -1,0 +1,67 @@
+"""Finds the paths in the arguments and globals of a call, which native code may open unseen."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import os
+from collections.abc import Iterable, Iterator
+from pathlib import PurePath
+from types import FunctionType, MethodType
+from typing import Any
+
+from ..._inspect.code import cell_value
+from ..._serialization.state.reads import Reads, entries_in
+from ..._serialization.state.values import attributes_of, look_up
+
+MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS = 1_000, 200
+"""Objects in which paths are looked for, for each call."""
+MAX_JOINED = 16
+"""Texts that are tried as a folder, and as the name of a file in it."""
+_MAX_PATH, _MAX_ANALYSED = 1024, 256
+_analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
+
+
+def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> list[str]:
+    """Return texts that may be paths."""
+    given = [fn, *args, *kwargs.values()]
+    entries = entries_in(given, 1, 12)
+    if (known := _analysed.get(key := tuple(entries))) is None or not known[0].is_current():
+        if len(_analysed) >= _MAX_ANALYSED:
+            _analysed.clear()
+        reads = Reads(entries)
+        constants = sorted(x for x in reads.words if "." in x and " " not in x)
+        known = _analysed[key] = reads, sorted(reads.places, key=repr), constants
+    groups = [
+        list(_texts_in(given, MAX_ARGUMENT_VISITS)),
+        list(_texts_in(map(look_up, known[1]), MAX_GLOBAL_VISITS)),
+        list(_texts_in(known[2], MAX_GLOBAL_VISITS)),
+    ]
+    first = [text for texts in groups for text in texts[:MAX_JOINED]]
+    folders = list(filter(os.path.isdir, first))
+    joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
+    return list(dict.fromkeys(itertools.chain(*groups, joined)))
+
+
+def _texts_in(values: Iterable[Any], visits: int) -> Iterator[str]:
+    waiting = list(itertools.islice(values, visits))
+    for value in waiting:
+        if issubclass(type(value), (str, PurePath)):
+            if 0 < len(text := os.fspath(value)) < _MAX_PATH and "\n" not in text:
+                yield text
+        elif type(value) not in (int, float):
+            waiting += itertools.islice(_held_by(value), visits - len(waiting))
+
+
+def _held_by(value: Any) -> Iterable[Any]:
+    kind = type(value)
+    for container in (list, tuple, set, frozenset):
+        if issubclass(kind, container):
+            return container.__iter__(value)
+    if issubclass(kind, dict):
+        return dict.values(value)
+    if kind is FunctionType:
+        return *map(cell_value, value.__closure__ or ()), *(value.__defaults__ or ())
+    if kind is functools.partial:
+        return value.func, value.args, value.keywords
+    return (value.__self__,) if kind is MethodType else (attributes_of(value) or {}).values()

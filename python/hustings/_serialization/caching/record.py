@@ -1,0 +1,93 @@
+"""What a cached result was computed from, besides its key. Runners write it for scripts."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import hashlib
+import json
+import os
+import zlib
+from typing import NamedTuple
+
+from ..capture.main_guard import as_imported
+from ..capture.script import this_script
+from ..state.source import Source
+from .files import Stamp, digest_of, is_settled
+from .parts import brief
+
+MAX_BYTES = 100 << 10
+"""Of an encoded record. It must fit the ``SLACK`` of a runner's frames."""
+
+
+class File(NamedTuple):
+    """A file as a task has found it."""
+
+    stamp: Stamp
+    digest: str
+    """Empty if it is not known."""
+    is_opened: bool
+    """False if only an argument or a global names it. Native code opens files unseen."""
+    seen_ns: int
+    """When its runner first found this version."""
+
+    def differs_from(self, path: str, now: Stamp) -> bool:
+        """Compare with the present version. A file that was written again alike does not differ."""
+        if now == self.stamp and is_settled(now, self.seen_ns):
+            return False
+        if self.digest and now.size == self.stamp.size:
+            return digest_of(path, now) != self.digest
+        return now[:2] != self.stamp[:2]
+
+
+class Record(NamedTuple):
+    """Calls with the same inputs have equal records, which a script checks once."""
+
+    function: str
+    files: dict[str, File]
+    written: list[str]
+    variables: dict[str, list[str]]
+    """Digests of the value that was read, and of the one that the runner began with."""
+    script: str
+    statements: dict[str, str]
+    """See ``top_statements``."""
+
+    def encode(self) -> bytes:
+        """Return compressed JSON."""
+        return zlib.compress(json.dumps(self, separators=(",", ":")).encode(), 1)
+
+    @classmethod
+    def decode(cls, encoded: bytes) -> Record:
+        """A later release may add fields."""
+        function, files, *rest = json.loads(zlib.decompress(encoded))[: len(cls._fields)]
+        return cls(function, {k: File(Stamp(*x[0]), *x[1:4]) for k, x in files.items()}, *rest)
+
+
+def variable_digest(name: str, value: str | None) -> str:
+    """The value may be a secret, so the digest is short and not reversible."""
+    return hashlib.blake2b(ascii((name, value)).encode(), digest_size=3).hexdigest()
+
+
+def top_statements() -> tuple[str, dict[str, str]]:
+    """Return the name of the script, and the statements that runners execute only for their effect.
+    Each is given by its digest and its first words, since its values may be secrets."""
+    script = this_script()
+    if script.source is None or script.file is None:
+        return "", {}
+    return os.path.basename(script.file), _statements_in(script.source, script.file)
+
+
+@functools.lru_cache(maxsize=8)
+def _statements_in(source: bytes, file: str) -> dict[str, str]:
+    imported = as_imported(zlib.decompress(source).decode(), file)
+    found = () if imported is None else Source(imported.tree).effects()
+    return {brief([*map(ast.dump, behind)]): _first_words(x) for x, behind in found}
+
+
+def _first_words(statement: ast.stmt) -> str:
+    match statement:
+        case ast.Expr(ast.Call(called)):
+            return f"{ast.unparse(called):.60}(...)"
+        case ast.Assign([target, *_]) | ast.AugAssign(target) | ast.AnnAssign(target):
+            return f"{ast.unparse(target):.60} = ..."
+    return f"{type(statement).__name__.lower()} ..."

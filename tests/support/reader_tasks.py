@@ -1,0 +1,75 @@
+"""Tasks that read a file in different ways. ``cat`` stands for a native library."""
+
+import functools
+import os
+import sqlite3
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import hustings as hs
+
+
+def opened(stem):
+    return Path(stem + "-data").read_text()
+
+
+def named(path):
+    return subprocess.check_output(["cat", path], text=True)
+
+
+def in_folder(folder):
+    return named(Path(folder) / "model.bin")
+
+
+loaded = hs.per_runner(opened)
+memoized = functools.cache(Path.read_text)
+
+
+@hs.per_runner
+async def loaded_async(stem):
+    return opened(stem)
+
+
+def by_per_runner(stem, _=None):
+    return loaded(stem)
+
+
+async def by_async_per_runner(stem, _=None):
+    return await loaded_async(stem)
+
+
+def by_memo(path):
+    return memoized(path)
+
+
+def in_thread(stem):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(opened, stem).result()
+
+
+def by_child(stem):
+    return hs.current_cluster().options(cache=True).submit(opened, stem).result()
+
+
+def large(stem):
+    return opened(stem) + " " * (2 << 20)
+
+
+def writes(log, scratch, database, number):
+    if number % 2:
+        with open(log, "a") as file:
+            file.write("odd")
+    subprocess.run(["cp", log, scratch], check=True)
+    with closing(sqlite3.connect(database)) as connection, connection:
+        connection.execute(f"create table t{number} (x)")
+    return Path(scratch).read_text()
+
+
+def reads_all(folder):
+    return sum(len(x.read_bytes()) for x in Path(folder).iterdir())
+
+
+def variable(name):
+    return os.environ[name.upper()], len(dict(os.environ))
