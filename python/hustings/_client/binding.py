@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import copy
 import functools
+import os
 import pickle
+import sys
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -23,6 +25,7 @@ from .registered import registration_of
 if TYPE_CHECKING:
     from .._serialization.capture.script import FunctionSnapshot
     from .._serialization.state.verification import Expected
+    from .script_process import ScriptProcess
 
 CALL_CARRIED = "hustings._unpickling:call_carried"
 """Entry point for a callable that is sent with its arguments."""
@@ -89,7 +92,7 @@ class Connection(Protocol):
     _allow_pickle: bool
     _shipping: Shipping | None
     _is_nested: bool
-    _before_submit: Callable[[], None] | None
+    _script: ScriptProcess | None
 
     @property
     def _project_code(self) -> ProjectCode: ...
@@ -169,11 +172,14 @@ class Bound:
     ) -> tuple[Send, bytes]:
         """Serialize a call, and return its send function and payload."""
         cluster = self.cluster
-        # No code of the script runs between the calls of a series that has an identity.
-        if cluster._before_submit is not None and (series is None or not series.is_prepared):
-            cluster._before_submit()
-            if series is not None:
-                series.is_prepared = series.identity is not None
+        if (script := cluster._script) is not None:
+            # Compared here, since a call for each task would cost more than the comparison.
+            try:
+                has_changed = sys.path != script.path or os.getcwd() != script.folder
+            except OSError:  # a removed folder has no files to confuse
+                has_changed = False
+            if has_changed:
+                script.update()
         is_child = cluster._is_nested
         version = parent.task.child_digests(cluster._client) if is_child else 0
         payload, snapshot, inputs, digest = self._encoder.encode(

@@ -40,6 +40,7 @@ from .waiting import Deadline
 
 if TYPE_CHECKING:
     from .insight.description import TaskDescription
+    from .script_process import ScriptProcess
 
 R = TypeVar("R")
 
@@ -60,7 +61,7 @@ class BaseCluster:
     _initializer_key: Callable[[], bytes] | None = None
     """Returns the digest of the runners' initializer, which cached results depend on."""
     _local_runners: LocalRunners | None = None
-    _before_submit: Callable[[], None] | None = None
+    _script: ScriptProcess | None = None
     _is_local = False
     """True for ``Cluster.local``."""
     _inline: Any = None

@@ -55,11 +55,12 @@ class TemporaryPath:
     def __init__(self, content: bytes) -> None:
         """Raises ``OSError``."""
         if IS_LINUX:
-            file = tempfile.TemporaryFile()  # noqa: SIM115
-            weakref.finalize(self, file.close).atexit = False
-            file.write(content)
-            file.flush()
-            self.path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
+            # A bare descriptor, since a file object that is open at the exit gives a warning.
+            with tempfile.TemporaryFile() as file:
+                file.write(content)
+                descriptor = os.dup(file.fileno())
+            weakref.finalize(self, os.close, descriptor).atexit = False
+            self.path = f"/proc/{os.getpid()}/fd/{descriptor}"
             return
         # The native module removes the files of processes that have ended.
         descriptor, self.path = tempfile.mkstemp("", f"{os.getpid()}.", _core.shared_folder())

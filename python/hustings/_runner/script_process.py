@@ -1,5 +1,5 @@
 """Takes over the import path and the key of a local cluster's script; see the module of this name
-in ``_local``."""
+in ``_client``."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ class ScriptFollower:
         """Part of the import protocol."""
         if name == "multiprocessing.connection":
             # Before any listener of this process exists. The proxies of a manager need the key.
-            sys.modules["multiprocessing.process"].current_process().authkey = self._key
+            own = sys.modules["multiprocessing.process"].current_process()
+            own.authkey = self._key
         elif path is None:
             with suppress(OSError):  # the script has ended
                 self._follow()

@@ -37,7 +37,6 @@ class Series:
         self.seen: set[tuple[int, int]] | None = set() if is_fixed else None
         self.identity = object() if is_fixed else None
         self.pickler: ArgumentPickler | None = None
-        self.is_prepared = False
         self.digests: dict[Any, tuple[Any, Any]] | None = {} if is_fixed else None
         begin_loop()
 

@@ -249,7 +249,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         prepared[edits.SINCE] = str(edits.accept())
         folder, data_dir, script = prepared.get("HUSTINGS_FOLDER"), check_data_dir(data_dir), None
         if HAS_PROCESSES:
-            from .._local.script_process import VARIABLE, ScriptProcess
+            from .._client.script_process import VARIABLE, ScriptProcess
 
             script = ScriptProcess(folder)
             prepared[VARIABLE] = script.file.path
@@ -288,7 +288,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         )
         own = [*prepared, "CUDA_VISIBLE_DEVICES"]
         made._local_runners = LocalRunners(folder or "", own, data_dir)
-        made._before_submit = None if script is None else script.before_submit
+        made._script = script
         if data_dir is not None:
             made._earlier_work = made._shutdown.report_earlier_work()
         made._initializer_key = initializer_key(initializer, initargs)

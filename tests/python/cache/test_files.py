@@ -115,9 +115,9 @@ def test_only_a_variable_that_was_read_counts(monkeypatch):
             cluster.options(cache=True).submit(reader_tasks.variable, "place").result()
 
 
-def test_only_the_calls_whose_file_has_changed_run_again(cluster, tmp_path, capfd):
+def test_only_the_calls_whose_file_has_changed_run_again(one, tmp_path, capfd):
     paths = [tmp_path / f"{x}[1].txt" for x in range(3)]
-    cached = cluster.options(cache=True, depends_on=lambda path: path)
+    cached = one.options(cache=True, depends_on=lambda path: path)
     for texts, attempts in ("abc", [1, 1, 1]), ("aXc", [0, 1, 0]), ("abc", [0, 0, 0]):
         for path, text in zip(paths, texts, strict=True):
             path.write_text(text)

@@ -180,7 +180,8 @@ def test_corrected_code_replaces_the_calls_of_an_earlier_run(tmp_path, call):
     job(True)
     assert "are cancelled" not in job(True).stderr
     call = f"timeout=600, {call}"
-    assert "6 unfinished cached calls of" in job(True).stderr
+    # Two runs have left the same three calls.
+    assert ": 3 unfinished cached calls of" in job(True).stderr
     corrected = job(False)
     assert corrected.stdout == "[0, 1, 2]\n"
     assert "3 unfinished cached calls of" in corrected.stderr
@@ -359,4 +360,6 @@ def test_the_key_of_a_child_has_the_state_of_modules(tmp_path):
         (tmp_path / "k").write_text(str(read))
         (tmp_path / "job.py").write_text(NESTED.format(given))
         done = run(tmp_path, "job.py")
-        assert (done.stdout, done.stderr) == (f"{[given * read] * 2}\n", "")
+        assert done.stdout == f"{[given * read] * 2}\n"
+        notices = [" again: " in line for line in done.stderr.splitlines()]
+        assert notices == ([] if given == 2 else [True, True]), done.stderr

@@ -10,6 +10,7 @@ import json
 import multiprocessing.process
 import os
 import sys
+from contextlib import suppress
 
 from .._base.warning import warn
 from .._platform.files import TemporaryPath
@@ -25,25 +26,26 @@ class ScriptProcess:
     def __init__(self, folder: str | None) -> None:
         key = bytes(multiprocessing.process.current_process().authkey)
         self.file = TemporaryPath(key.hex().encode() + b"\n")
-        self._folder, self._path = folder, list(sys.path)
+        self.folder, self.path = folder, list(sys.path)
+        """As they were at the last update."""
+        self._has_warned = folder is None
         self._absolute = {"": folder or ""}
 
-    def before_submit(self) -> None:
+    def update(self) -> None:
         """Pass on a change of ``sys.path``, and warn of one of the folder."""
-        if sys.path != self._path:
+        if sys.path != self.path:
             path = list(sys.path)
             entries = [self._absolute.setdefault(x, os.path.abspath(x)) for x in map(str, path)]
             with open(self.file.path, "ab") as file:
                 file.write(json.dumps(list(dict.fromkeys(entries))).encode() + b"\n")
-            self._path = path
+            self.path = path
             can_be_imported.cache_clear()
-        try:
-            if self._folder is None or (now := os.getcwd()) == self._folder:
-                return
-        except OSError:  # a removed folder has no files to confuse
-            return
-        first, self._folder = self._folder, None
-        warn(
-            f"the script has changed its folder to {now}, but tasks still run in {first}. Give "
-            "them absolute paths, or start the cluster after os.chdir"
-        )
+        first = self.folder
+        with suppress(OSError):
+            self.folder = os.getcwd()
+        if self.folder != first and not self._has_warned:
+            self._has_warned = True
+            warn(
+                f"the script has changed its folder to {self.folder}, but tasks still run in "
+                f"{first}. Give them absolute paths, or start the cluster after os.chdir"
+            )
