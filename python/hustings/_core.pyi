@@ -505,7 +505,7 @@ class Call:
         traceparent: str | None = None,
         inputs: list[tuple[Future[Any], int, str]] | None = None,
         key: str | None = None,
-        cache: tuple[tuple[bytes, bytes, bytes], int, list[tuple[int, str]], bool] | None = None,
+        cache: tuple[tuple[bytes, bytes, bytes], int, list[tuple[int, str]], str] | None = None,
     ) -> Future[Any]:
         """Queues a task and returns at once; a refusal arrives as the future's exception.
 

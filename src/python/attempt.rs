@@ -114,7 +114,7 @@ impl<'py> Attempt<'py> {
         }
         if let Some(call) = &spec.cache {
             info.setattr(intern!(py, "keyed_modules"), PyBytes::new(py, &call.modules))?;
-            info.setattr(intern!(py, "has_keyed_files"), call.has_files)?;
+            info.setattr(intern!(py, "keyed_files"), &call.files)?;
         }
         if let Some(lineage) = &spec.lineage {
             let (first, journal) = (lineage.first.to_string(), lineage.journal.to_string());

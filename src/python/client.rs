@@ -66,7 +66,7 @@ pub(super) struct Home {
 /// Key, function, size, and the times of storing and of the last use.
 type CacheRow = (Bytes, String, u64, u64, u64);
 /// The fields of `CachedCall` in `proto/`.
-type CacheKey<'py> = ([Bound<'py, PyBytes>; 3], u64, Vec<(u64, String)>, bool);
+type CacheKey<'py> = ([Bound<'py, PyBytes>; 3], u64, Vec<(u64, String)>, String);
 
 impl Home {
     pub(super) fn new(client: Native, allow_pickle: bool, backend: Arc<dyn Backend>) -> Arc<Self> {
@@ -883,19 +883,13 @@ impl Call {
         if let Some(key) = &key {
             task.key.clone_from(key);
         }
-        if let Some((digests, code, parts, has_files)) = cache {
+        if let Some((digests, code, parts, files)) = cache {
             let [digest, stable_digest, modules] =
                 digests.map(|x| Bytes::copy_from_slice(x.as_bytes()));
             let parts =
                 parts.into_iter().map(|(subject, digests)| KeyParts { subject, digests }).collect();
-            task.cache = Some(Box::new(CachedCall {
-                digest,
-                stable_digest,
-                modules,
-                code,
-                parts,
-                has_files,
-            }));
+            task.cache =
+                Some(Box::new(CachedCall { digest, stable_digest, modules, code, parts, files }));
         }
         // The journal of a parent keeps the outcomes of its children.
         task.reserves_outcome = task.parent.is_none() && task.keep_ms == 0;

@@ -20,7 +20,7 @@ def named(path):
 
 
 def in_folder(folder):
-    return named(Path(folder) / "model.bin")
+    return named(Path(folder, "model").with_suffix(".bin"))
 
 
 loaded = hs.per_runner(opened)
@@ -38,6 +38,15 @@ def by_per_runner(stem, _=None):
 
 async def by_async_per_runner(stem, _=None):
     return await loaded_async(stem)
+
+
+@hs.per_runner
+def loaded_unseen(stem):
+    return named(stem + "-data")
+
+
+def by_unseen_load(stem):
+    return loaded_unseen(stem)
 
 
 def by_memo(path):

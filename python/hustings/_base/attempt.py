@@ -61,7 +61,7 @@ class Attempt:
     gpus: str | None = None
     bundle: tuple[str, Any] | None = None  # name and content; only in a thread
     keyed_modules: bytes | None = None  # set for a cached call
-    has_keyed_files: bool = False  # it has `depends_on`
+    keyed_files: str = ""  # the versions of its `depends_on`, as JSON
     is_loading: bool = False  # the node has not started its timeout yet
     # The fields of `Lineage` in proto/.
     first_id: str | None = None

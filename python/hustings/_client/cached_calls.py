@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -79,7 +80,7 @@ class CachedCalls:
         series: Series | None,
         *,
         has_inputs: bool,
-    ) -> tuple[tuple[bytes, bytes, bytes], int, list[KeyParts], bool]:
+    ) -> tuple[tuple[bytes, bytes, bytes], int, list[KeyParts], str]:
         """Return the fields of ``CachedCall``. The cluster adds the values of futures."""
         key, listed, files = b"", b"", self._files_of(call, series)
         is_per_call = callable(self._options.depends_on)
@@ -117,7 +118,12 @@ class CachedCalls:
         released = short_hash(key + digests.released + around)
         is_same = digests.stable == digests.released
         stable = b"" if is_same else short_hash(key + digests.stable + around)
-        return (released, stable, listed), self._code, parts, files is not _NO_FILES
+        return (
+            (released, stable, listed),
+            self._code,
+            parts,
+            json.dumps(files.parts) if files.parts else "",
+        )
 
     def _files_of(self, call: future_arguments.Call, series: Series | None) -> Files:
         if (given := self._options.depends_on) is None:

@@ -17,6 +17,8 @@ TIMEOUT_S = 30.0
 QUIET_S, MAX_JOINING_S = 0.2, 5.0
 """Running calls are held after this pause in the script's calls, since the next one may join them.
 A script that does not pause has so long."""
+STARVED_S = 5
+"""After this run has had no slot for so long, calls of other functions make way too."""
 _SHOWN = 3
 
 
@@ -26,7 +28,9 @@ class EarlierWork:
 
     def __init__(self, client: _core.Client) -> None:
         self._client = client
-        self._accepted = client.status(None, TIMEOUT_S)["counters"]["accepted"]
+        status = client.status(None, TIMEOUT_S)
+        self._accepted = status["counters"]["accepted"]
+        self._slots = sum(x["slots"] for x in status["members"] if x["alive"])
         counts = client.hold_calls(TIMEOUT_S, continues=True)
         self._counts = Counter({function: calls for function, calls, _ in counts})
         # A task may return from its node between two lists.
@@ -37,6 +41,10 @@ class EarlierWork:
             if code := row["cached_code"]:
                 self._cached[row["function"]].append((uuid.UUID(task).bytes, int(code, 16)))
         self._last_calls: dict[str, float] = {}
+        self._ids, self._is_followed, self._has_made_way = set(rows), False, False
+        self._is_ending, self._lock = threading.Event(), threading.Lock()
+        if self._cached:
+            threading.Thread(None, self._make_way, "hustings-hold", daemon=True).start()
 
     def describe(self, data_dir: str) -> str:
         """Return the notice for the start of the cluster; empty if there are no tasks."""
@@ -44,9 +52,9 @@ class EarlierWork:
             return ""
         return (
             f"continues {self._counts.total()} unfinished tasks of an earlier run in {data_dir}: "
-            f"{', '.join(f'{count} of {name}' for name, count in most)}. Calls that have "
-            "cache=True in both runs join that work, and so do those with its key or task_id, even "
-            "if their code has changed; others that are submitted again run twice. "
+            f"{', '.join(f'{count} of {name}' for name, count in most)}. Calls with the "
+            "same key or task_id join that work, and so do equal calls with cache=True; others "
+            "that are submitted again run twice. "
             f"cancel_all(name={most[0][0]!r}, kill=True) cancels them"
         )
 
@@ -65,7 +73,7 @@ class EarlierWork:
                     f"calls of {function} from an earlier run are cancelled: its code, globals or "
                     "options have changed"
                 )
-        self._client.hold_calls(TIMEOUT_S, function, self._accepted)
+        self._hold([function], with_assigned=False)
         threading.Thread(None, self._hold_rest, "hustings-hold", [function], daemon=True).start()
 
     def _hold_rest(self, function: str) -> None:
@@ -76,7 +84,47 @@ class EarlierWork:
             ):
                 last = self._last_calls[function]
                 time.sleep(QUIET_S)
-            self._client.hold_calls(TIMEOUT_S, function, self._accepted, with_assigned=True)
+            self._hold([function])
+
+    def _hold(self, functions: list[str], *, with_assigned: bool = True) -> None:
+        with self._lock:
+            for name in [] if self._is_followed else functions:
+                self._client.hold_calls(
+                    TIMEOUT_S, name, self._accepted, with_assigned=with_assigned
+                )
+
+    def _make_way(self) -> None:
+        """A script with two stages would otherwise not reach the function that fills the slots."""
+        waited = 0
+        with suppress(HustingsError):  # the cluster has ended
+            while not self._is_ending.wait(1) and (functions := list(self._cached)):
+                rows = self._client.tasks("assigned", MAX_LISTED, TIMEOUT_S)
+                earlier = [x["function"] for x in rows if x["task_id"] in self._ids]
+                is_taken = len(earlier) >= min(self._slots, len(rows)) and not set(
+                    earlier
+                ).isdisjoint(functions)
+                waited = waited + 1 if is_taken and self._client.pending() else 0
+                if waited >= STARVED_S:
+                    self._has_made_way = True
+                    self._hold(functions)
+                    return
+
+    def follow(self, task: bytes) -> None:
+        """A script that asks for an earlier task by its id has not abandoned that work."""
+        if not self._is_followed and str(uuid.UUID(bytes=task)) in self._ids:
+            with self._lock:
+                self._is_followed = True
+                self._client.hold_calls(TIMEOUT_S, continues=True)
+
+    def finish(self) -> bool:
+        """This run has no more work. Return True if calls continue that have only made way."""
+        self._is_ending.set()
+        is_due, self._has_made_way = self._has_made_way and bool(self._cached), False
+        if is_due:
+            with self._lock:
+                self._client.hold_calls(TIMEOUT_S, continues=True)
+            self._hold(list(self._last_calls))
+        return is_due
 
     def count(self, function: str = "", timeout: float = TIMEOUT_S) -> tuple[int, int]:
         """Count the unfinished calls of all runs, equal ones once, and the held ones among them."""
@@ -86,4 +134,4 @@ class EarlierWork:
     @property
     def is_joined(self) -> bool:
         """True if this run may have joined or held some of the calls."""
-        return bool(self._last_calls)
+        return bool(self._last_calls) or self._has_made_way

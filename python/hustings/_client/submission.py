@@ -349,7 +349,10 @@ class BaseCluster:
         """
         if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
             return workflow.follow(self._id_bytes(task_id))
-        return self._client.future(self._id_bytes(task_id))
+        task = self._id_bytes(task_id)
+        if self._earlier_work is not None:
+            self._earlier_work.follow(task)
+        return self._client.future(task)
 
     def cancel(
         self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False

@@ -47,8 +47,8 @@ def per_runner(fn: Callable[..., Any], /) -> Callable[..., Any]:
 
     The value never travels, so it need not be picklable. A generator yields the value, and
     continues when the runner ends. The function is evaluated again after it has raised, and when
-    its code or a global that it reads has changed. For a call with ``depends_on``, a file that it
-    has read counts too.
+    its code or a global that it reads has changed. For a cached call, so it is when a file
+    has changed that it has read, or that is in ``depends_on``.
 
     The value of an ``async def`` is awaited: ``pool = await get_pool()``. Coroutines and threads
     that the function starts go on after the task.
@@ -98,11 +98,11 @@ class _Made:
     process: int = field(default_factory=os.getpid)
 
     def is_current(self, fn: FunctionType) -> bool:
-        """A call with files in its key must not get a value that was loaded from earlier ones."""
+        """A cached call must not get a value that was loaded from an earlier version of a file."""
         attempt, user = running.find(), recording.current()
-        is_keyed = attempt is not None and attempt.has_keyed_files
-        if is_keyed and user and self.inputs and not user.has_added(self.inputs):
-            return not self.inputs.is_outdated() and self.reads.is_current(fn)
+        is_new_use = user and self.inputs and not user.has_added(self.inputs)
+        if attempt and attempt.read and self.inputs and is_new_use:
+            return not self.inputs.is_outdated(attempt.keyed_files) and self.reads.is_current(fn)
         return self.reads.is_current(fn)
 
     def note_use(self) -> None:

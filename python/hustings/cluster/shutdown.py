@@ -250,7 +250,7 @@ class Shutdown:
     def _finish_tasks(self, began: float, limit_s: float) -> str:
         patience = time.monotonic() - began + _PATIENCE_S
         untouched: dict[Stream[Any], tuple[int, float]] = {}
-        while self._cluster._open and ((left := self._unfinished()) != 0 or self._cancel_delayed()):
+        while self._cluster._open and ((left := self._unfinished()) != 0 or self._has_more()):
             now = time.monotonic()
             if reason := self._deployment.why_lost():
                 return reason
@@ -310,6 +310,13 @@ class Shutdown:
                 untouched[stream] = (stream.count, now)
             elif threading.active_count() == 1 or now - since > _UNREAD_S:
                 stream.close()
+
+    def _has_more(self) -> bool:
+        """Called when no task is left to wait for."""
+        with contextlib.suppress(HustingsError):
+            if (earlier := self._cluster._earlier_work) is not None and earlier.finish():
+                return True
+        return self._cancel_delayed()
 
     def _cancel_delayed(self) -> bool:
         """Cancels the tasks that are delayed or suspended, unless a disk keeps them. Returns True

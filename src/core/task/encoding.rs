@@ -151,7 +151,7 @@ impl GivenId {
 }
 
 record! {
-    CachedCall = pb::CachedCall { digest, stable_digest as stable, code, parts, has_files }
+    CachedCall = pb::CachedCall { digest, stable_digest as stable, code, parts, files }
     write(it) { modules: it.modules.clone() }
     // Copied, so that a queued task does not keep its whole message in memory.
     read(it, keep) { modules: Bytes::copy_from_slice(&it.modules) }

@@ -106,8 +106,8 @@ pub struct CachedCall {
     /// A hash of the code alone.
     pub code: u64,
     pub parts: Vec<KeyParts>,
-    /// It has `depends_on`.
-    pub has_files: bool,
+    /// Like `modules`, for the files of `depends_on`.
+    pub files: String,
 }
 
 /// Digests of the parts of a key. Calls with the same `subject` are compared, to explain a miss.
@@ -119,7 +119,8 @@ pub struct KeyParts {
 
 impl CachedCall {
     pub(crate) fn size(&self) -> usize {
-        self.modules.len() + self.parts.iter().map(|it| it.digests.len() + 40).sum::<usize>() + 48
+        let parts: usize = self.parts.iter().map(|it| it.digests.len() + 40).sum();
+        self.modules.len() + self.files.len() + parts + 48
     }
 }
 
@@ -285,7 +286,7 @@ impl TaskSpec {
     }
 
     fn has_key_parts(&self) -> bool {
-        self.cache.as_ref().is_some_and(|call| !call.parts.is_empty() || call.has_files)
+        self.cache.as_ref().is_some_and(|call| !call.parts.is_empty() || !call.files.is_empty())
     }
 
     /// Clears the fields that a cluster at `level` lacks, and that the task can do without.
@@ -304,7 +305,7 @@ impl TaskSpec {
         }
         if !Feature::CacheRecords.exists_at(level) && self.has_key_parts() {
             let call = Arc::make_mut(self).cache.iter_mut();
-            call.for_each(|call| (call.parts, call.has_files) = Default::default());
+            call.for_each(|call| (call.parts, call.files) = Default::default());
         }
         if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
             Arc::make_mut(self).explicit = ExplicitFields::default();

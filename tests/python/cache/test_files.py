@@ -1,14 +1,17 @@
 """Hits whose files have changed, and ``depends_on``."""
 
 import os
+import time
 
 import pytest
 
 import hustings as hs
 import reader_tasks
+from harness import eventually
 from hustings._runner.recording.inputs import MAX_FILES
 from hustings._serialization.caching.dependencies import MAX_NAMED
-from hustings._serialization.caching.files import MAX_DIGESTED_BYTES
+from hustings._serialization.caching.files import MAX_DIGESTED_BYTES, is_settled, stamp_of
+from sample_tasks import pass_gate
 
 pytestmark = pytest.mark.filterwarnings("error::hustings.HustingsWarning")
 
@@ -53,6 +56,7 @@ def test_a_hit_warns_once_of_a_file_that_was_read(cluster, tmp_path, data, how, 
 @pytest.mark.parametrize("how", ["named", "in_folder"])
 def test_a_named_file_counts_also_if_only_another_task_gets_the_hit(cluster, tmp_path, how):
     (model := tmp_path / "model.bin").write_text("old")
+    eventually(lambda: is_settled(stamp_of(model), time.time_ns()))
     call = getattr(reader_tasks, how), model if how == "named" else tmp_path
     assert cluster.options(cache=True).submit(*call).result(30) == "old"
     model.write_text("newer")
@@ -153,12 +157,29 @@ def test_a_large_file_counts_by_its_time(cluster, data, more):
 
 
 @pytest.mark.parametrize("how", ["by_per_runner", "by_async_per_runner"])
-def test_a_runner_loads_a_keyed_file_again(one, tmp_path, data, how):
+def test_a_runner_loads_a_changed_file_again_for_a_cached_call(one, tmp_path, data, how):
     call = getattr(reader_tasks, how), str(tmp_path / "a")
     assert one.submit(*call).result(30) == "old"
     data.write_text("new")
     assert one.submit(*call).result(30) == "old"
-    assert one.options(cache=True, depends_on=data).submit(*call).result(30) == "new"
+    assert one.options(cache=True).submit(*call).result(30) == "new"
+
+
+def test_a_keyed_file_is_loaded_again_although_nothing_names_it(one, tmp_path, data):
+    cached = one.options(cache=True, depends_on=data)
+    for text in "old", "new":
+        data.write_text(text)
+        assert cached.submit(reader_tasks.by_unseen_load, str(tmp_path / "a")).result(30) == text
+
+
+def test_a_result_is_not_stored_if_its_file_has_changed_since_the_submit(one, data, gate):
+    first = one.submit(pass_gate, gate.path)
+    future = one.options(cache=True, depends_on=data, after=[first]).submit(data.read_text)
+    data.write_text("new")
+    gate.open()
+    with pytest.warns(hs.HustingsWarning, match="not cached|another version of"):
+        assert future.result(30) == "new"
+    assert one.cached() == []
 
 
 def test_a_result_from_an_old_file_in_a_runners_memory_is_not_stored(one, data):

@@ -112,7 +112,19 @@ def test_a_call_with_a_name_is_not_held(tmp_path, gate, name):
         cluster.options(cache=True).submit(pass_gate, str(tmp_path)).result(60)
         eventually(lambda: "held" in str(cluster.why(plain.task_id)))
         gate.open()
-        assert cluster.future(named.task_id).result(60) == 1
+        eventually(lambda: cluster.describe(named.task_id).state == "succeeded")
+        assert cluster.future(plain.task_id).result(60) == 2
+
+
+@pytest.mark.slow
+def test_the_calls_of_a_later_stage_make_way_and_finish_in_the_end(tmp_path, gate):
+    with hs.Cluster.local(1, slots=1, data_dir=tmp_path / "state", on_exit="cancel") as cluster:
+        cluster.options(cache=True).submit(pass_gate, gate.path).accepted()
+    with hs.Cluster.local(1, slots=1, data_dir=tmp_path / "state") as cluster:
+        eventually(lambda: cluster.tasks("assigned"))
+        assert cluster.submit(abs, -1).result(60) == 1
+        gate.open()
+    assert len(cluster.tasks("succeeded")) == 2
 
 
 @pytest.mark.slow

@@ -14,6 +14,8 @@ from typing import Any
 from ..._base.attempt import Attempt
 from .. import messages, running
 from ..interpreter import environment
+from ..script_process import ScriptFollower
+from . import keyed
 from .inputs import Inputs as Inputs
 from .named import named_paths
 
@@ -35,6 +37,13 @@ def begin(attempt: Attempt, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
     inputs = _inputs_of(fn, args, kwargs)
     for earlier in _of_initializers.values():
         inputs.add(earlier)
+    if attempt.keyed_files:
+        is_local = ScriptFollower in map(type, sys.meta_path)
+        for name in keyed.compare(attempt.keyed_files, is_local=is_local):
+            inputs.doubt(
+                f"{attempt.name} finds another version of {name} than its key stands for: the file "
+                "has changed since the submit, or its node has another"
+            )
     attempt.read = inputs
 
 
@@ -61,7 +70,8 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
 
 def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any]) -> Inputs:
     inputs = Inputs(_install())
-    for path in named_paths(fn, args, kwargs):
+    paths, inputs.folders = named_paths(fn, args, kwargs)
+    for path in paths:
         inputs.note_file(path, is_opened=False)
     return inputs
 

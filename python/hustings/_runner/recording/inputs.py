@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import json
 import os
 import time
 
@@ -12,6 +13,7 @@ from ..._inspect.modules import is_installed_path
 from ..._serialization import names
 from ..._serialization.caching import record
 from ..._serialization.caching.files import (
+    CLOCK_TICK_NS,
     MAX_DIGESTED_BYTES,
     MAX_REMEMBERED,
     Stamp,
@@ -20,9 +22,12 @@ from ..._serialization.caching.files import (
     stamp_of,
 )
 from ..._serialization.caching.record import File, Record
+from . import keyed
 
 MAX_FILES = 2_000
 """Files that one record has."""
+MAX_IN_FOLDER = 200
+"""A named folder with more entries is not searched."""
 MAX_DIGESTED_TOTAL = 64 << 20
 """Bytes that are read for the digests of one call. Further files count by size and time."""
 _CODE = (".py", ".pyc", ".so", ".pyd")
@@ -43,6 +48,8 @@ class Inputs:
         self._added: set[Inputs] = set()
         self._written: set[str] = set()
         self.variables: dict[str, list[str]] = {}
+        self.folders: list[str] = []
+        """Native code may read any file in them."""
         self.is_closed = False
         self.is_doubtful = False
         """The call may have used another version of a file than its key has."""
@@ -79,6 +86,7 @@ class Inputs:
         values = [os.environ.get(name, default)]
         values += [] if self._first is None else [self._first.get(name)]
         self.variables[name] = sorted({record.variable_digest(name, x) for x in values})
+        self.note_file(values[0] or "", is_opened=False)
 
     def add(self, other: Inputs) -> None:
         """The call uses a value that was made from these inputs."""
@@ -99,13 +107,42 @@ class Inputs:
         """Return True if the call already uses the value of these inputs."""
         return other in self._added
 
-    def is_outdated(self) -> bool:
-        """Return True if one of the files has changed."""
-        return any(_differs(self._path_of(name), x) for name, x in self._files.items())
+    def is_outdated(self, keyed_files: str) -> bool:
+        """Return True if a file has changed that was opened, or that is in the key of a call. One
+        that is only named may be a log, for which no model should be loaded again."""
+        if keyed_files and keyed.changed_ns > self._began_ns:
+            return True
+        in_key = {self._path_of(name) for name in json.loads(keyed_files or "{}")}
+        files = ((self._path_of(name), x) for name, x in self._files.items())
+        return any((x.is_opened or path in in_key) and _differs(path, x) for path, x in files)
+
+    def doubt(self, warning: str) -> None:
+        """Keep the result out of the cache."""
+        self.is_doubtful = True
+        names.here.warnings += (warning,)
+
+    def _note_folder(self, folder: str) -> None:
+        """Note all files of a small folder, unless the call has changed any of it."""
+        found = [folder]
+        for path in found:
+            if os.stat(path).st_ctime_ns >= self._began_ns - CLOCK_TICK_NS:
+                return
+            if os.path.isdir(path):
+                with os.scandir(path) as listed:
+                    visible = (x.path for x in listed if not x.name.startswith("."))
+                    found += itertools.islice(visible, MAX_IN_FOLDER)
+            if len(found) > MAX_IN_FOLDER:
+                return
+        for path in found:
+            self.note_file(path, is_opened=False)
 
     def close(self) -> None:
         """Stop recording, drop the outputs, and digest the rest."""
         self.is_closed, left, files = True, MAX_DIGESTED_TOTAL, {}
+        for folder in self.folders:
+            if not self._has_below(folder, [self._folder, *self._written]):
+                with contextlib.suppress(OSError):
+                    self._note_folder(folder)
         if len(_last_opened) > MAX_REMEMBERED:
             _last_opened.clear()
         for name, file in (self._files | self._inherited).items():
@@ -123,6 +160,10 @@ class Inputs:
             files[name] = file
         self._files = files
 
+    def _has_below(self, folder: str, paths: list[str]) -> bool:
+        above = os.path.join(os.path.normpath(self._path_of(folder)), "")
+        return any((self._path_of(x) + os.sep).startswith(above) for x in paths)
+
     def _has_changed_unseen(self, name: str, file: File) -> bool:
         if file.is_opened:
             return False
@@ -135,9 +176,13 @@ class Inputs:
 
     def finish(self, function: str, *, has_keyed_files: bool) -> bytes:
         """Return the record of a cached call."""
+        # A task that is seen to pick its files from a folder does not depend on the others.
+        seen = [*self._files, *self._inherited]
+        self.folders = [x for x in self.folders if not self._has_below(x, seen)]
+        for name in [name for name, file in self._files.items() if file.is_opened]:
+            keyed.forget(name)
         self.close()
-        if has_keyed_files:
-            self._warn_of_loaded(function)
+        self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
         script, count = record.top_statements(), MAX_FILES
         while True:
             files = dict(itertools.islice(self._files.items(), count))
@@ -154,17 +199,17 @@ class Inputs:
         is_empty = not (files or written or self.variables or script[0])
         return b"" if is_empty or len(encoded) > record.MAX_BYTES else encoded
 
-    def _warn_of_loaded(self, function: str) -> None:
-        """The key has the new file, but a global or an initializer may have kept the old one."""
+    def _warn_of_loaded(self, function: str, *, has_keyed_files: bool) -> None:
+        """A global, an initializer or a native library may have kept an earlier version."""
         for name, file in self._files.items():
             path = self._path_of(name)
             loaded = file if file.is_opened or name in self._inherited else _last_opened.get(path)
             if loaded is not None and _differs(path, loaded):
-                self.is_doubtful = True
+                self.is_doubtful |= has_keyed_files and loaded.is_opened
                 names.here.warnings += (
-                    f"{name} has changed since a runner of {function} read it, so the result may "
-                    "be of the old file. Load it in a function with @hs.per_runner, or call "
-                    "restart_runners()",
+                    f"{name} has changed since a runner of {function} found it, so the result may "
+                    "be of the old file. Call restart_runners(), or load it in a function with "
+                    "@hs.per_runner and give it in depends_on=",
                 )
 
 

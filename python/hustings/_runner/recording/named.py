@@ -22,8 +22,9 @@ _MAX_PATH, _MAX_ANALYSED = 1024, 256
 _analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
 
 
-def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> list[str]:
-    """Return texts that may be paths."""
+def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> tuple[list[str], list[str]]:
+    """Return texts that may be paths, and the folders that are an argument or a global. One inside
+    of a larger value, such as the settings of a run, is more often an output."""
     given = [fn, *args, *kwargs.values()]
     entries = entries_in(given, 1, 12)
     if (known := _analysed.get(key := tuple(entries))) is None or not known[0].is_current():
@@ -40,7 +41,9 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> list[str]:
     first = [text for texts in groups for text in texts[:MAX_JOINED]]
     folders = list(filter(os.path.isdir, first))
     joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
-    return list(dict.fromkeys(itertools.chain(*groups, joined)))
+    direct = [x for x in (*given, *map(look_up, known[1])) if issubclass(type(x), (str, PurePath))]
+    whole = [x for x in map(os.fspath, direct) if x in folders]
+    return list(dict.fromkeys(itertools.chain(*groups, joined))), whole
 
 
 def _texts_in(values: Iterable[Any], visits: int) -> Iterator[str]:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ..._inspect.digests.released.digest import hash_of
 from ...errors import ConfigError
-from .files import digest_of, stamp_of
+from .files import stamp_of, version_of
 from .parts import Parts, brief
 
 MAX_NAMED = 64
@@ -82,12 +82,12 @@ class Scanner:
         for name in sorted({name for root in roots for name in _walk(folder, root, set())}):
             path = os.path.normpath(os.path.join(folder, name))
             if not (self._data_dir and path.startswith(self._data_dir)) and (at := stamp_of(path)):
-                versions[name] = f"{at.size} {digest_of(path, at) or at.modified_ns}"
+                versions[name] = version_of(path, at)
                 paths.append(path)
         digest = hash_of("entry", [ascii(versions).encode()])
         if len(versions) > MAX_NAMED:
             return Files(digest, {entry: brief(digest)}, paths)
-        return Files(digest, {name: brief(x) for name, x in versions.items()}, paths)
+        return Files(digest, versions, paths)
 
 
 def _walk(folder: str, name: str, above: set[str]) -> Iterator[str]:

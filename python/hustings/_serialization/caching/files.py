@@ -14,7 +14,7 @@ MAX_DIGESTED_BYTES = 16 << 20
 """A larger file counts by its size and time, since reading it in each run could take too long."""
 MAX_REMEMBERED = 1 << 17
 """Versions of files whose digests a process keeps."""
-_CLOCK_TICK_NS = 20_000_000
+CLOCK_TICK_NS = 20_000_000
 """A file that is younger may change again and keep its times."""
 
 
@@ -24,6 +24,7 @@ class Stamp(NamedTuple):
     size: int
     modified_ns: int
     changed_ns: int
+    inode: int
 
 
 def stamp_of(path: str) -> Stamp | None:
@@ -32,13 +33,14 @@ def stamp_of(path: str) -> Stamp | None:
         found = os.stat(path)
     except (OSError, ValueError):
         return None
-    is_file = stat.S_ISREG(found.st_mode)
-    return Stamp(found.st_size, found.st_mtime_ns, found.st_ctime_ns) if is_file else None
+    if not stat.S_ISREG(found.st_mode):
+        return None
+    return Stamp(found.st_size, found.st_mtime_ns, found.st_ctime_ns, found.st_ino)
 
 
 def is_settled(stamp: Stamp, at_ns: int) -> bool:
     """Return True if any change after this time gives the file another stamp."""
-    return at_ns - stamp.changed_ns > _CLOCK_TICK_NS
+    return at_ns - stamp.changed_ns > CLOCK_TICK_NS
 
 
 def digest_of(path: str, stamp: Stamp) -> str:
@@ -46,6 +48,11 @@ def digest_of(path: str, stamp: Stamp) -> str:
     if stamp.size > MAX_DIGESTED_BYTES:
         return ""
     return (_remembered if is_settled(stamp, time.time_ns()) else _read)(path, stamp)
+
+
+def version_of(path: str, stamp: Stamp) -> str:
+    """Return what a key has of a file."""
+    return f"{stamp.size}:{digest_of(path, stamp) or f'@{stamp.modified_ns}'}"
 
 
 def _read(path: str, stamp: Stamp) -> str:
