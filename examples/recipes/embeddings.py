@@ -1,12 +1,12 @@
 """Embeds the texts in `texts/` with a small model. A later run computes only the files that are
-missing or have changed. It needs `pip install onnxruntime tokenizers huggingface_hub`."""
+missing or have changed. It needs `pip install onnxruntime 'tokenizers>=1' huggingface_hub`."""
 
 from pathlib import Path
 
 import numpy as np
 import onnxruntime
 from huggingface_hub import hf_hub_download
-from tokenizers import Tokenizer
+from tokenizers import CompiledTokenizer, Tokenizer
 
 import hustings as hs
 
@@ -14,10 +14,10 @@ MODEL, TOKENIZER = "model/onnx/model.onnx", "model/tokenizer.json"
 
 
 @hs.per_runner
-def model() -> tuple[Tokenizer, onnxruntime.InferenceSession]:
+def model() -> tuple[CompiledTokenizer, onnxruntime.InferenceSession]:
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1  # each runner has one core
-    return Tokenizer.from_file(TOKENIZER), onnxruntime.InferenceSession(MODEL, options)
+    return Tokenizer.from_file(TOKENIZER).compile(), onnxruntime.InferenceSession(MODEL, options)
 
 
 @hs.task(cache=True, depends_on=lambda path: [path, MODEL, TOKENIZER])
@@ -25,7 +25,8 @@ def embed(path: Path) -> np.ndarray:
     """Return a vector of length 1 for each line."""
     tokenizer, session = model()
     lines = tokenizer.encode_batch(path.read_text().splitlines())
-    ids, mask = np.array([x.ids for x in lines]), np.array([x.attention_mask for x in lines])
+    ids = np.array([x.ids for x in lines], np.int64)
+    mask = np.array([x.attention_mask for x in lines], np.int64)
     given = {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
     sums = (session.run(None, given)[0] * mask[..., None]).sum(axis=1)
     return np.asarray(sums / np.linalg.norm(sums, axis=1, keepdims=True))

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from .._base import around
 from .._base.seeds import ignoring_seeds
 from .._serialization import names
 from .._serialization.names import find, unwrap
@@ -38,13 +39,16 @@ def set_up() -> None:
         for module in filter(None, os.environ.get("HUSTINGS_TASKS", "").split(",")):
             importlib.import_module(module)
     for initializer in filter(None, initializers):
-        from . import recording
-
         with ignoring_seeds():
             function, arguments, buffers = pickle.loads(_read_initializer(initializer))
             called = find(function) if isinstance(function, str) else function.enter()
             args, kwargs = load(arguments, buffers)  # they may need what the function brought
-        recording.initialize("node", unwrap(called), args, kwargs)
+        if called is around.install:
+            called(*args, **kwargs)
+        else:
+            from . import recording
+
+            recording.initialize("node", unwrap(called), args, kwargs)
 
 
 def _read_initializer(initializer: str) -> bytes:

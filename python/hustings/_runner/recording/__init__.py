@@ -70,9 +70,10 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
 
 def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any]) -> Inputs:
     inputs = Inputs(_install())
-    paths, inputs.folders = named_paths(fn, args, kwargs)
-    for path in paths:
-        inputs.note_file(path, is_opened=False)
+    with contextlib.suppress(Exception):  # such as a library's path that has no local form
+        paths, inputs.folders = named_paths(fn, args, kwargs)
+        for path in paths:
+            inputs.note_file(path, is_opened=False)
     return inputs
 
 

@@ -113,7 +113,7 @@ class Inputs:
         if keyed_files and keyed.changed_ns > self._began_ns:
             return True
         in_key = {self._path_of(name) for name in json.loads(keyed_files or "{}")}
-        files = ((self._path_of(name), x) for name, x in self._files.items())
+        files = ((self._path_of(name), x) for name, x in self._files.copy().items())
         return any((x.is_opened or path in in_key) and _differs(path, x) for path, x in files)
 
     def doubt(self, warning: str) -> None:
