@@ -593,9 +593,17 @@ impl Client {
         after: Bytes,
         timeout: Timeout,
     ) -> PyResult<Vec<CacheRow>> {
-        let request = ListCacheRequest { function_name: function, after };
+        let request = ListCacheRequest { function_name: function, after, stored_since_ms: 0 };
         let entries = self.home.backend.list_cache(request, timeout.0)?.into_iter();
         Ok(entries.map(|x| (x.key, x.function_name, x.size, x.stored_ms, x.used_ms)).collect())
+    }
+
+    /// The records of the first results that were stored from this time on.
+    fn records_since(&self, function: String, ms: u64, timeout: Timeout) -> PyResult<Vec<Bytes>> {
+        let request =
+            ListCacheRequest { function_name: function, stored_since_ms: ms, ..Default::default() };
+        let entries = self.home.backend.list_cache(request, timeout.0)?.into_iter();
+        Ok(entries.map(|entry| entry.reads).filter(|reads| !reads.is_empty()).collect())
     }
 
     fn clear_cache(&self, function: String, timeout: Timeout) -> PyResult<u64> {

@@ -271,7 +271,7 @@ impl InlineCluster {
 
     pub fn list_cache(&self, request: &pb::ListCacheRequest) -> Vec<pb::CacheEntry> {
         let listed = hustings_node::services::cache::list(
-            self.cluster.state(),
+            self.cluster.state().cache(),
             &self.scheduler().log_clock(),
             request,
         );

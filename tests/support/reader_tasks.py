@@ -9,6 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 import hustings as hs
+from sample_tasks import pass_gate
 
 
 def opened(stem):
@@ -60,6 +61,10 @@ def in_thread(stem):
 
 def by_child(stem):
     return hs.current_cluster().options(cache=True).submit(opened, stem).result()
+
+
+def fan_out(gate):
+    return hs.gather([hs.current_cluster().submit(pass_gate, gate, x) for x in range(3)])
 
 
 def large(stem):

@@ -12,14 +12,18 @@ from contextlib import suppress
 from .. import _core
 from .._base.warning import say, warn
 from .._serialization.caching import record
-from .._serialization.caching.files import MAX_REMEMBERED, Stamp, stamp_of
+from .._serialization.caching.files import CLOCK_TICK_NS, MAX_REMEMBERED, Stamp, stamp_of
 from .._serialization.caching.parts import CODE, GLOBAL, HELD, VERSION, Description, changed
 from .._serialization.caching.record import File, Record
 from .._serialization.capture.script import reloads
+from ..errors import HustingsError
 
 MAX_NOTICES = 5
 """Of each kind for one function, in a script or in a cell of a notebook."""
+MAX_LOOKUPS, _LOOKUP_S = 16, 5.0
+"""Changed files for which the cluster is asked whether another call has written them."""
 _NAMED = 3
+_KEYING = "Put files into the key with depends_on=, or call"
 _PINNING = 'With cache="v1" instead of True, only a new text computes again'
 
 
@@ -37,6 +41,7 @@ class CacheReports:
         self._submitted: set[tuple[str, str, str]] = set()
         self._excused: set[tuple[str, str, bool]] = set()
         """A function, a file that it writes or has in its keys, and ``File.is_opened``."""
+        self._looked_up: set[tuple[str, str, Stamp]] = set()
         report = weakref.WeakMethod(self.report)
         client.watch_cache(lambda: (report() or bool)())
 
@@ -93,17 +98,15 @@ class CacheReports:
 
     def _report_hits(self, records: list[Record]) -> None:
         found: dict[tuple[str, str], dict[Hashable, str]] = defaultdict(dict)
-        for one in records:
-            paths = map(self._path_of, one.written)
-            self._excused.update((one.function, x, way) for x in paths for way in (False, True))
+        self._excuse_outputs(records)
         for function, name, file in {(x.function, *f) for x in records for f in x.files.items()}:
             path = self._path_of(name)
-            if (function, path, file.is_opened) not in self._excused and (
-                now := self._later_version(path, file)
-            ):
-                found[function, "Put files into the key with depends_on=, or call"][path, now] = (
-                    name
-                )
+            excuse = function, path, file.is_opened
+            if excuse in self._excused or (now := self._later_version(path, file)) is None:
+                continue
+            self._look_for_writer(function, path, now)
+            if excuse not in self._excused:
+                found[function, _KEYING][path, now] = name
         for one in records:
             for remedy, cause, text in self._other_changes(one):
                 found[one.function, remedy][cause] = text
@@ -113,6 +116,21 @@ class CacheReports:
                     f"cached results of `{_short(function)}` may be stale: {text} changed since "
                     f"they were computed. {remedy} clear_cache({_short(function)!r})"
                 )
+
+    def _excuse_outputs(self, records: list[Record]) -> None:
+        for one in records:
+            paths = map(self._path_of, one.written)
+            self._excused.update((one.function, x, way) for x in paths for way in (False, True))
+
+    def _look_for_writer(self, function: str, path: str, now: Stamp) -> None:
+        """A file that only some calls write, such as a log of errors, is an input to the others.
+        The call that wrote it last has ended after that."""
+        if len(self._looked_up) < MAX_LOOKUPS and (function, path, now) not in self._looked_up:
+            self._looked_up.add((function, path, now))
+            since_ms = max(1, (now.changed_ns - CLOCK_TICK_NS) // 1_000_000)
+            with suppress(HustingsError):  # then the script is warned
+                found = self._client.records_since(function, since_ms, _LOOKUP_S)
+                self._excuse_outputs(list(map(Record.decode, set(found))))
 
     def _path_of(self, name: str) -> str:
         return os.path.normpath(os.path.join(self._folder(), name))

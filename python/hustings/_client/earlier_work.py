@@ -31,8 +31,12 @@ class EarlierWork:
         status = client.status(None, TIMEOUT_S)
         self._accepted = status["counters"]["accepted"]
         self._slots = sum(x["slots"] for x in status["members"] if x["alive"])
-        counts = client.hold_calls(TIMEOUT_S, continues=True)
-        self._counts = Counter({function: calls for function, calls, _ in counts})
+        counts, counters = client.hold_calls(TIMEOUT_S), status["counters"]
+        self.held_before = sum(held for *_, held in counts)
+        """Those stay held, since they could overwrite the files of a corrected run."""
+        self._counts = Counter({function: calls - held for function, calls, held in counts})
+        unblocked = counters["pending"] + counters["assigned"] - counters["blocked"]
+        self._is_idle = bool(self.held_before) and unblocked <= counters["delayed"]
         # A task may return from its node between two lists.
         states = ("pending", "assigned", "pending") if counts else ()
         rows = {x["task_id"]: x for s in states for x in client.tasks(s, MAX_LISTED, TIMEOUT_S)}
@@ -43,12 +47,12 @@ class EarlierWork:
         self._last_calls: dict[str, float] = {}
         self._ids, self._is_followed, self._has_made_way = set(rows), False, False
         self._is_ending, self._lock = threading.Event(), threading.Lock()
-        if self._cached:
+        if self._uncalled():
             threading.Thread(None, self._make_way, "hustings-hold", daemon=True).start()
 
     def describe(self, data_dir: str) -> str:
         """Return the notice for the start of the cluster; empty if there are no tasks."""
-        if not (most := self._counts.most_common(_SHOWN)):
+        if self._is_idle or not (most := (+self._counts).most_common(_SHOWN)):
             return ""
         return (
             f"continues {self._counts.total()} unfinished tasks of an earlier run in {data_dir}: "
@@ -97,17 +101,19 @@ class EarlierWork:
         """A script with two stages would otherwise not reach the function that fills the slots."""
         waited = 0
         with suppress(HustingsError):  # the cluster has ended
-            while not self._is_ending.wait(1) and (functions := list(self._cached)):
+            while not self._is_ending.wait(1) and (functions := self._uncalled()):
                 rows = self._client.tasks("assigned", MAX_LISTED, TIMEOUT_S)
-                earlier = [x["function"] for x in rows if x["task_id"] in self._ids]
-                is_taken = len(earlier) >= min(self._slots, len(rows)) and not set(
-                    earlier
-                ).isdisjoint(functions)
+                earlier = sum(x["task_id"] in self._ids for x in rows)
+                is_taken = earlier >= min(self._slots, len(rows)) > 0
                 waited = waited + 1 if is_taken and self._client.pending() else 0
                 if waited >= STARVED_S:
                     self._has_made_way = True
                     self._hold(functions)
                     return
+
+    def _uncalled(self) -> list[str]:
+        """Return the functions whose earlier cached calls still continue."""
+        return [name for name in list(self._cached) if self._counts[name]]
 
     def follow(self, task: bytes) -> None:
         """A script that asks for an earlier task by its id has not abandoned that work."""
@@ -119,12 +125,11 @@ class EarlierWork:
     def finish(self) -> bool:
         """This run has no more work. Return True if calls continue that have only made way."""
         self._is_ending.set()
-        is_due, self._has_made_way = self._has_made_way and bool(self._cached), False
-        if is_due:
-            with self._lock:
-                self._client.hold_calls(TIMEOUT_S, continues=True)
-            self._hold(list(self._last_calls))
-        return is_due
+        with self._lock:
+            functions, self._has_made_way = self._uncalled() * self._has_made_way, False
+            for name in functions:
+                self._client.hold_calls(TIMEOUT_S, name, continues=True)
+        return bool(functions)
 
     def count(self, function: str = "", timeout: float = TIMEOUT_S) -> tuple[int, int]:
         """Count the unfinished calls of all runs, equal ones once, and the held ones among them."""
@@ -133,5 +138,5 @@ class EarlierWork:
 
     @property
     def is_joined(self) -> bool:
-        """True if this run may have joined or held some of the calls."""
-        return bool(self._last_calls) or self._has_made_way
+        """True if some of the calls may be joined or held."""
+        return bool(self._last_calls or self._has_made_way or self.held_before)

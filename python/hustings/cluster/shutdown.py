@@ -338,8 +338,9 @@ class Shutdown:
     def _settle(self) -> str:
         """Wait until the outcomes of all finished tasks have reached their futures."""
         later = self._client.status()["counters"]["delayed"]
-        if held := later and self._count_held():
-            later = max(0, later - held)
+        held, earlier = later and self._count_held(), self._cluster._earlier_work
+        later = max(0, later - held)
+        if earlier is not None and held not in (0, earlier.held_before):
             self._notify(
                 f"ends: {held} cached calls of an earlier run, which this run has not asked for, "
                 f"are held in {self._data_dir}"

@@ -89,24 +89,29 @@ pub struct FailedOn {
     pub(crate) at_ms: u64,
 }
 
-static NO_ACTIVITY: Activity = Activity {
-    holder: None,
-    copy: None,
-    attempt: 0,
-    steals: 0,
-    deaths: Vec::new(),
-    joined: Vec::new(),
-    failures: 0,
-    crashes: 0,
-    reported: FencingToken(0),
-    output: Bytes::new(),
-    polls: 0,
-    is_suspended: false,
-    replaced: None,
-    other_failure: None,
-    last_error: String::new(),
-    is_held: false,
-};
+static NO_ACTIVITY: Activity = no_activity();
+
+/// It is cheaper than a clone, which every assigned task would pay for.
+const fn no_activity() -> Activity {
+    Activity {
+        holder: None,
+        copy: None,
+        attempt: 0,
+        steals: 0,
+        deaths: Vec::new(),
+        joined: Vec::new(),
+        failures: 0,
+        crashes: 0,
+        reported: FencingToken(0),
+        output: Bytes::new(),
+        polls: 0,
+        is_suspended: false,
+        replaced: None,
+        other_failure: None,
+        last_error: String::new(),
+        is_held: false,
+    }
+}
 
 /// `None` stands for [`NO_ACTIVITY`].
 #[derive(Clone, Debug)]
@@ -134,7 +139,7 @@ impl Deref for ActiveTask {
 
 impl DerefMut for ActiveTask {
     fn deref_mut(&mut self) -> &mut Activity {
-        self.activity.0.get_or_insert_with(|| Box::new(NO_ACTIVITY.clone()))
+        self.activity.0.get_or_insert_with(|| Box::new(no_activity()))
     }
 }
 

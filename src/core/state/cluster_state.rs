@@ -360,7 +360,7 @@ impl ClusterState {
                 keys.iter().for_each(|key| self.cache.evict(*key, &mut self.blobs))
             }
             Command::Hold { tasks, accepted } => self.hold(tasks, *accepted, out),
-            Command::EndHold { tasks } => tasks.iter().for_each(|task| self.end_hold(*task, out)),
+            Command::EndHold { tasks } => self.end_holds(tasks.clone(), None, out),
             Command::Register(function) => {
                 self.register(function);
                 out.push(Change::Registered { function: function.clone() });

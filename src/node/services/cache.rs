@@ -8,6 +8,7 @@ use hustings_core::feature::Feature;
 use hustings_core::scheduler::LogClock;
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::ActiveTask;
+use hustings_core::state::cache::{CacheEntry, CacheTable};
 use hustings_core::state::command::Command;
 use hustings_core::task::{digest, digest_bytes};
 use std::collections::BTreeMap;
@@ -15,24 +16,43 @@ use tonic::Status;
 
 /// Entries in one answer.
 const PER_ANSWER: usize = 2_000;
+/// Bytes of the records in one answer.
+const READS_BYTES: usize = 1 << 20;
 /// Entries that one command removes, or tasks that it holds.
 const PER_COMMAND: usize = 4_096;
 
 pub fn list(
-    state: &ClusterState,
+    cache: &CacheTable,
     clock: &LogClock,
     request: &pb::ListCacheRequest,
 ) -> Result<pb::ListCacheResponse, Status> {
     let after = digest("after", &request.after).map_err(Status::invalid_argument)?;
-    let entries = state.cache().of(&request.function_name, after).filter(|(key, _)| *key != after);
-    let entries = entries.take(PER_ANSWER).map(|(key, entry)| pb::CacheEntry {
+    let entries = cache.of(&request.function_name, after).filter(|(key, _)| *key != after);
+    let row = |(key, entry): (u128, &CacheEntry)| pb::CacheEntry {
         key: digest_bytes(key),
         function_name: entry.function.to_string(),
         size: entry.size(),
         stored_ms: clock.on_the_wall(entry.stored_ms),
         used_ms: clock.on_the_wall(entry.used_ms),
+        reads: match &entry.value.reads {
+            Some(reads) if request.stored_since_ms > 0 => reads.encoded.clone(),
+            _ => Default::default(),
+        },
+    };
+    let entries = aside(|| {
+        if request.stored_since_ms == 0 {
+            return entries.take(PER_ANSWER).map(row).collect();
+        }
+        let is_later = |it: &CacheEntry| clock.on_the_wall(it.stored_ms) >= request.stored_since_ms;
+        let (mut later, mut bytes) = (Vec::from_iter(entries.filter(|(_, it)| is_later(it))), 0);
+        later.sort_unstable_by_key(|(_, entry)| entry.stored_ms);
+        let fits = |row: &pb::CacheEntry| {
+            bytes += row.reads.len();
+            bytes <= READS_BYTES
+        };
+        later.into_iter().take(PER_ANSWER).map(row).take_while(fits).collect()
     });
-    Ok(pb::ListCacheResponse { entries: aside(|| entries.collect()) })
+    Ok(pb::ListCacheResponse { entries })
 }
 
 /// Returns the number of removed entries, once that is committed.
@@ -69,7 +89,7 @@ pub(super) async fn hold(
 ) -> Result<Vec<pb::UnfinishedCalls>, Status> {
     let pb::HoldCallsRequest { ref function_name, accepted, with_assigned, continues } = *request;
     let is_chosen = |live: &ActiveTask| match continues {
-        true => live.is_held,
+        true => live.is_held && ["", &live.spec.function.name].contains(&function_name.as_str()),
         false => {
             live.spec.function.name == *function_name && (with_assigned || live.holder.is_none())
         }

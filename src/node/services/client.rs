@@ -462,8 +462,8 @@ impl ClientService for Client {
         let (from, request) = on_leader!(self.list_cache(request));
         self.confirm().await?;
         let (_, clock) = self.ask(driver::Request::LogClock).await?;
-        let listed =
-            super::cache::list(&leading(&self.consensus)?.state().lock(), &clock, &request)?;
+        let cache = leading(&self.consensus)?.state().lock().cache().clone();
+        let listed = super::cache::list(&cache, &clock, &request)?;
         self.answer(from, listed).await
     }
 

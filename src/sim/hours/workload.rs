@@ -208,7 +208,7 @@ impl HoursSim {
         }
     }
 
-    /// Now and then the held calls continue, as at the start of a script.
+    /// Now and then the held calls continue, as when a script asks for one by its id.
     fn end_holds(&mut self, leader: usize) {
         let (mut tasks, live) = (self.sweeps.unfinished(), self.cluster.state().live());
         tasks.retain(|task| live.get(task).is_some_and(|live| live.is_held));

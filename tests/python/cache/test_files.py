@@ -69,7 +69,7 @@ def test_outputs_cause_no_warning(one, tmp_path):
     for path in paths:
         path.touch()
     for attempts in 1, 0:
-        futures = [one.options(cache=True).submit(reader_tasks.writes, *paths, x) for x in range(4)]
+        futures = (one.options(cache=True).submit(reader_tasks.writes, *paths, x) for x in range(4))
         assert [(x.result(30), x.attempt) for x in futures][-1] == ("oddodd", attempts)
 
 

@@ -11,6 +11,7 @@ import pytest
 
 import hustings as hs
 from harness import SUPPORT, eventually
+from reader_tasks import fan_out
 from sample_tasks import pass_gate
 
 KEYED = "plots.py", "`RATE`", "`scale`", "its code", "command line", "a.txt", "b.txt"
@@ -80,9 +81,11 @@ def test_abandoned_calls_are_held_until_they_are_joined(tmp_path, gate, capfd):
     def start(**options):
         return hs.Cluster.local(3, slots=1, data_dir=tmp_path / "state", **options)
 
+    first = []
     for _ in range(2):
         with start(on_exit="cancel") as cluster:
             left = [cluster.options(cache=True).submit(pass_gate, gate.path, x) for x in range(9)]
+            first = first or left
             total = cluster.submit(sum, left)
             cluster.flush()
     capfd.readouterr()
@@ -99,7 +102,25 @@ def test_abandoned_calls_are_held_until_they_are_joined(tmp_path, gate, capfd):
     assert "8 cached calls of an earlier run" in said
     assert "delayed" not in said
     with start() as cluster:
+        assert "held" in str(cluster.why(first[0].task_id))
+    assert "hustings: cluster" not in capfd.readouterr().err
+    with start() as cluster:
         assert cluster.future(total.task_id).result(60) == 36
+
+
+def test_children_are_held_and_continued_with_their_parent(tmp_path, gate):
+    def start(**options):
+        return hs.Cluster.local(1, slots=1, data_dir=tmp_path / "state", **options)
+
+    with start(on_exit="cancel") as cluster:
+        cluster.options(cache="v1").submit(fan_out, gate.path)
+        eventually(lambda: len(cluster.tasks()) == 4)
+    with start() as cluster:
+        assert cluster.options(cache="v1").submit(fan_out, str(tmp_path)).result(60) == [0, 1, 2]
+    gate.open()
+    with start() as cluster:
+        joined = cluster.options(cache="v1").submit(fan_out, gate.path)
+        assert (joined.result(60), joined.attempt) == ([0, 1, 2], 0)
 
 
 @pytest.mark.parametrize("name", [{"key": "k"}, {"keep": 600}, {"task_id": "task-1"}])
