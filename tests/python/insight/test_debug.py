@@ -8,6 +8,7 @@ import pytest
 
 import hustings as hs
 import stuck_tasks
+from harness import eventually
 
 
 @pytest.fixture(params=["nodes", "plain"])
@@ -38,7 +39,9 @@ def test_children_run_inline_also_inside_of_an_event_loop(client):
             client.debug(task)
         await asyncio.sleep(0)
 
-    task, before = fail(client, stuck_tasks.parent, 0), client.metrics()
+    task = fail(client, stuck_tasks.parent, 0)
+    # The counters may be those of a moment before the outcome.
+    before = eventually(lambda: not (x := client.metrics())["assigned"] + x["pending"] and x)
     asyncio.run(in_notebook())
     assert client.metrics() == before
 
