@@ -47,8 +47,7 @@ jobs:
       matrix:
         suite:
           [exhaustive, values, exits, leadership, restarts, cloudpickle, otel, upgrade, workflows, namespaces, ssh, slurm,
-           limits,
-           portable]
+           embeddings, limits, portable]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:

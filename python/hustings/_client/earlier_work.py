@@ -31,12 +31,10 @@ class EarlierWork:
         status = client.status(None, TIMEOUT_S)
         self._accepted = status["counters"]["accepted"]
         self._slots = sum(x["slots"] for x in status["members"] if x["alive"])
-        counts, counters = client.hold_calls(TIMEOUT_S), status["counters"]
+        counts = client.hold_calls(TIMEOUT_S)
         self.held_before = sum(held for *_, held in counts)
         """Those stay held, since they could overwrite the files of a corrected run."""
         self._counts = Counter({function: calls - held for function, calls, held in counts})
-        unblocked = counters["pending"] + counters["assigned"] - counters["blocked"]
-        self._is_idle = bool(self.held_before) and unblocked <= counters["delayed"]
         # A task may return from its node between two lists.
         states = ("pending", "assigned", "pending") if counts else ()
         rows = {x["task_id"]: x for s in states for x in client.tasks(s, MAX_LISTED, TIMEOUT_S)}
@@ -52,7 +50,7 @@ class EarlierWork:
 
     def describe(self, data_dir: str) -> str:
         """Return the notice for the start of the cluster; empty if there are no tasks."""
-        if self._is_idle or not (most := (+self._counts).most_common(_SHOWN)):
+        if not (most := (+self._counts).most_common(_SHOWN)):
             return ""
         return (
             f"continues {self._counts.total()} unfinished tasks of an earlier run in {data_dir}: "

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
-from .._platform import IS_LINUX
+from .._platform import NEEDED_PACKAGES
 from .._serialization.names import is_one_line
 from ..errors import ConfigError
 from .host_agent import HostError, this_platform
@@ -51,7 +51,7 @@ def _own_files() -> dict[str, Path]:
     """Return the files of hustings and its dependencies, by their names in ``site-packages``."""
     found = {}
     extension = Path(_core.__file__)
-    needed = map(importlib.import_module, ["cloudpickle", *([] if IS_LINUX else ["psutil"])])
+    needed = map(importlib.import_module, NEEDED_PACKAGES)
     others = [Path(str(module.__file__)).parent for module in needed]
     for package in (extension.parent, extension.parent.with_suffix(".libs"), *others):
         for path in sorted(package.rglob("*")):

@@ -9,6 +9,10 @@ from .. import _core
 IS_LINUX = _core.SYSTEM == "linux"
 HAS_PROCESSES = _core.SYSTEM != "windows"
 """Whether nodes and runners can have processes of their own."""
+NEEDED_PACKAGES = ("cloudpickle",) if IS_LINUX else ("cloudpickle", "psutil")
+"""The dependencies of a node with runners."""
+OS_FOLDERS = ("/proc/", "/sys/", "/usr/lib/", "/usr/share/")
+"""They hold no data of users."""
 LOCAL_ONLY = "HUSTINGS_LOCAL_ONLY"
 """Marks the nodes of a ``Cluster.local`` on Windows. No other node would run what they refuse."""
 

@@ -36,6 +36,8 @@ _BATCH = 1_000
 _MAX_LISTED = 100_000
 _STEP_RETRY = re.compile(r"it waits another \S+ s for retry ")
 """See ``core/scheduler/suspension.rs``."""
+_HELD = "it is held until"
+"""See ``core/scheduler/explanation.rs``."""
 _LAST_LOOK_S = 1.0
 """Timeout of each request for the last state."""
 _PATIENCE_S = 3.0
@@ -293,6 +295,7 @@ class Shutdown:
             if left is None:
                 return f"nobody leads it now, {self._cluster.quorum}"
             rows = self._cluster.tasks("assigned", _BATCH) + self._cluster.tasks("pending", _BATCH)
+            rows = [x for x in rows if _HELD not in (x["waits_for"] or "")]
             if rows:
                 kinds = Counter(str(row["function"]) for row in rows).most_common(3)
                 most = ", ".join(f"{count} of {name}" for name, count in kinds)

@@ -77,6 +77,23 @@ def test_a_value_that_differs_in_each_process_is_named(tmp_path):
     assert "`builtins.len` again: argument 1 of its first call differs" in said
 
 
+REPLACED = """
+import hustings as hs
+WORDS = set()
+def prepare(): WORDS.add("the")
+def count(_): return len(WORDS)
+with hs.Cluster.local(1, slots=1, initializer=prepare) as cluster:
+    print(cluster.options(cache=True).submit(count, 0).result())
+    WORDS = set()
+    print(*cluster.options(cache=True).map(count, [1, 2]), len(cluster.cached()))
+"""
+
+
+def test_a_runner_that_has_lost_the_state_of_its_initializer_stores_no_result(tmp_path):
+    (tmp_path / "job.py").write_text(REPLACED)
+    assert run(tmp_path).stdout == "1\n0 0 1\n"
+
+
 def test_abandoned_calls_are_held_until_they_are_joined(tmp_path, gate, capfd):
     def start(**options):
         return hs.Cluster.local(3, slots=1, data_dir=tmp_path / "state", **options)
@@ -103,7 +120,8 @@ def test_abandoned_calls_are_held_until_they_are_joined(tmp_path, gate, capfd):
     assert "delayed" not in said
     with start() as cluster:
         assert "held" in str(cluster.why(first[0].task_id))
-    assert "hustings: cluster" not in capfd.readouterr().err
+    said = capfd.readouterr().err
+    assert ("2 of builtins.sum" in said, "pass_gate" in said) == (True, False)
     with start() as cluster:
         assert cluster.future(total.task_id).result(60) == 36
 

@@ -66,7 +66,8 @@ def run(fn: Any, *args: Any, codec: str = "json", **kwargs: Any) -> tuple[Any, .
 
 def value(answer, codec="json"):
     assert type(answer) is Returned, answer
-    body, marks = answer
+    body, marks, reads = answer
+    assert reads == b""
     assert marks == 0
     return json.loads(body) if codec == "json" else pickle.loads(body)
 

@@ -67,7 +67,8 @@ def test_folder_and_environment_are_those_of_the_start(
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("SET_LATER", "1")
         c.restart_runners()
-        found = c.submit(tasks.state).result(30)
+        with pytest.warns(hs.HustingsWarning, match="has changed its folder"):
+            found = c.submit(tasks.state).result(30)
     assert found["folder"] == home
     assert found["environment"]["AT_THE_START"] == "1"
     assert "SET_LATER" not in found["environment"]

@@ -10,6 +10,7 @@ import os
 import time
 
 from ..._inspect.modules import is_installed_path
+from ..._platform import OS_FOLDERS
 from ..._serialization import names
 from ..._serialization.caching import record
 from ..._serialization.caching.files import (
@@ -31,7 +32,6 @@ MAX_IN_FOLDER = 200
 MAX_DIGESTED_TOTAL = 64 << 20
 """Bytes that are read for the digests of one call. Further files count by size and time."""
 _CODE = (".py", ".pyc", ".so", ".pyd")
-_SYSTEM = ("/proc/", "/sys/", "/usr/lib/", "/usr/share/")
 _last_opened: dict[str, File] = {}
 """The version that this process may still have in memory."""
 
@@ -45,6 +45,7 @@ class Inputs:
             self._folder = os.getcwd()
         self._files: dict[str, File] = {}
         self._inherited: dict[str, File] = {}
+        self._of_children: set[str] = set()
         self._added: set[Inputs] = set()
         self._written: set[str] = set()
         self.variables: dict[str, list[str]] = {}
@@ -67,7 +68,7 @@ class Inputs:
         if path.endswith(_CODE) or len(self._files) > MAX_FILES or not (stamp := stamp_of(path)):
             return
         whole = self._path_of(name := self._name_of(path))
-        if whole.startswith(_SYSTEM) or is_installed_path(whole) or "__pycache__" in name:
+        if whole.startswith(OS_FOLDERS) or is_installed_path(whole) or "__pycache__" in name:
             return
         if is_opened and self._began_ns <= stamp.changed_ns <= time.time_ns():
             self._written.add(name)  # by native code or by a program
@@ -100,6 +101,7 @@ class Inputs:
         if not self.is_closed:
             found = Record.decode(encoded)
             self._inherited |= found.files if len(self._inherited) <= MAX_FILES else {}
+            self._of_children.update(found.files)
             self._written.update(found.written)
             self.variables |= found.variables
 
@@ -206,6 +208,8 @@ class Inputs:
             loaded = file if file.is_opened or name in self._inherited else _last_opened.get(path)
             if loaded is not None and _differs(path, loaded):
                 self.is_doubtful |= has_keyed_files and loaded.is_opened
+                if name in self._of_children:  # the hit of that child has warned
+                    continue
                 names.here.warnings += (
                     f"{name} has changed since a runner of {function} found it, so the result may "
                     "be of the old file. Call restart_runners(), or load it in a function with "

@@ -12,6 +12,9 @@ from .reads import Reads, entries_in
 from .source import Source
 from .values import ABSENT, step_into
 
+lost_globals: set[str] = set()
+"""Those that no longer have what an initializer stored, so that no result may be cached."""
+
 
 def warn_of_erased_files(tree: ast.Module, file: str) -> None:
     """Warn if the import of a script has erased files."""
@@ -25,6 +28,7 @@ def warn_of_erased_files(tree: ast.Module, file: str) -> None:
 def warn_if_initialized(name: str, value: Any, versions: tuple[bytes, bytes]) -> None:
     """Warn before a global is replaced that has neither the script's last nor its new value."""
     if content_of(value).digest not in [version[:DIGEST_BYTES] for version in versions]:
+        lost_globals.add(name)
         here.warnings += (
             f"the script has changed the global {name!r}, so runners lose what their initializer "
             "stored in it. Keep that in a global of its own",
