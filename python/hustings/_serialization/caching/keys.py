@@ -179,12 +179,11 @@ class CallKeys:
                 # A task can tell one list in two places from two equal lists.
                 if isinstance(value, (list, dict, set)):
                     parts.append(b"%d" % places.setdefault(id(value), at))
-        released, stable = (
-            b"".join(x if isinstance(x, bytes) else x[at] for x in parts) for at in (0, 1)
-        )
-        return CallDigests(
-            short_hash(released), short_hash(stable), parts[:callable_parts], parts[callable_parts:]
-        )
+        joined = b"".join([x if isinstance(x, bytes) else x[0] for x in parts])
+        other = b"".join([x if isinstance(x, bytes) else x[1] for x in parts])
+        released = short_hash(joined)
+        stable = released if other == joined else short_hash(other)
+        return CallDigests(released, stable, parts[:callable_parts], parts[callable_parts:])
 
     def parts(self, digests: CallDigests, snapshot: FunctionSnapshot | None) -> Parts:
         """Name the parts of ``CallDigests.callable``."""
