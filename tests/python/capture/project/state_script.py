@@ -138,6 +138,13 @@ def check_right_state():
         assert executor.submit(lambda: settings.threshold).result(60) == 7
 
 
+def check_values_of_each_process():
+    with told("state_settings.PID differs in each process"):
+        assert run(lambda: settings.PID) != settings.PID
+    with told("state_settings.STARTED differs in each process"):
+        assert run(lambda: settings.STARTED) != settings.STARTED
+
+
 def check_environment():
     os.environ["STATE_OTHER"] = "1"
     for words in [(), ("STATE_LATE",)]:

@@ -60,7 +60,7 @@ def variable(name):
 def own_state(x):
     global calls, model
     with LOCK:
-        LOG.debug("%s %s %s", STARTED, PID, FOLDER)
+        LOG.debug("%s", FOLDER)
         calls += 1
         SEEN[x].append(x)
         model = model or os.getpid()
