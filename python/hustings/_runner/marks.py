@@ -43,8 +43,5 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
             "script too if tasks load it by its name",
             names,
         )
-    from .._serialization.state.main_module import lost_globals
-
-    has_other_state |= bool(lost_globals)
     has_other_state |= attempt.read is not None and attempt.read.is_doubtful
     return marks | (OTHER_CODE if names or has_other_state else 0)

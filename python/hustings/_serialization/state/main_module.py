@@ -11,9 +11,7 @@ from ..names import here
 from .reads import Reads, entries_in
 from .source import Source
 from .values import ABSENT, step_into
-
-lost_globals: set[str] = set()
-"""Those that no longer have what an initializer stored, so that no result may be cached."""
+from .verification import lost_globals
 
 
 def warn_of_erased_files(tree: ast.Module, file: str) -> None:

@@ -53,6 +53,8 @@ def variable_digest(name: str) -> int | None:
 _matched: set[tuple[str, Value]] = set()
 """Values that were right once. What tasks have done to them since is no fault of their script."""
 _cleared: dict[tuple[str, Path], int] = {}
+lost_globals: set[str] = set()
+"""Globals of the script that no longer have what an initializer stored in them."""
 
 
 class Verification:
@@ -117,6 +119,7 @@ class Verification:
         values = [x for x in self._values if x[0][0] in sys.modules and x[0] not in unused]
         self._values = [x for x in self._values if x not in values]
         self.differs = self.differs or bool(values or self._variables)
+        self.differs |= not lost_globals.isdisjoint(self._expected["initialized"])
         yield from (_describe_value(place) for place, _, _ in values)
         for value in [x for x in self._varying if x[0][0] in sys.modules]:
             self._varying.remove(value)
