@@ -33,7 +33,7 @@ class EarlierWork:
         self._slots = sum(x["slots"] for x in status["members"] if x["alive"])
         counts = client.hold_calls(TIMEOUT_S)
         self.held_before = sum(held for *_, held in counts)
-        """Those stay held, since they could overwrite the files of a corrected run."""
+        """Held calls stay held, since they could overwrite the files of a corrected run."""
         self._counts = Counter({function: calls - held for function, calls, held in counts})
         # A task may return from its node between two lists.
         states = ("pending", "assigned", "pending") if counts else ()

@@ -106,7 +106,7 @@ class _Made:
         return self.reads.is_current(fn)
 
     def note_use(self) -> None:
-        """What the function has read counts for the calling code too."""
+        """The inputs of the function count for the calling code too."""
         if self.inputs is not None and (user := recording.current()) is not None:
             user.add(self.inputs)
 

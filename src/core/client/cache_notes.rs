@@ -1,4 +1,4 @@
-//! What the program has yet to learn about its cached calls. A result need not be read for that, since it may only go
+//! Collects the misses and hits of cached calls for the program. Unread results count too, since a result may only go
 //! to another task.
 
 use super::{Effect, Future, Session};

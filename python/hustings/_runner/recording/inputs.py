@@ -37,7 +37,7 @@ _last_opened: dict[str, File] = {}
 
 
 class Inputs:
-    """What a task, a ``per_runner`` function or an initializer has read."""
+    """The files and variables of a task, a ``per_runner`` function or an initializer."""
 
     def __init__(self, first_environment: dict[str, str] | None) -> None:
         self._first, self._began_ns, self._folder = first_environment, time.time_ns(), os.sep

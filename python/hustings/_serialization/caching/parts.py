@@ -15,12 +15,12 @@ GLOBAL, VERSION = "the global ", "its cache="
 
 
 class Description(NamedTuple):
-    """What the ``digests`` of ``KeyParts`` say."""
+    """The content of ``KeyParts.digests``."""
 
     function: str
     parts: Parts
     files: Parts
-    """Those of ``depends_on``."""
+    """The files of ``depends_on``."""
     arguments: Parts
     """Only the first call of a run has them."""
     script: str

@@ -1,4 +1,4 @@
-"""What a cached result was computed from, besides its key. Runners write it for scripts."""
+"""The record of a cached result's inputs outside of its key, which runners write for scripts."""
 
 from __future__ import annotations
 

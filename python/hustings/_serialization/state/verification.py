@@ -54,7 +54,7 @@ _matched: set[tuple[str, Value]] = set()
 """Values that were right once. What tasks have done to them since is no fault of their script."""
 _cleared: dict[tuple[str, Path], int] = {}
 lost_globals: set[str] = set()
-"""Globals of the script that no longer have what an initializer stored in them."""
+"""Globals in which a value of the script has replaced that of an initializer."""
 
 
 class Verification:

@@ -25,7 +25,7 @@ pub struct CacheEntry {
     /// By the clock of the log.
     pub stored_ms: u64,
     pub used_ms: u64,
-    /// Those of the parts of its key.
+    /// The subjects of the key's parts.
     pub(super) subjects: Box<[u64]>,
 }
 
