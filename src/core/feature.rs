@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::HeldCalls.level();
+pub const LATEST_LEVEL: u32 = Feature::Successors.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -70,6 +70,8 @@ pub enum Feature {
     CacheRecords,
     /// Cached calls of an earlier run can be held.
     HeldCalls,
+    /// A task is assigned in the entry that ends the tasks which it waits for.
+    Successors,
 }
 
 impl Feature {
@@ -93,6 +95,7 @@ impl Feature {
             CallTimes | LoggedFailures => 15,
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
+            Successors => 18,
         }
     }
 

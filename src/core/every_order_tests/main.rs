@@ -30,6 +30,7 @@ struct Budget {
     elections: u8,
     /// Time passes in which running tasks should have ended.
     waits: u8,
+    requeues: u8,
 }
 
 /// The size of the cluster.
@@ -38,6 +39,15 @@ struct Size {
     nodes: u64,
     tasks: u128,
     budget: Budget,
+    order: Order,
+}
+
+/// Why each task must wait for the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    None,
+    Inputs,
+    Limit,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,18 +68,20 @@ enum Step {
     Wait,
     /// A new leader is elected. Uncommitted proposals and all sessions are lost.
     Elect,
+    /// The leader gives up an attempt whose result is on its way.
+    Requeue(TaskId, FencingToken),
 }
 
 impl Step {
     /// True for events that must happen sooner or later.
     fn is_progress(self) -> bool {
-        !matches!(self, Step::Ask(_) | Step::Die(_) | Step::Break(_) | Step::Elect | Step::Wait)
+        matches!(self, Step::Deliver(_) | Step::Commit | Step::CommitAll | Step::Finish(..))
     }
 }
 
 fn check(nodes: u64, tasks: u128, (asks, deaths, breaks, elections): (u8, u8, u8, u8)) -> Found {
-    let budget = Budget { asks, deaths, breaks, elections, waits: 0 };
-    let found = Search::run(Size { nodes, tasks, budget });
+    let budget = Budget { asks, deaths, breaks, elections, waits: 0, requeues: 0 };
+    let found = Search::run(Size { nodes, tasks, budget, order: Order::None });
     eprintln!("{nodes} nodes, {tasks} tasks, {budget:?}: {found:?}");
     assert_eq!(found.twice, 0);
     assert!(found.stolen > 0 && found.ends > 0, "nobody stole: it proves nothing");
@@ -78,10 +90,33 @@ fn check(nodes: u64, tasks: u128, (asks, deaths, breaks, elections): (u8, u8, u8
 }
 
 fn check_copies(nodes: u64, tasks: u128, (asks, deaths, breaks, elections): (u8, u8, u8, u8)) {
-    let budget = Budget { asks, deaths, breaks, elections, waits: 1 };
-    let found = Search::run(Size { nodes, tasks, budget });
+    let budget = Budget { asks, deaths, breaks, elections, waits: 1, requeues: 0 };
+    let found = Search::run(Size { nodes, tasks, budget, order: Order::None });
     eprintln!("{nodes} nodes, {tasks} tasks, {budget:?}: {found:?}");
     assert!(found.copied > 0 && found.twice > 0, "nothing was copied: it proves nothing");
+}
+
+fn check_successors(
+    nodes: u64,
+    tasks: u128,
+    (deaths, breaks, elections, requeues): (u8, u8, u8, u8),
+) {
+    let budget = Budget { asks: 0, deaths, breaks, elections, waits: 0, requeues };
+    for order in [Order::Inputs, Order::Limit] {
+        let found = Search::run(Size { nodes, tasks, budget, order });
+        eprintln!("{order:?}, {nodes} nodes, {tasks} tasks, {budget:?}: {found:?}");
+        assert!(found.early > 0 && found.ends > 0, "no entry had both: it proves nothing");
+        assert!(requeues == 0 || found.void > 0, "the log refused no successor");
+    }
+}
+
+#[test]
+fn in_every_order_a_successor_starts_only_after_its_predecessor() {
+    check_successors(2, 3, (0, 0, 0, 0));
+    check_successors(2, 2, (1, 0, 0, 0));
+    check_successors(1, 3, (0, 1, 0, 0));
+    check_successors(1, 3, (0, 0, 1, 0));
+    check_successors(1, 3, (0, 0, 0, 1));
 }
 
 #[test]

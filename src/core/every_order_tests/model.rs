@@ -1,16 +1,19 @@
 //! The model of the cluster: its first state, the possible steps, and the effect of each step.
 
-use super::{Budget, Size, Step};
+use super::{Budget, Order, Size, Step};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::config::{Config, Placement};
 use hustings_core::engine::{EngineOptions, Intervals};
+use hustings_core::feature::LATEST_LEVEL;
 use hustings_core::ids::{FencingToken, NodeId, SessionId, TaskId};
 use hustings_core::load::Load;
 use hustings_core::messages::{Change, Event, Finished, FromClient, ToClient};
 use hustings_core::state::command::{
-    AssignCause, Codec, Function, FunctionSource, Member, Payload, Report, TaskSpec,
+    AssignCause, Codec, Command, Function, FunctionSource, Member, Payload, ReleaseCause, Report,
+    TaskSpec,
 };
+use hustings_core::task::{Input, Limit};
 use hustings_core::testing::{Delivery, Entry, Notice, TestCluster, TestNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,6 +42,8 @@ pub(super) struct Model {
     pub(super) seen: Seen,
     pub(super) steals: usize,
     pub(super) copies: usize,
+    pub(super) early: usize,
+    pub(super) void: usize,
     /// Number of faults (dead nodes, broken sessions, new leaders) that hit a steal in progress.
     pub(super) disturbed: usize,
 }
@@ -62,6 +67,8 @@ impl Model {
             seen: Seen::default(),
             steals: 0,
             copies: 0,
+            early: 0,
+            void: 0,
             disturbed: 0,
         };
         model.cluster.start(Member { id: LEADER, ..Member::default() }, 1);
@@ -102,7 +109,8 @@ impl Model {
     }
 
     fn join(&mut self, id: NodeId) {
-        let member = Member { id, slots: 1, address: id.to_string(), ..Member::default() };
+        let level = if self.size.order == Order::None { 0 } else { LATEST_LEVEL };
+        let member = Member { id, slots: 1, level, address: id.to_string(), ..Member::default() };
         self.cluster.start(member.clone(), 0);
         let load = Load { cpu_available: 1.0, ..Load::default() };
         self.cluster.step(id, Event::Measured { load, score: 1.0 });
@@ -111,7 +119,13 @@ impl Model {
 
     fn submit(&mut self, id: u128) {
         let function = Function::new("f".into(), FunctionSource::Reference("m:f".into()));
+        let (order, limit) =
+            (self.size.order, Limit { key: "k".into(), concurrent: 1, per_second: 0 });
         let spec = TaskSpec {
+            inputs: Vec::from_iter(
+                (order == Order::Inputs && id > 1).then(|| Input::of(TaskId(id - 1))),
+            ),
+            limit: (order == Order::Limit).then(|| limit.into()),
             idempotent: self.size.budget.waits > 0,
             ..TaskSpec::new(TaskId(id), SESSION, function.to_ref())
         };
@@ -139,6 +153,11 @@ impl Model {
             if self.left.breaks > 0 && self.cluster.stream(LEADER, node).is_some() {
                 steps.push(Step::Break(node));
             }
+        }
+        if self.left.requeues > 0 && self.living_workers().all(|it| it.attempts().len() == 0) {
+            let assigned = self.cluster.state().assigned().map(|live| (live.spec.id, live.token()));
+            let ended = assigned.filter(|attempt| self.seen.begun.contains(attempt));
+            steps.extend(ended.map(|(task, token)| Step::Requeue(task, token)));
         }
         let possible = [
             (self.cluster.uncommitted() > 0, Step::Commit),
@@ -171,6 +190,16 @@ impl Model {
                 let stream = self.cluster.stream(LEADER, node).expect("the step was possible");
                 self.cluster.cut(stream);
                 self.cluster.deliver(Delivery::EndToLeader(stream), 1);
+            }
+            Step::Requeue(task, replaces) => {
+                self.left.requeues -= 1;
+                let cause = ReleaseCause::NodeLost { started: true };
+                self.cluster.node_mut(LEADER).engine.propose(Command::Release {
+                    task,
+                    replaces,
+                    cause,
+                });
+                self.cluster.step(LEADER, Event::TimerFired);
             }
             Step::Wait => {
                 self.left.waits -= 1;
@@ -226,6 +255,11 @@ impl Model {
     fn commit(&mut self, count: usize) {
         let entries: Vec<Entry> =
             std::iter::from_fn(|| self.cluster.apply_next()).take(count).collect();
+        for Entry { changes, .. } in &entries {
+            let ends = changes.iter().any(|it| matches!(it, Change::Finished { .. }));
+            self.early +=
+                usize::from(ends && changes.iter().any(|it| matches!(it, Change::Assigned { .. })));
+        }
         for change in entries.iter().flat_map(|entry| &entry.changes) {
             match change {
                 Change::Finished { finished, .. } => {
@@ -233,6 +267,10 @@ impl Model {
                 }
                 Change::Assigned { cause: AssignCause::Stolen, .. } => self.steals += 1,
                 Change::Assigned { cause: AssignCause::Copied, .. } => self.copies += 1,
+                Change::Assigned { spec, .. } if self.size.order != Order::None => {
+                    assert_eq!(spec.id.0, self.seen.finished.len() as u128 + 1, "out of order");
+                }
+                Change::AssignmentVoid { .. } => self.void += 1,
                 Change::LateCompletion { .. } => self.seen.late += 1,
                 _ => {}
             }

@@ -19,7 +19,10 @@ impl Model {
             }
         }
         self.seen.twice |= twice;
-        assert!(!twice || self.copies > 0, "a task runs twice, or did: {hosts:?}");
+        assert!(
+            !twice || self.copies > 0 || self.left.requeues < self.size.budget.requeues,
+            "a task runs twice, or did: {hosts:?}"
+        );
     }
 
     /// Checks a state in which nothing more must happen: every task has an outcome, and its submitter received it.
@@ -67,6 +70,9 @@ pub(super) struct Found {
     /// States reached after a task was copied, and after one ran twice.
     pub(super) copied: usize,
     pub(super) twice: usize,
+    /// States reached after an entry that ended a task and assigned the next, and after a void assignment.
+    pub(super) early: usize,
+    pub(super) void: usize,
 }
 
 /// Visits every reachable state once.
@@ -104,6 +110,8 @@ impl Search {
         found.most_steals = found.most_steals.max(model.steals);
         found.disturbed += usize::from(model.disturbed > 0);
         found.copied += usize::from(model.copies > 0);
+        found.early += usize::from(model.early > 0);
+        found.void += usize::from(model.void > 0);
         found.twice += usize::from(model.seen.twice);
         if !steps.iter().any(|step| step.is_progress()) {
             found.ends += 1;

@@ -59,8 +59,12 @@ impl Scheduler {
                 out.effects
                     .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
-            // The state may have been ahead of the changes, so that the task is on its way to a node already.
-            Change::Unblocked { task } if self.pending.proposed_to(task).is_some() => {}
+            // The task is on its way to a node already.
+            Change::Unblocked { task } if self.pending.proposed_to(task).is_some() => {
+                if let Some(live) = state.live().get(&task) {
+                    self.deadlines.track(now, &self.log_clock, live);
+                }
+            }
             // It is queued when its last attempt has ended.
             Change::Unblocked { task }
                 if matches!(self.pending.place(task), Some(Place::Replacing(_))) => {}

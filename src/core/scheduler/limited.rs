@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// Groups of a key that can be passed.
 const GROUPS: usize = 64;
+/// Places of a key that count as free before the log says so. Each assignment lists their tasks.
+const MAX_ENDING: usize = 16;
 
 /// Position of a task: its group, and its key there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub struct Limited {
     /// not queued yet whose place it shows as free.
     started: BTreeMap<TaskId, Arc<str>>,
     started_by_key: BTreeMap<Arc<str>, u32>,
+    /// The started tasks whose results are on their way into the log.
+    ending: BTreeMap<Arc<str>, Vec<TaskId>>,
     pub(super) starts: Starts,
     depths: [usize; PRIORITIES],
     arrivals: u64,
@@ -221,7 +225,24 @@ impl Limited {
         }
     }
 
+    /// While its end is expected, the place of a task counts as free.
+    pub(super) fn expect_end(&mut self, task: TaskId, is_expected: bool) {
+        let Some(key) = self.started.get(&task).cloned() else { return };
+        let mut ending = self.ending.remove(&key).unwrap_or_default();
+        ending.retain(|other| *other != task);
+        ending.extend((is_expected && ending.len() < MAX_ENDING).then_some(task));
+        self.touch(&key);
+        self.ending.extend((!ending.is_empty()).then_some((key, ending)));
+    }
+
+    pub(super) fn ending(&self, key: &str) -> &[TaskId] {
+        self.ending.get(key).map_or(&[], Vec::as_slice)
+    }
+
     pub(super) fn note_ended(&mut self, task: TaskId) {
+        if !self.ending.is_empty() {
+            self.expect_end(task, false);
+        }
         let Some(key) = self.started.remove(&task) else { return };
         match self.started_by_key.get_mut(&key) {
             Some(count) if *count > 1 => *count -= 1,
@@ -258,9 +279,12 @@ impl Limited {
 
     fn settle(&mut self, id: u32, now: MonotonicTime, clock: &LogClock, state: &ClusterState) {
         let Some(lane) = self.lanes.get(&id) else { return };
-        let known = state.limited_keys().get(&lane.key);
-        let taken = lane.coming + self.started_by_key.get(&lane.key).copied().unwrap_or(0);
-        let gate = match known {
+        let ending = self.ending(&lane.key);
+        let unlogged = ending.iter().filter(|task| state.assigned_ids().contains_key(task)).count();
+        let known = state.limited_keys().get(&lane.key).map(|known| known.without(unlogged as u32));
+        let started = self.started_by_key.get(&lane.key).copied().unwrap_or(0);
+        let taken = lane.coming + started - ending.len() as u32;
+        let gate = match &known {
             Some(known) if (1..=taken).contains(&known.limit.concurrent) => Gate::Full,
             Some(known) => self.gate(known, (now, clock), lane.coming),
             None => Gate::Open,

@@ -44,6 +44,7 @@ mod speculation;
 mod stalls;
 mod starts;
 pub(crate) mod stealing;
+mod successors;
 mod survey;
 pub mod suspension;
 mod time_left;
@@ -133,6 +134,8 @@ pub struct Scheduler {
     // The tasks.
     pending: PendingTasks,
     scan: Scan,
+    /// Tasks whose results are on their way into the log; see [`successors`].
+    succeeding: BTreeSet<TaskId>,
     /// The last step has placed a whole slice.
     has_more_to_place: bool,
     durations: Durations,
@@ -502,6 +505,7 @@ impl Scheduler {
 
     pub(crate) fn on_committed(&mut self, commands: &[Command]) {
         self.deadlines.on_committed(commands);
+        self.end_expectations(commands);
     }
 
     pub(crate) fn on_proposal_failed(
@@ -511,6 +515,7 @@ impl Scheduler {
         commands: Vec<Command>,
         out: &mut Outbox,
     ) {
+        self.end_expectations(&commands);
         for command in commands {
             match command {
                 Command::Submit { spec, to } => {
@@ -524,7 +529,8 @@ impl Scheduler {
                         ToClient::Rejected { task, refusal: Refusal::Unknown },
                     );
                 }
-                Command::Assign { task, to, cause: AssignCause::Placed, .. } => {
+                Command::Assign { task, to, cause: AssignCause::Placed, .. }
+                | Command::AssignAfter { task, to, .. } => {
                     self.unburden(to, task);
                     self.requeue_proposed(state, task, to);
                     self.proposals.on_assignment_failed(now);

@@ -187,6 +187,10 @@ impl PendingTasks {
         }
     }
 
+    pub(super) fn expect_end(&mut self, task: TaskId, is_expected: bool) {
+        self.limited.expect_end(task, is_expected);
+    }
+
     /// The task has no node any more.
     pub(super) fn note_ended(&mut self, task: TaskId) {
         self.limited.note_ended(task);

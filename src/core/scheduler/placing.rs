@@ -9,12 +9,12 @@ use super::queue::{Parked, Turn};
 use super::values::local_bytes;
 use crate::MonotonicTime;
 use crate::config::Placement;
-use crate::ids::{FencingToken, NodeId, TaskId};
+use crate::ids::{NodeId, TaskId};
 use crate::outbox::Outbox;
 use crate::registry::Code;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
-use crate::state::command::{AssignCause, Command, Member, OnDuplicate, TaskSpec};
+use crate::state::command::{Member, OnDuplicate, TaskSpec};
 use crate::state::journal::entry::NEVER_MS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -161,7 +161,7 @@ impl Scheduler {
         if self.pending.proposed_to(task) == Some(node) {
             self.pending.remove(task);
             let waits = state.live().get(&task).filter(|live| live.holder.is_none());
-            if let Some(live) = waits {
+            if let Some(live) = waits.filter(|live| !live.is_blocked()) {
                 self.enqueue(live, Turn::Last);
             }
         }
@@ -251,8 +251,7 @@ impl Scheduler {
                     if is_limited {
                         self.pending.follow_limits(now, &self.log_clock, state);
                     }
-                    let cause = AssignCause::Placed;
-                    commands.push(Command::Assign { task, to, cause, replaces: FencingToken(0) });
+                    commands.push(self.assignment(live, to));
                 }
                 // Later tasks of its limit pass it only if no member could run it, even one that is away for a moment.
                 Err(_)

@@ -251,6 +251,7 @@ impl Scheduler {
             worker.heard = now;
         }
         let mut commands = Vec::with_capacity(reports.len());
+        let has_successors = state.blocked() > 0 || !state.limited_keys().is_empty();
         for ended in reports {
             let (task, token) = (ended.task, ended.token);
             let repeated = state.retention().get(task).is_some_and(|done| done.reported == token);
@@ -264,6 +265,9 @@ impl Scheduler {
                 self.pending.note_begun(now, task, node);
                 self.note_end(now, state, node, (task, token));
                 let Ended { mut report, output, .. } = ended;
+                if has_successors && let Report::Value(result) = &report {
+                    self.expect_success(now, state, (task, token), result);
+                }
                 if let Report::Failure(failure) = &mut report
                     && !state.supports(Feature::RetryReports)
                 {

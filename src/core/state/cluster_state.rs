@@ -311,7 +311,10 @@ impl ClusterState {
 
     /// The token of the attempt that `command` may start; at least `least`.
     fn token_for(&mut self, least: FencingToken, command: &Command) -> FencingToken {
-        let assigns = matches!(command, Command::Submit { .. } | Command::Assign { .. });
+        let assigns = matches!(
+            command,
+            Command::Submit { .. } | Command::Assign { .. } | Command::AssignAfter { .. }
+        );
         if !assigns || !self.supports(Feature::ClockTokens) {
             return least;
         }
@@ -333,6 +336,16 @@ impl ClusterState {
             Command::Submit { spec, to } => self.submit(token, spec, *to, out),
             Command::Assign { task, to, cause, replaces } => {
                 self.assign(token, *task, *to, *cause, *replaces, out);
+            }
+            &Command::AssignAfter { task, to, ref after } => {
+                let must_wait = after.iter().any(|earlier| self.live.contains_key(earlier))
+                    || self.live.get(&task).is_some_and(|live| live.is_blocked());
+                match must_wait {
+                    true => out.push(Change::AssignmentVoid { task, to }),
+                    false => {
+                        self.assign(token, task, to, AssignCause::Placed, FencingToken(0), out)
+                    }
+                }
             }
             Command::Release { task, replaces, cause } => {
                 self.release(*task, *replaces, *cause, out);

@@ -57,6 +57,13 @@ pub enum Command {
         /// attempt is live, the command is ignored.
         replaces: FencingToken,
     },
+    /// Assigns a task that earlier commands are expected to free. Ignored if an input is missing.
+    AssignAfter {
+        task: TaskId,
+        to: NodeId,
+        /// Tasks of its limit that must have finished. A retry of one would lose its place otherwise.
+        after: Vec<TaskId>,
+    },
     /// Takes an attempt from its node and queues the task again.
     Release {
         task: TaskId,
@@ -183,6 +190,7 @@ impl Command {
             Command::ReleaseOutcomes { released, .. } => {
                 (released.received.len() + released.dropped.len()) * 16 + 32
             }
+            Command::AssignAfter { after, .. } => after.len() * 16 + 48,
             Command::EvictCached(keys) => keys.len() * 16 + 8,
             Command::Forget(functions) => functions.len() * 16 + 8,
             Command::Offer(names) | Command::RequestNodes(NodeRequests { names, .. }) => {

@@ -80,6 +80,11 @@ impl LimitedKey {
         if next_us <= now_us { Gate::Open } else { Gate::Until(next_us.div_ceil(1_000)) }
     }
 
+    /// The key as it will be after so many of its attempts have ended.
+    pub(crate) fn without(&self, attempts: u32) -> Self {
+        LimitedKey { live: self.live.saturating_sub(attempts), ..self.clone() }
+    }
+
     fn count_task(&mut self, change: i64, busy: &mut SharedMap<(Reverse<u64>, Arc<str>), ()>) {
         busy.remove(&(Reverse(self.tasks), self.limit.key.clone()));
         self.tasks = self.tasks.saturating_add_signed(change);

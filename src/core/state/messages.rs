@@ -51,6 +51,7 @@ impl Batch {
             Command::EvictCached(_) => Feature::CacheSlices.level(),
             Command::Release { cause: ReleaseCause::Requeued, .. } => Feature::Requeueing.level(),
             Command::Hold { .. } | Command::EndHold { .. } => Feature::HeldCalls.level(),
+            Command::AssignAfter { .. } => Feature::Successors.level(),
             Command::Raise { level } => *level,
             Command::Adopt(rules) if rules.cache_bytes > 0 => Feature::Cache.level(),
             Command::Adopt(rules) if rules.journal_bytes > 0 => Feature::Journal.level(),
@@ -118,6 +119,7 @@ oneof! {
     }
     records {
         Assign { task_id as task, to_node as to, cause, replaces },
+        AssignAfter { task_id as task, to_node as to, after },
         Release { task_id as task, replaces, cause },
         Cancel { task_id as task },
         Expire { task_id as task, cause },

@@ -20,6 +20,7 @@ mod stalls;
 mod starts;
 mod steals;
 mod stories;
+mod successors;
 mod time_left;
 mod times;
 
