@@ -3,6 +3,7 @@
 
 use super::Values;
 use super::bodies::Bodies;
+use super::cache::InUse;
 use crate::content::naming::name_in_steps;
 use crate::net::value_transport::{Put, TransferError};
 use crate::platform::{lock, spawn};
@@ -35,6 +36,7 @@ pub struct BlobExecutor {
     runners: Arc<dyn TaskExecutor>,
     transfers: Arc<Mutex<BTreeMap<FencingToken, Transfer>>>,
     bodies: Arc<Bodies>,
+    in_use: Arc<Mutex<BTreeMap<FencingToken, InUse>>>,
 }
 
 struct Transfer {
@@ -58,8 +60,8 @@ impl BlobExecutor {
         runners: Arc<dyn TaskExecutor>,
         mut ends: UnboundedReceiver<Ended>,
     ) -> Arc<Self> {
-        let (transfers, bodies) = Default::default();
-        let executor = BlobExecutor { values, runners, transfers, bodies };
+        let (transfers, bodies, in_use) = Default::default();
+        let executor = BlobExecutor { values, runners, transfers, bodies, in_use };
         let reporter = executor.clone();
         spawn(async move {
             loop {
@@ -98,6 +100,9 @@ impl BlobExecutor {
 
     fn fetch_and_run(&self, assignment: Assignment, function: Arc<Function>) {
         let (this, (task, token)) = (self.clone(), (assignment.spec.id, assignment.token));
+        let cached = assignment.spec.blobs().filter(|blob| self.values.local.peek(*blob).is_none());
+        let in_use = self.values.cache.reserve(Vec::from_iter(cached));
+        lock(&self.in_use).insert(token, in_use);
         let fetch = async move {
             let (this, bundle) = (&this, assignment.spec.bundle_blob());
             let fetch = |blob| async move {
@@ -183,7 +188,7 @@ impl BlobExecutor {
                 Ok(_) => {
                     if values.peek(blob).is_none() {
                         // The task that waits for this result prefers this machine.
-                        values.cache.insert(values.clock.now(), blob, body);
+                        values.cache.insert(blob, body);
                     }
                     let (body, blob) = (Bytes::new(), Some(blob));
                     return Report::Value(Payload { codec, body, blob, marks, reads });
@@ -216,6 +221,7 @@ impl BlobExecutor {
     }
 
     fn tell(&self, end: Ended) {
+        lock(&self.in_use).remove(&end.token);
         self.values.driver.report(Event::AttemptEnded(end));
     }
 }
@@ -246,12 +252,16 @@ impl TaskExecutor for BlobExecutor {
 
     fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
         let mut transfers = lock(&self.transfers);
-        if transfers.get(&token).is_some_and(|transfer| transfer.stage == Stage::Fetching) {
+        let is_fetching = transfers.get(&token).is_some_and(|it| it.stage == Stage::Fetching);
+        if is_fetching {
             transfers.remove(&token).inspect(|transfer| transfer.abort.abort());
-            return true;
         }
         drop(transfers);
-        self.runners.take_back(task, token)
+        let is_taken = is_fetching || self.runners.take_back(task, token);
+        if is_taken {
+            lock(&self.in_use).remove(&token);
+        }
+        is_taken
     }
 
     fn begun(&self) -> Vec<(TaskId, FencingToken)> {

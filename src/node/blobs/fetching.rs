@@ -5,6 +5,12 @@ use crate::content::region::Region;
 use crate::net::value_transport::{Transfer, TransferError};
 use bytes::Bytes;
 use hustings_core::ids::BlobRef;
+use std::time::Duration;
+
+/// How long a reader waits for a copy that this voter is receiving, and the time between checks. All readers of a new
+/// value would turn to the same other voter otherwise.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(2);
+const ARRIVAL_CHECK: Duration = Duration::from_millis(5);
 
 impl Values {
     /// The content, if this node has it in memory.
@@ -24,6 +30,11 @@ impl Values {
 
     /// Serves another node, which asks the other voters itself.
     pub async fn get(&self, blob: BlobRef) -> Transfer<Bytes> {
+        let end = self.clock.now().after(ARRIVAL_WAIT);
+        while self.local.is_incoming(blob.id) && self.peek(blob).is_none() && self.clock.now() < end
+        {
+            self.clock.sleep(ARRIVAL_CHECK).await;
+        }
         match self.read(blob).await {
             Err(TransferError::NotHere) => Err(self.explain_absence(blob).await),
             read => read,
@@ -42,7 +53,7 @@ impl Values {
             }
             self.fetch_uncached(blob).await
         };
-        self.cache.cell(self.clock.now(), blob).get_or_try_init(|| fetch).await.cloned()
+        self.cache.cell(blob).get_or_try_init(|| fetch).await.cloned()
     }
 
     /// Like [`Values::fetch`], for content that is read only once.
@@ -54,7 +65,7 @@ impl Values {
     }
 
     pub(super) async fn fetch_from_others(&self, blob: BlobRef) -> Transfer<Bytes> {
-        let voters = self.other_voters();
+        let voters = self.voters.for_reading(self.other_voters(), blob.id);
         let mut errors = Vec::new();
         for voter in &voters {
             let answer = self.transport.get(&voter.peer, blob).await;

@@ -65,7 +65,7 @@ pub struct ValuesOptions {
     pub driver: Arc<dyn DriverPort>,
     pub transport: Arc<dyn ValueTransport>,
     pub local: LocalCopies,
-    /// Bytes of recently used values that stay in memory.
+    /// Bytes of recently used values that the nodes of this machine keep in memory.
     pub cache_bytes: u64,
 }
 
@@ -86,7 +86,12 @@ impl Values {
     /// Notes the members that the leader sent. A node without the log knows the voters only from them.
     pub(crate) fn see_members(&self, members: &[Member]) {
         let voters = members.iter().filter(|member| member.voter);
-        self.voters.set_told(voters.map(|member| (member.id, member.address.clone())).collect());
+        let voters = voters.map(|member| (member.id, member.address.clone())).collect();
+        // In a large cluster this node may not be among those that are told.
+        let rank = members.iter().filter(|member| !member.voter).position(|it| it.id == self.me);
+        self.voters.set_told(voters, rank.unwrap_or(usize::from(self.me.0 as u16)));
+        let host = members.iter().find(|member| member.id == self.me).map(Member::host);
+        self.cache.share_machine(members.iter().filter(|it| Some(it.host()) == host).count());
     }
 
     /// Notes the leader that has connected to this node.

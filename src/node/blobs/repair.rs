@@ -9,7 +9,7 @@ use hustings_core::values::ValueCommand;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest time between two rounds. A higher floor and the age of cached values cause no notification.
+/// Longest time between two rounds. A higher floor causes no notification.
 const IDLE_ROUND: Duration = Duration::from_secs(1);
 /// Time between questions to voters whose copies are awaited.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
@@ -22,7 +22,6 @@ impl Values {
                 self.cache.remove(id);
             }
             let now = self.clock.now();
-            self.cache.expire(now);
             while let Some(blob) = self.local.with(|copies, _| copies.next_repair(now)) {
                 spawn(self.clone().repair(blob));
             }

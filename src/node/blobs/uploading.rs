@@ -120,7 +120,7 @@ impl Values {
     ) -> Transfer<()> {
         if stamp.is_some() && !self.local.is_in_memory() {
             // A new value is about to be used.
-            self.cache.insert(self.clock.now(), blob, content.clone());
+            self.cache.insert(blob, content.clone());
         }
         self.local.write(blob, content, stamp).await.map_err(|error| match error {
             // With other voters, a leader whose disk is full hands over.

@@ -4,7 +4,7 @@ use crate::net::value_transport::{Peer, Transfer, TransferError};
 use crate::platform::{lock, spawn};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use hustings_core::ids::NodeId;
+use hustings_core::ids::{BlobId, NodeId};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -38,11 +38,28 @@ struct Known {
     others: Vec<Arc<Voter>>,
     told: Vec<(NodeId, String)>,
     leader: Option<Peer>,
+    /// The position of this node among the workers.
+    rank: usize,
 }
 
 impl Voters {
-    pub(crate) fn set_told(&self, voters: Vec<(NodeId, String)>) {
-        lock(&self.0).told = voters;
+    pub(crate) fn set_told(&self, voters: Vec<(NodeId, String)>, rank: usize) {
+        let mut known = lock(&self.0);
+        (known.told, known.rank) = (voters, rank);
+    }
+
+    /// The order in which to ask for a value. Workers take the followers in turn, so that each sends an equal share.
+    /// The leader comes after them, since all uploads use its link.
+    pub(crate) fn for_reading(&self, mut voters: Vec<Arc<Voter>>, id: BlobId) -> Vec<Arc<Voter>> {
+        let known = lock(&self.0);
+        let cost = |voter: &Arc<Voter>| {
+            let leads = known.leader.as_ref().is_some_and(|leader| leader.id == voter.peer.id);
+            (voter.is_silent.load(Ordering::Relaxed), leads)
+        };
+        voters.sort_by_cached_key(cost);
+        let followers = voters.iter().take_while(|voter| cost(voter) == (false, false)).count();
+        voters[..followers].rotate_left((known.rank + usize::from(id.0[31])) % followers.max(1));
+        voters
     }
 
     pub(crate) fn set_leader(&self, id: NodeId, address: &str) {
@@ -134,6 +151,19 @@ mod tests {
         assert_eq!(two(&voters)[0].peer.id, NodeId(2));
         first.note(&Ok(()));
         assert_eq!(two(&voters)[0].peer.id, NodeId(1));
+    }
+
+    #[test]
+    fn workers_read_a_value_from_the_followers_in_turn() {
+        let order = |rank, value| {
+            let voters = Voters::default();
+            voters.set_told((1..=3).map(|id| (NodeId(id), String::new())).collect(), rank);
+            voters.set_leader(NodeId(1), "");
+            let all = voters.for_reading(voters.others(NodeId(9), None), BlobId([value; 32]));
+            Vec::from_iter(all.iter().map(|voter| voter.peer.id.0))
+        };
+        assert_eq!([order(0, 0), order(1, 0), order(2, 0)], [[2, 3, 1], [3, 2, 1], [2, 3, 1]]);
+        assert_eq!(order(0, 1), [3, 2, 1]);
     }
 
     #[tokio::test]
