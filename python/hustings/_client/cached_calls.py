@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable
+from operator import is_
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
@@ -33,8 +34,8 @@ if TYPE_CHECKING:
 
 _HOW_IT_RUNS = ("timeout", "limit", "resources", "labels", "memory")
 """Options that a user corrects after an interrupt. Unfinished calls would keep the old ones."""
-MAX_ALWAYS_SENT, SENT_EVERY = 512, 64
-"""Parts of more bytes go only with the first so many calls, and then with one in so many."""
+SENT_EVERY = 64
+"""The parts of a function go with its first so many calls, and then with one in so many."""
 _REPORT_EVERY = 1024
 """Calls after which a script that reads no results hears of stale hits."""
 _NO_FILES = Files(b"", {}, [])
@@ -67,6 +68,8 @@ class CachedCalls:
         """A hash of the code and the options of the first call."""
         self._described: tuple[object, Description, KeyParts] | None = None
         self._count = 0
+        self._of_series: tuple[tuple[object, ...], bytes, bytes, str] = (), b"", b"", ""
+        """The series, snapshot and state of the last call, and all that further ones share."""
         self._of_state: tuple[object, object, tuple[bytes, Parts]] = self, self, (b"", {})
         """The state that the last call expected, the places that it writes, and their digest."""
         if version is None:
@@ -82,6 +85,13 @@ class CachedCalls:
         has_inputs: bool,
     ) -> tuple[tuple[bytes, bytes, bytes], int, list[KeyParts], str]:
         """Return the fields of ``CachedCall``. The cluster adds the values of futures."""
+        shared = series and series.identity, snapshot and snapshot.identity, expected
+        last, around, listed, named_files = self._of_series
+        is_due = self._count < SENT_EVERY or not (self._count + 1) % SENT_EVERY
+        if series and last and not (is_due or has_inputs) and all(map(is_, shared, last)):
+            self._count += 1
+            digests = self._calls.of(*call, snapshot, series.digests)
+            return _key(b"", digests, around, listed), self._code or 0, [], named_files
         key, listed, files = b"", b"", self._files_of(call, series)
         is_per_call = callable(self._options.depends_on)
         common, own = (_NO_FILES, files) if is_per_call else (files, _NO_FILES)
@@ -115,15 +125,10 @@ class CachedCalls:
             described = self._describe((digests.callable, around, common.digest), named, common)
         parts = self._parts_of(described[1:], call, digests, own)
         around += files.digest
-        released = short_hash(key + digests.released + around)
-        is_same = digests.stable == digests.released
-        stable = b"" if is_same else short_hash(key + digests.stable + around)
-        return (
-            (released, stable, listed),
-            self._code,
-            parts,
-            json.dumps(files.parts) if files.parts else "",
-        )
+        named_files = json.dumps(files.parts) if files.parts else ""
+        if series and series.identity and not is_per_call:
+            self._of_series = shared, around, listed, named_files
+        return _key(key, digests, around, listed), self._code, parts, named_files
 
     def _files_of(self, call: future_arguments.Call, series: Series | None) -> Files:
         if (given := self._options.depends_on) is None:
@@ -156,7 +161,7 @@ class CachedCalls:
         the arguments of a run's first call, which show a value that differs in each process."""
         (described, encoded), project = of_function, self._project
         self._count = count = self._count + 1
-        is_due = len(encoded[1]) <= MAX_ALWAYS_SENT or count < SENT_EVERY or not count % SENT_EVERY
+        is_due = count < SENT_EVERY or not count % SENT_EVERY
         parts = [encoded] if is_due and _modules_of_parent() is None else []
         if files is not _NO_FILES:
             own = Description(self._name, {}, files.parts, {}, "", "")
@@ -185,6 +190,11 @@ class CachedCalls:
             defaults = [] if self._state is None else self._state.defaults()
             state = self._of_state = expected, written, of_module_state(changed, written, defaults)
         return state[2]
+
+
+def _key(inputs: bytes, call: CallDigests, around: bytes, listed: bytes) -> tuple[bytes, bytes, bytes]:
+    stable = b"" if call.stable == call.released else short_hash(inputs + call.stable + around)
+    return short_hash(inputs + call.released + around), stable, listed
 
 
 def _modules_of_parent() -> Modules | None:
