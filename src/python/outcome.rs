@@ -65,8 +65,9 @@ pub(super) fn decode(
                 warn_of(py, task, value.marks)?;
             }
             if let Some(reads) = &value.reads {
-                let parent = py.import(intern!(py, "hustings._client.parent"))?;
-                parent.call_method1(intern!(py, "note_reads"), (&reads.encoded[..],))?;
+                static NOTE: pyo3::sync::PyOnceLock<Py<PyAny>> = pyo3::sync::PyOnceLock::new();
+                NOTE.import(py, "hustings._client.parent", "note_reads")?
+                    .call1((&reads.encoded[..],))?;
             }
             return decode_value(py, value, allow_pickle).map(Decoded::Value);
         }
