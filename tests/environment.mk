@@ -41,7 +41,7 @@ conda_forge = command -v micromamba >/dev/null || { echo "micromamba is missing;
 	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(1) $(2)
 
 $(TOOLS)/.installed: tests/environment.mk
-	$(call conda_forge,$(TOOLS),kubernetes-helm cargo-deny actionlint shellcheck biome)
+	$(call conda_forge,$(TOOLS),kubernetes-helm cargo-deny actionlint shellcheck biome seaweedfs)
 	touch $@
 
 $(BIN)/python:

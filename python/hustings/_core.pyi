@@ -146,6 +146,9 @@ def force_new_cluster(
         ConfigError: ``cluster`` is another one.
     """
 
+def erase_values(url: str, cluster: int) -> None:
+    """Delete the objects of a cluster in an external store. Raises ``ConfigError``."""
+
 def knobs() -> list[dict[str, Any]]:
     """Every numeric knob: ``name``, ``doc``, ``min``, ``max``, ``default``. Does not block."""
 

@@ -25,6 +25,7 @@ TOML_LIMIT_BYTES = 1 << 20
 
 _OF_PACKAGES = {"project", "build-system"}
 """Tables at the top of a ``pyproject.toml``, whose other tables are not ours either."""
+_TEXTS = ("placement", "out_of_reach", "external_store")
 _PREFIX = "HUSTINGS_"
 _SETTINGS = (
     "CONFIG",
@@ -223,6 +224,8 @@ class Config(_Section):
     are given. All nodes of a cluster should be given the same."""
     limits: Limits = field(default_factory=Limits)
     faults: RandomFailures | None = None
+    external_store: str | os.PathLike[str] | None = None
+    """A shared folder or ``s3://BUCKET/PREFIX`` that keeps large values in place of the voters."""
 
     def __post_init__(self) -> None:
         """Resolves every knob; raises ``ConfigError``."""
@@ -233,6 +236,8 @@ class Config(_Section):
         given = _given(self)
         profile = self.profile or overrides.pop("profile", None)
         overrides.pop("profile", None)
+        for source in (x for x in (overrides, given) if x.get("external_store")):
+            source["external_store"] = _store_url(str(source["external_store"]))
         try:
             resolved = _core.resolve_config(str(profile or "lan"), {**overrides, **given})
         except ConfigError as error:
@@ -247,6 +252,7 @@ class Config(_Section):
         object.__setattr__(self, "placement", str(resolved["placement"]))
         object.__setattr__(self, "assign_reach", float(resolved["assign_reach"]))
         object.__setattr__(self, "out_of_reach", str(resolved["out_of_reach"]))
+        object.__setattr__(self, "external_store", str(resolved["external_store"]))
         object.__setattr__(self, "speculate", bool(resolved["speculate"]))
         distances = distances_from_text(str(resolved["distances"]))
         object.__setattr__(self, "distances", distances)
@@ -339,6 +345,10 @@ def _given(config: Config) -> dict[str, float | bool | str]:
             if not isinstance(word, str):
                 raise ConfigError(f"{name}={word!r}: give the name of a policy")
             given[name] = word
+    if config.external_store is not None:
+        if not isinstance(config.external_store, (str, os.PathLike)):
+            raise ConfigError("external_store: give the path of a folder, or s3://BUCKET/PREFIX")
+        given["external_store"] = os.fsdecode(config.external_store)
     if config.distances is not None:
         given["distances"] = distances_to_text(config.distances)
     if config.assign_reach is not None:
@@ -346,6 +356,23 @@ def _given(config: Config) -> dict[str, float | bool | str]:
     if config.speculate is not None:
         given["speculate"] = _checked("speculate", config.speculate, "bool")
     return given
+
+
+def _store_url(text: str) -> str:
+    """Return a folder as an absolute path, and other URLs as they are."""
+    if text.startswith("file:///"):
+        from urllib.request import url2pathname
+
+        text = url2pathname(text.removeprefix("file://"))
+    return text if "://" in text else os.path.abspath(os.path.expanduser(text))
+
+
+def with_store(config: object, store: str | os.PathLike[str] | None) -> Config:
+    """Join the arguments ``config`` and ``external_store`` of a node or a cluster."""
+    if config is not None and not isinstance(config, Config):
+        raise ConfigError(f"config={config!r}: give a hustings.Config")
+    made = config or Config()
+    return made if store is None else made._with({"external_store": store})
 
 
 def _checked(name: str, value: object, kind: str) -> float | bool:
@@ -373,7 +400,7 @@ def _section(cls: type[_Section], name: str, resolved: Mapping[str, float | str]
 
 
 def _knob_names() -> list[str]:
-    return [str(k["name"]) for k in _core.knobs()] + ["placement", "out_of_reach", "distances"]
+    return [str(k["name"]) for k in _core.knobs()] + [*_TEXTS, "distances"]
 
 
 def _variable(knob: str) -> str:
@@ -412,7 +439,7 @@ def _is_service_link(word: str, text: str) -> bool:
 
 
 def _from_text(variable: str, name: str, text: str) -> float | str:
-    if name in ("placement", "out_of_reach"):
+    if name in _TEXTS:
         return text
     if name == "distances":
         return distances_from_json(text)
@@ -511,8 +538,8 @@ def print_knobs(profile: str | None, *, as_json: bool, width: int | None = None)
         else:
             below = textwrap.wrap(meaning, width, initial_indent="    ", subsequent_indent="    ")
             print(*textwrap.wrap(head, width), *below, sep="\n")
-    for name in ("placement", "out_of_reach"):
-        print(f"{name:32} {values[name]}")
+    for name in _TEXTS:
+        print(f"{name:32} {values[name] or 'none'}")
 
 
 # --- distances between nodes by name --------------------------------------------------------------

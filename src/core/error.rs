@@ -101,7 +101,8 @@ pub enum Error {
 
     /// No voter has the large result of a task any more.
     #[error(
-        "a result of task {task} was lost together with all voters that had it; submit the task again"
+        "a result of task {task} was lost together with all voters that had it, or in the external store; \
+         submit the task again"
     )]
     ValueLost { task: String },
     /// The arguments or the result of a task exceed a limit.

@@ -72,6 +72,10 @@ pub enum Feature {
     HeldCalls,
     /// A task is assigned in the entry that ends the tasks which it waits for.
     Successors,
+    /// Large values in an external store.
+    ExternalStore,
+    /// Runners know the chunks of `map(chunksize="auto")`.
+    TimedChunks,
 }
 
 impl Feature {
@@ -95,7 +99,7 @@ impl Feature {
             CallTimes | LoggedFailures => 15,
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
-            Successors => 18,
+            Successors | ExternalStore | TimedChunks => 18,
         }
     }
 

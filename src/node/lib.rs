@@ -19,6 +19,7 @@ pub mod content;
 pub mod dashboard;
 pub mod disk_watch;
 pub mod driver;
+pub mod external;
 pub(crate) mod histogram;
 mod listeners;
 pub mod load;

@@ -10,6 +10,7 @@ use crate::driver::committer::{Commit, Committer};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::own_worker::{OwnLeader, OwnWorker};
 use crate::driver::{DriverHandle, Host, Observer, TaskLoop, TaskLoopOptions};
+use crate::external::ExternalStore;
 use crate::listeners::Listeners;
 use crate::load::{LoadSource, OwnScore};
 use crate::log::history::History;
@@ -141,6 +142,12 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     let pinned = options.clone();
     let spans = spans::open(options.otlp.as_deref(), &options.name)?;
     let (storage, stores) = open_storage(options.disk.clone()).await?;
+    let has_run =
+        inherited.is_some() || storage.as_ref().is_some_and(|it| it.identity().cluster.is_some());
+    let store = match &*options.config.external_store {
+        "" => None,
+        url => Some(ExternalStore::for_node(url, has_run).await?),
+    };
     let space = storage.as_ref().and_then(|storage| storage.space());
     let capacity = Capacity::new(usable_memory(), space.map(|space| space.capacity));
     space.iter().for_each(|space| fit_log(&mut options.config.limits, space.capacity));
@@ -202,6 +209,8 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         }),
         local: LocalCopies::open(&me.name, clock.clone(), state.clone(), medium.clone())?,
         cache_bytes: capacity.memory / CACHE_SHARE,
+        store,
+        cluster: view.cluster_id.clone(),
     });
 
     let (tally, mut observers) = (SharedTally::default(), Vec::<Box<dyn Observer>>::new());

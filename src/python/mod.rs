@@ -11,6 +11,7 @@ mod client;
 mod completion;
 mod config;
 mod errors;
+mod external;
 mod faults;
 mod future;
 mod inline;
@@ -61,6 +62,7 @@ mod _core {
         client::{Call, Client},
         completion::CompletionQueue,
         config::{knobs, resolve_config},
+        external::erase_values,
         fingerprint,
         future::Future,
         inline::InlineCluster,
@@ -106,6 +108,7 @@ mod _core {
         let features = [
             Feature::Schedules,
             Feature::ManyParts,
+            Feature::TimedChunks,
             Feature::SharedGlobals,
             Feature::ExplicitFields,
             Feature::Bundles,

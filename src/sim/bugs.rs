@@ -141,6 +141,12 @@ pub enum Bug {
     DroppedUnread,
     /// The log does not keep the bundle of a task.
     BundleDropped,
+    /// A value counts as lost while the external store is not mounted.
+    MarkerIgnored,
+    /// The deletion of an object also hits other uploads of its value.
+    DeletedByContent,
+    /// A new leader does not look for objects that its predecessor has left.
+    OrphansKept,
 }
 
 /// Bugs of elections and of the log, with the names for tests and scripts.
@@ -157,6 +163,9 @@ pub const RECOVERY_BUGS: &[Bug] = between(Bug::OlderLogContinued, Bug::SuspendNo
 
 /// Bugs of large values, for simulations that have some.
 pub const VALUE_BUGS: &[Bug] = between(Bug::CopyNotAwaited, Bug::BundleDropped);
+
+/// Bugs of the external store, for simulations that have one.
+pub const STORE_BUGS: &[Bug] = between(Bug::MarkerIgnored, Bug::OrphansKept);
 
 /// Bugs that only the simulation of many hours can show.
 pub(crate) const HOURS_BUGS: &[Bug] = between(Bug::LimitIgnored, Bug::LateStepDropped);

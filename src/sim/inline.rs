@@ -114,7 +114,8 @@ impl InlineCluster {
     pub fn keep_blob(&mut self, blob: BlobRef, content: Bytes) {
         self.blobs.insert(blob.id, content);
         let stamp = Stamp { index: self.cluster.state().applied(), nonce: 0 };
-        let store = Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::ONCE });
+        let store =
+            Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::ONCE, object: None });
         self.commit(store);
     }
 

@@ -18,6 +18,7 @@ pub(crate) mod clients;
 pub mod diary;
 pub mod disk;
 mod ending;
+mod external_store;
 pub mod failures;
 mod founding;
 pub mod hours;

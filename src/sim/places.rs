@@ -1,10 +1,12 @@
 //! The task half of simulated nodes: the product's task loop with simulated runners, and joining the cluster.
 
+use crate::external_store::{Access, CLUSTER};
 use crate::network::{Sent, Wire};
 use crate::runners::Runners;
 use crate::tampering;
 use crate::work::Work;
 use crate::world::{Incarnation, World};
+use bytes::Bytes;
 use hustings_core::config::Config;
 use hustings_core::error::Result;
 use hustings_core::ids::NodeId;
@@ -19,6 +21,7 @@ use hustings_node::clock::Clock;
 use hustings_node::driver::committer::Committer;
 use hustings_node::driver::leadership::LeaderTracker;
 use hustings_node::driver::{DriverHandle, Host, Request, TaskLoop, TaskLoopOptions};
+use hustings_node::external::ExternalStore;
 use hustings_node::log::history::History;
 use hustings_node::platform::spawn;
 use hustings_node::raft::{Consensus, Replica};
@@ -97,6 +100,10 @@ impl Place {
             transport: wire.clone(),
             local: LocalCopies::open(&name, clock.clone(), state.clone(), medium)?,
             cache_bytes: config.limits.blobs_bytes / CACHE_SHARE,
+            store: Some(&config.external_store).filter(|url| !url.is_empty()).map(|url| {
+                ExternalStore::new(url, Arc::new(Access(world.clone(), id)), clock.clone())
+            }),
+            cluster: Arc::new(Bytes::from_owner(CLUSTER.to_bytes()).into()),
         });
         let place = Place {
             values: values.clone(),

@@ -6,6 +6,8 @@ use hustings_core::ids::BlobId;
 use hustings_core::messages::Change;
 use hustings_core::state::command::Outcome;
 use hustings_core::values::ValueChange;
+use hustings_core::values::external::Object;
+use hustings_node::platform::lock;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ pub struct ValueFigures {
     pub repaired: u64,
     /// Results that clients downloaded.
     pub downloaded: u64,
+    /// Requests to the external store that failed.
+    pub store_failures: u64,
 }
 
 /// The values in the memory or on the disk of a voter; `None` if the disk cannot be read now.
@@ -53,7 +57,13 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
     }
     // The node may have applied later entries, which free the value.
     let state = post.consensus.state();
-    ids.retain(|id| state.lock().blobs().needs(*id));
+    for &value in &ids {
+        let object = state.lock().blobs().get(value).and_then(|listed| listed.object);
+        if object.is_some_and(|it| !lock(&world.bucket).objects.contains_key(&it.name(value))) {
+            world.note(Fact::Value(ValueFact::NoObject { value }));
+        }
+    }
+    ids.retain(|id| state.lock().blobs().on_voters(*id).is_some());
     if ids.is_empty() {
         return;
     }
@@ -69,15 +79,24 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
     }
 }
 
-/// Waits until each voter has a copy of all listed values and of no others.
+/// Waits until each voter and the external store have all that is listed for them, and nothing else.
 pub(super) async fn settle(world: &World) {
     let end = world.elapsed() + SETTLING;
     loop {
         let differences = world.living().into_iter().filter_map(|(_, post)| {
             let state = post.consensus.state();
             let listed: BTreeSet<_> =
-                state.lock().blobs().iter().map(|(blob, _)| blob.id).collect();
-            let held = copies_of(&post).unwrap_or_default();
+                state.lock().blobs().iter().map(|(blob, value)| (blob.id, value.object)).collect();
+            let mut held =
+                BTreeSet::from_iter(copies_of(&post).into_iter().flatten().map(|id| (id, None)));
+            let bucket = lock(&world.bucket);
+            held.extend(
+                bucket
+                    .objects
+                    .keys()
+                    .filter_map(|name| Object::parse(name))
+                    .map(|(id, it)| (id, Some(it))),
+            );
             let (missing, unused) = (listed.difference(&held), held.difference(&listed));
             let (node, missing, unused) = (post.id, missing.count(), unused.count());
             (missing + unused > 0).then_some(ValueFact::Unsettled { node, missing, unused })

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use hustings_core::ids::{BlobRef, LogIndex};
 use hustings_core::values::Stamp;
 use hustings_node::net::value_transport::{
-    Peer, Put, Receipt, Transfer, TransferError, ValueTransport,
+    Peer, Put, Receipt, StoreAnswer, StoreRequest, Transfer, TransferError, ValueTransport,
 };
 use std::time::Duration;
 
@@ -79,6 +79,17 @@ impl ValueTransport for Wire {
             let content = place.values.get(blob).await?;
             world.count_values(|figures| figures.repaired += u64::from(is_voter));
             Ok(content)
+        })
+    }
+
+    fn use_store(
+        &self,
+        leader: &Peer,
+        blob: BlobRef,
+        request: StoreRequest,
+    ) -> BoxFuture<'static, StoreAnswer> {
+        self.call_place(leader, move |place| async move {
+            place.values.use_store(blob, request, false).await
         })
     }
 

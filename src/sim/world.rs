@@ -4,6 +4,7 @@ use crate::bugs::Bug;
 use crate::chronicle::{Cause, Chronicle, LeadershipPeriod};
 use crate::diary::Diary;
 use crate::disk::SimulatedDisk;
+use crate::external_store::Bucket;
 use crate::invariants::{Fact, LogEntry, Observer, PaperFact, TaskFact, Violation};
 use crate::messages::Recorder;
 use crate::moves::Moves;
@@ -178,6 +179,8 @@ pub struct World {
     lags: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// The times of the script's steps that could not be performed.
     pub(crate) skipped: Mutex<Vec<Duration>>,
+    /// The contents of the external store.
+    pub(crate) bucket: Mutex<Bucket>,
     ways: NetworkModel,
     posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
@@ -214,6 +217,7 @@ impl World {
             rolled_back: Mutex::default(),
             lags: Mutex::default(),
             skipped: Mutex::default(),
+            bucket: Mutex::default(),
             ways,
             posts: Mutex::default(),
             places: Mutex::default(),

@@ -1,7 +1,7 @@
 //! Checks the promises about large values in the simulator.
 
 use crate::value_scenarios::{FATES, STORE_BYTES, checked, spec};
-use hustings_sim::bugs::{Bug, VALUE_BUGS};
+use hustings_sim::bugs::{Bug, STORE_BUGS, VALUE_BUGS};
 use hustings_sim::{Spec, simulate};
 
 #[test]
@@ -24,6 +24,25 @@ fn large_values_keep_their_promises_whatever_fails() {
     }
 }
 
+fn with_store(mut spec: Spec) -> Spec {
+    spec.config.external_store = "/simulated".to_owned();
+    spec
+}
+
+#[test]
+fn large_values_keep_their_promises_in_a_failing_external_store() {
+    let seeds = std::env::var("STORE_SEEDS").map_or(3, |count| count.parse().unwrap());
+    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
+    {
+        let values =
+            checked(with_store(spec(fate, seed, 90)), &format!("{fate:?}, seed {seed}")).values;
+        assert!(
+            values.stored > 0 && values.downloaded > 0 && values.store_failures > 0,
+            "{values:?}"
+        );
+    }
+}
+
 #[test]
 fn a_seed_with_large_values_replays_to_the_last_message() {
     for fate in FATES {
@@ -39,10 +58,11 @@ fn a_seed_with_large_values_replays_to_the_last_message() {
 fn every_bug_planted_among_large_values_is_seen() {
     let hunt = |bug: Bug, seed| {
         let spec = spec(FATES[seed as usize % 2], seed, 60);
+        let spec = if STORE_BUGS.contains(&bug) { with_store(spec) } else { spec };
         let run = simulate(Spec { bug: Some(bug), stop_at_violation: true, ..spec }).unwrap();
         run.violations.into_iter().find(|violation| violation.promise == "G19").map(|v| (seed, v))
     };
-    for bug in VALUE_BUGS {
+    for bug in VALUE_BUGS.iter().chain(STORE_BUGS) {
         let name = bug.into_str();
         let found = (0..50).find_map(|seed| hunt(*bug, seed));
         let (seed, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));

@@ -39,7 +39,9 @@ ONE_PLACE = Rule(
     "all nodes of this simulation are at one place; give positions or distances",
     "steal.reach assign_reach out_of_reach",
 )
-_NOT_SIMULATED = " ".join(x["name"] for x in _core.knobs() if not x["is_simulated"])
+_NOT_SIMULATED = " ".join(
+    ["external_store", *(x["name"] for x in _core.knobs() if not x["is_simulated"])]
+)
 SIMULATION = Rule("a simulation has no runners, streams, steps or large values", _NOT_SIMULATED)
 NO_SCRIPTS = Rule("no simulated node holds a leadership", "election.leadership_lease_s")
 TASK_SIMULATION = Rule(

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._local import external_store
 from ..errors import (
     ConfigError,
     HustingsError,
@@ -173,7 +174,11 @@ def launch(
         launcher = _LAUNCHERS[kind](record, known)
         try:
             launcher.start(timeout)
-            return Attachment(launcher, timeout, is_owner=is_owner, is_start=True)
+            made = Attachment(launcher, timeout, is_owner=is_owner, is_start=True)
+            if plan["nodes"]["settings"].get("external_store"):
+                known["store"] = external_store.find_part(made.client)
+                record.write(known)
+            return made
         except BaseException as error:
             is_queued = isinstance(error, WaitTimeoutError) and launcher.has_queue
             if is_owner or (is_new and not is_queued):
@@ -258,6 +263,8 @@ def stop(launcher: Launcher, grace: float) -> dict[str, str]:
         record.set_aside(launcher.known)
     else:
         record.remove()
+        if known is not None and "store" in known:
+            external_store.erase(*known["store"])
     return ended
 
 

@@ -27,12 +27,9 @@ def pack(
     tasks: Sequence[str],
     labels: Mapping[str, str] | None,
     resources: Mapping[str, float] | None,
-    config: Config | None,
+    config: Config,
 ) -> dict[str, Any]:
     """Check the options, and return them as plain data. Raises ``ConfigError``."""
-    if config is not None and not isinstance(config, Config):
-        raise ConfigError(f"config={config!r}: give a hustings.Config")
-    config = config or Config()
     if config.faults is not None or config.distances:
         raise ConfigError("config: faults and distances are for local clusters and simulations")
     defaults = _core.resolve_config(str(config.profile), {})

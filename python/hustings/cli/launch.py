@@ -51,6 +51,7 @@ def up(arguments: argparse.Namespace) -> int:
         "setup": arguments.setup,
         "folder": arguments.folder,
         "config": Config(profile=arguments.profile),
+        "external_store": arguments.external_store,
         "timeout": arguments.timeout,
     }
     try:

@@ -175,6 +175,7 @@ def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None)
         allow_faults=arguments.allow_faults,
         load=loads.measured(own_process=True),
         config=config,
+        external_store=arguments.external_store,
         data_dir=arguments.data_dir,
         metrics=arguments.metrics,
         metrics_open=arguments.metrics_open,

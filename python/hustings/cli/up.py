@@ -49,6 +49,7 @@ def start(
     first_metrics_port: int | None = None,
     first_http_port: int | None = None,
     reload: bool = False,
+    external_store: str | None = None,
 ) -> dict[str, Any]:
     """Starts ``n`` detached nodes and waits for their leader; on failure none remains. Where some
     of ``n`` nodes are running still, the others are started again.
@@ -63,6 +64,7 @@ def start(
         "first_port": first_port,
         "profile": profile,
         "reload": reload,
+        "external_store": external_store,
         "data_dir": data_dir and str(Path(data_dir).absolute()),
         "first_metrics_port": first_metrics_port,
         "first_http_port": first_http_port,
@@ -72,7 +74,7 @@ def start(
     if old:
         return _start_again(known, old, n, made, timeout)
     # What every node would refuse is refused here, before any of them starts.
-    Config(profile=profile)
+    Config(profile=profile, external_store=external_store)
     import_tasks(check_modules(tasks))
     if reload:
         reloading.check(tasks, allow_threads=allow_threads)
@@ -83,6 +85,7 @@ def start(
     options += ["--allow-pickle"] if allow_pickle else []
     options += ["--allow-threads"] if allow_threads else []
     options += ["--reload"] if reload else []
+    options += [f"--external-store={external_store}"] if external_store else []
     options += ["--profile", profile] if profile else []
     options += [] if first_http_port is None else ["--http-start", _command(n)]
     folder = state_dir()

@@ -55,7 +55,7 @@ from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
 from .._serialization import edits
 from .._serialization.portable import refuse_import
 from ..certs import check_folder
-from ..config import Config
+from ..config import Config, with_store
 from ..errors import (
     ConfigError,
     HustingsError,
@@ -192,6 +192,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         labels: PerNode[Mapping[str, str] | None] | None = None,
         resources: PerNode[Mapping[str, float] | None] | None = None,
         config: Config | None = None,
+        external_store: str | os.PathLike[str] | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         on_exit: str = "finish",
         initializer: Callable[..., object] | None = None,
@@ -217,7 +218,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         at random, see :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a
         folder of its own below it; started again with the same one, the cluster goes on where it
         ended. Its stored voters always start, those beyond ``n`` without slots. Raises
-        ``StorageError`` and its kinds.
+        ``StorageError`` and its kinds. ``external_store`` is as for :class:`Node`.
 
         ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh
         one after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory``
@@ -229,16 +230,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         if isolated:
             require_processes("isolated=True", "leave it out")
         count, voting = plan_voters(n, voters)
-        if config is not None and not isinstance(config, Config):
-            raise ConfigError(f"config={config!r}: give a hustings.Config")
+        config = with_store(config, external_store)
         if on_exit not in ON_EXIT:
             raise ConfigError(f"on_exit={on_exit!r}: give one of {', '.join(map(repr, ON_EXIT))}")
         names = [f"n{i + 1}" for i in range(count)]
         places = plan_places(names, positions, labels, resources)
-        if check_score_fn(score_fn) and config is not None:
+        if check_score_fn(score_fn):
             config._warn_unused(has_score_fn=True)
         modules = check_modules(tasks)
-        settings = runner_settings((config or Config()).resolved(), max_tasks_per_runner, memory)
+        settings = runner_settings(config.resolved(), max_tasks_per_runner, memory)
         settings = local_limits(settings, shares_cores=slots is None)
         shares = share_cores(count) if slots is None else [check_slots(slots)] * count
         prepared = runner_env(
@@ -291,9 +291,13 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         made._script = script
         if data_dir is not None:
             made._earlier_work = made._shutdown.report_earlier_work()
+        elif config.external_store:
+            from .._local import external_store as store
+
+            made._shutdown.cleanups.append(functools.partial(store.erase, *store.find_part(client)))
         made._initializer_key = initializer_key(initializer, initargs)
         warn_of_undeclared(modules)
-        if config is not None and config.faults is not None:
+        if config.faults is not None:
             made.fail_randomly(config.faults)
         return made
 
@@ -401,6 +405,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         labels: Mapping[str, str] | None = None,
         resources: Mapping[str, float] | None = None,
         config: Config | None = None,
+        external_store: str | os.PathLike[str] | None = None,
         ship_code: bool = True,
         timeout: Duration = 60.0,
     ) -> Cluster:
@@ -431,6 +436,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             labels: The labels of each node.
             resources: What each node offers besides slots.
             config: The settings of the nodes.
+            external_store: A shared folder or ``s3://BUCKET/PREFIX`` for large values.
             ship_code: Whether the script and its own modules travel with its tasks.
             timeout: For each answer of a host, and until all nodes have joined.
 
@@ -454,7 +460,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             wheel=wheel,
             ssh_options=ssh_options,
             port=port,
-            nodes=node_options.pack(slots, tasks, labels, resources, config),
+            nodes=node_options.pack(
+                slots, tasks, labels, resources, with_store(config, external_store)
+            ),
         )
         return cls._launch("ssh", plan, (name, keep), (files, ship_code), _seconds(timeout))
 
@@ -478,6 +486,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         labels: Mapping[str, str] | None = None,
         resources: Mapping[str, float] | None = None,
         config: Config | None = None,
+        external_store: str | os.PathLike[str] | None = None,
         ship_code: bool = True,
         timeout: Duration | None = None,
     ) -> Cluster:
@@ -504,6 +513,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             labels: The labels of each node.
             resources: What each node offers besides slots.
             config: The settings of the nodes.
+            external_store: A shared folder or ``s3://BUCKET/PREFIX`` for large values.
             ship_code: Whether the script's own modules travel with its tasks.
             timeout: Until the first job must run; by default there is no limit.
 
@@ -524,7 +534,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             env=env,
             setup=setup,
             folder=folder,
-            nodes=node_options.pack(slots, tasks, labels, resources, config),
+            nodes=node_options.pack(
+                slots, tasks, labels, resources, with_store(config, external_store)
+            ),
         )
         seconds = math.inf if timeout is None else _seconds(timeout)
         return cls._launch("slurm", plan, (name, keep), ((), ship_code), seconds)

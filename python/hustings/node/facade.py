@@ -42,7 +42,7 @@ from .._local.scoring import ScoreFn, check_score_fn
 from .._local.seats import wait_seat
 from .._platform import require_processes
 from .._serialization.portable import refuse_import
-from ..config import Config
+from ..config import Config, with_store
 from ..errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..future import Results
 from ..history.members import Leader, Member, Snapshot, html_table, score_text
@@ -64,6 +64,7 @@ C = TypeVar("C", bound=Callback)
 
 _INHERITED = (
     "tasks slots allow_pickle allow_threads allow_faults config initializer initargs "
+    "external_store "
     "max_tasks_per_runner memory score_fn"
 )
 """The arguments that a node passes on to those that are added to its group."""
@@ -92,12 +93,6 @@ def _addresses(join: Sequence[str]) -> list[str]:
     if isinstance(join, str):
         return [part.strip() for part in join.split(",") if part.strip()]
     return list(join)
-
-
-def _check_config(config: object) -> Config:
-    if config is not None and not isinstance(config, Config):
-        raise ConfigError(f"config={config!r}: give a hustings.Config")
-    return config or Config()
 
 
 def _check_clients(listen: str | None, advertise: str | None) -> tuple[str, str | None] | None:
@@ -179,6 +174,9 @@ class Node(FixedIdle):
     another address, goes on under the same id. Without, they are in memory, and a node that is
     started again is a new one.
 
+    ``external_store``, a shared folder or ``s3://BUCKET/PREFIX``, keeps large values in place of
+    the voters. Give it to all nodes.
+
     ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh one
     after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory`` bytes is a
     ``TaskMemoryError``.
@@ -224,6 +222,7 @@ class Node(FixedIdle):
         idle: LoadSource | float | None = None,
         load: LoadSource | float | Mapping[str, Any] | None = None,
         config: Config | None = None,
+        external_store: str | os.PathLike[str] | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         initializer: Callable[..., object] | None = None,
         initargs: Sequence[Any] = (),
@@ -253,7 +252,7 @@ class Node(FixedIdle):
         self.task_count = len(functions)
         """How many tasks ``tasks`` led to."""
         places = cores() if slots is None else check_slots(slots, 0)
-        name, config = name or default_name(tls), _check_config(config)
+        name, config = name or default_name(tls), with_store(config, external_store)
         config._warn_unused(has_score_fn=check_score_fn(score_fn) is not None)
         if config.faults is not None:
             check_live(config.faults)

@@ -4,6 +4,7 @@ use super::Config;
 use super::distances::Distances;
 use crate::error::Result;
 use crate::names::choose;
+use crate::values::external::StoreUrl;
 use std::sync::Arc;
 use strum::VariantArray;
 
@@ -68,6 +69,18 @@ pub const CHOICES: &[Choice] = &[
         set: |config, text| {
             let problem = "is not a choice; choose one of";
             config.out_of_reach = choose(OutOfReach::VARIANTS, "out_of_reach", text, problem)?;
+            Ok(())
+        },
+    },
+    Choice {
+        name: "external_store",
+        doc: "a shared folder or s3://BUCKET/PREFIX for large values; empty: the voters keep them",
+        get: |config| config.external_store.clone(),
+        set: |config, text| {
+            if !text.is_empty() {
+                StoreUrl::parse(text)?;
+            }
+            config.external_store = text.to_owned();
             Ok(())
         },
     },

@@ -43,6 +43,8 @@ settings! {
             "attempts of idempotent tasks that take too long get a copy elsewhere; the first to end counts";
         /// Distances between nodes by name. They take precedence over the positions.
         pub(crate) distances: SharedDistances = Arc::default();
+        /// See [`StoreUrl`](crate::values::external::StoreUrl); empty: the voters keep large values.
+        pub external_store: String = String::new();
         /// Limits on queues, sizes and times.
         pub limits: Limits = Limits::default();
     }
@@ -132,8 +134,8 @@ settings! {
             "arguments or result of one task that travel in the log";
         pub blob_bytes: u64 = 4 << 30, [1024.0, 1024.0 * GIB] NOT_SIMULATED,
             "arguments or result of one task that travel beside the log";
-        pub blobs_bytes: u64 = 16 << 30, [1024.0, 1024.0 * GIB] NOT_SIMULATED,
-            "bytes of all those a voter holds";
+        pub blobs_bytes: u64 = 16 << 30, [1024.0, 1e6 * GIB] NOT_SIMULATED,
+            "bytes of all those that a voter or the external store holds";
         /// Largest pickled function. One that is too large for the log is stored as a blob.
         pub function_bytes: u64 = 256 << 20, [16.0, GIB] NOT_SIMULATED,
             "one function's pickled body";

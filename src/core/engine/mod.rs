@@ -27,7 +27,7 @@ use crate::scheduler::schedules::ScheduleChange;
 use crate::scheduler::workers::IDLE_STATUSES_PER_LEASE;
 use crate::state::ClusterState;
 use crate::state::command::{Batch, Command, Member};
-use crate::values::uploads::{Denial, Purpose};
+use crate::values::uploads::{Denial, Holders, Purpose};
 use crate::values::{Lease, Stamp, ValueCommand};
 use crate::worker::Worker;
 use announcements::Announcements;
@@ -385,9 +385,14 @@ impl Engine {
         &mut self,
         stamp: Stamp,
         lease: Lease,
-        holders: &BTreeSet<NodeId>,
+        holders: &Holders,
     ) -> Option<ValueCommand> {
         self.scheduler.finish_upload(stamp, lease, holders)
+    }
+
+    /// The bytes of an upload will not pass this node.
+    pub fn bypass_upload(&mut self, stamp: Stamp) {
+        self.scheduler.bypass_upload(stamp);
     }
 
     /// Frees the room of an upload.

@@ -108,7 +108,9 @@ impl Scheduler {
                 self.release_abandoned(state, task, out);
             }
             Change::Value(ValueChange::Stored { stamp, .. }) => self.end_upload(stamp),
-            Change::Value(ValueChange::Listing(_) | ValueChange::Replaced) => {}
+            Change::Value(
+                ValueChange::Listing(_) | ValueChange::Released(..) | ValueChange::Replaced,
+            ) => {}
             Change::PlaceFreed { key } => self.pending.touch_limit(&key),
             Change::LimitChanged { before, after, changes } => {
                 self.pending.touch_limit(&after.key);

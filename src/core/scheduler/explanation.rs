@@ -179,6 +179,9 @@ impl Question<'_> {
                 );
             } else if worker.status.starting.contains(&task) {
                 sentence += "; its runner still imports its code, which a timeout does not count";
+            } else if !worker.status.values.store_problem.is_empty() {
+                let problem = &worker.status.values.store_problem;
+                sentence += &format!("; large inputs and results may wait there, since {problem}");
             }
             return Explanation { kind: "running", sentence, facts, ..Explanation::default() };
         }

@@ -65,7 +65,7 @@ use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{AssignCause, Command, ReleaseCause, TaskSpec};
 use crate::state::notes::Note;
-use crate::values::uploads::{Denial, Purpose};
+use crate::values::uploads::{Denial, Holders, Purpose};
 use crate::values::{Lease, Stamp, ValueCommand};
 use calendar::TimeZones;
 use cancellation::Cancellations;
@@ -177,7 +177,7 @@ impl Scheduler {
             me,
             slice,
             chance: SeededRng::seeded(seed),
-            limits: FittedLimits::new(&config.limits, None),
+            limits: FittedLimits::new(&config, None),
             reach: Reach::new(&config),
             load_records: LoadRecords::new(load_records, MonotonicTime(0)),
             deadlines: TimeLimits::new(slice),
@@ -304,9 +304,13 @@ impl Scheduler {
         &mut self,
         stamp: Stamp,
         lease: Lease,
-        holders: &BTreeSet<NodeId>,
+        holders: &Holders,
     ) -> Option<ValueCommand> {
         self.values.finish_upload(stamp, lease, holders, &self.voters)
+    }
+
+    pub(crate) fn bypass_upload(&mut self, stamp: Stamp) {
+        self.values.bypass_upload(stamp);
     }
 
     pub(crate) fn end_upload(&mut self, stamp: Stamp) {
@@ -441,7 +445,7 @@ impl Scheduler {
         if let Some(recovery) = state.open_recovery() {
             self.give_up_former_members(now, recovery, out);
         }
-        self.limits = FittedLimits::new(&self.config.limits, state.rules().copied());
+        self.limits = FittedLimits::new(&self.config, state.rules().copied());
         self.limits.adopt(state, self.voters.capacity(state, &self.workers), None, out);
     }
 

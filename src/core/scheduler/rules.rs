@@ -4,17 +4,19 @@
 //! all that is stored fits below them. Until then nothing is evicted for the lower limits, and work that needs more
 //! room is refused or waits.
 
-use crate::config::Limits;
+use crate::config::{Config, Limits};
 use crate::feature::Feature;
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Rules};
 use crate::values::capacity::Capacity;
+use crate::values::external::STORE_BYTES;
 
 #[derive(Debug, Default)]
 pub(super) struct FittedLimits {
     configured: Limits,
     limits: Limits,
+    has_store: bool,
     /// The rules that this leader found in the log or proposed last.
     adopted: Option<Rules>,
     is_overfull: bool,
@@ -22,9 +24,17 @@ pub(super) struct FittedLimits {
 }
 
 impl FittedLimits {
-    pub(super) fn new(limits: &Limits, adopted: Option<Rules>) -> Self {
-        let (configured, limits) = (limits.clone(), limits.clone());
-        FittedLimits { configured, limits, adopted, is_overfull: false, is_outdated: true }
+    pub(super) fn new(config: &Config, adopted: Option<Rules>) -> Self {
+        let (configured, limits) = (config.limits.clone(), config.limits.clone());
+        let has_store = !config.external_store.is_empty();
+        FittedLimits {
+            configured,
+            limits,
+            has_store,
+            adopted,
+            is_overfull: false,
+            is_outdated: true,
+        }
     }
 
     pub(super) fn get(&self) -> &Limits {
@@ -49,12 +59,18 @@ impl FittedLimits {
         out: &mut Outbox,
     ) {
         let level = raise.unwrap_or(state.level());
-        self.limits = capacity.fit(&self.configured);
-        let mut rules = self.rules(level, capacity);
+        let is_external = self.has_store && Feature::ExternalStore.exists_at(level);
+        self.limits = self.fit(capacity, is_external);
+        let mut rules = self.rules(level, capacity, is_external);
         let logged = state.rules().map_or(0, |rules| rules.capacity.storage);
-        self.is_overfull = logged > capacity.storage && state.exceeds(&rules);
+        let falls = logged > capacity.storage || (state.uses_store() && !is_external);
+        self.is_overfull = falls && state.exceeds(&rules);
         if self.is_overfull {
-            rules = self.rules(level, Capacity { storage: logged, ..capacity });
+            rules = self.rules(
+                level,
+                Capacity { storage: logged, ..capacity },
+                is_external || state.uses_store(),
+            );
         }
         // Unchanged limits are not written again, because the first tasks would wait for that entry.
         if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
@@ -68,9 +84,23 @@ impl FittedLimits {
         self.is_overfull
     }
 
+    /// The bytes by which the results that wait in the memory of their nodes are bounded.
+    pub(super) fn for_waiting_results(&self) -> u64 {
+        let most = if self.has_store { Limits::default().blobs_bytes } else { u64::MAX };
+        self.limits.blobs_bytes.min(most)
+    }
+
+    fn fit(&self, capacity: Capacity, is_external: bool) -> Limits {
+        let mut limits = capacity.fit(&self.configured);
+        if is_external && self.configured.blobs_bytes == Limits::default().blobs_bytes {
+            limits.blobs_bytes = STORE_BYTES;
+        }
+        limits
+    }
+
     /// The limits for this feature level and capacity.
-    fn rules(&self, level: u32, capacity: Capacity) -> Rules {
-        let limits = capacity.fit(&self.configured);
+    fn rules(&self, level: u32, capacity: Capacity, is_external: bool) -> Rules {
+        let limits = self.fit(capacity, is_external);
         let lists_uploads = Feature::ListedValues.exists_at(level);
         let with_failures = |bound| if Feature::FailedTasks.exists_at(level) { bound } else { 0 };
         let with_journal = |bound| if Feature::Journal.exists_at(level) { bound } else { 0 };
@@ -98,6 +128,7 @@ impl FittedLimits {
                 with_cache(limits.dropped_bytes)
             },
             unread_ttl_ms: with_cache(limits.unread_ttl.as_millis() as u64),
+            is_external,
         }
     }
 }

@@ -229,7 +229,7 @@ impl Scheduler {
         self.pending.note_status(now, node, &status);
         worker.status = status;
         if waiting_changed {
-            let limit = self.limits.get().blobs_bytes;
+            let limit = self.limits.for_waiting_results();
             self.values.throttle(state, &self.workers, limit, &mut self.pending);
         }
         for task in begun {

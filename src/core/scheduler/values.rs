@@ -14,7 +14,7 @@ use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
 use crate::values::table::Use;
-use crate::values::uploads::{Denial, HEADROOM, Purpose, Uploads, admits_result};
+use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, Uploads, admits_result};
 use crate::values::{Lease, Stamp, ValueCommand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl ValueTracker {
             // The value would not be listed, and its task would be refused a moment later.
             return Err(Denial::Busy);
         }
-        if voters.is_majority_full(workers) {
+        if voters.is_majority_full(workers) && !state.uses_store() {
             let text = "the disks of a majority of the voters are full; see `hustings status`";
             return Err(Denial::Full(text.to_owned()));
         }
@@ -158,10 +158,14 @@ impl ValueTracker {
         &mut self,
         stamp: Stamp,
         lease: Lease,
-        holders: &BTreeSet<NodeId>,
+        holders: &Holders,
         voters: &Voters,
     ) -> Option<ValueCommand> {
         self.uploads.finish(stamp, lease, holders, voters.ids())
+    }
+
+    pub(super) fn bypass_upload(&mut self, stamp: Stamp) {
+        self.uploads.bypass(stamp);
     }
 
     pub(super) fn end_upload(&mut self, stamp: Stamp) {
@@ -181,7 +185,7 @@ impl ValueTracker {
             return;
         }
         (self.next_check, self.delivered_bytes) = (now.after(CHECK_EVERY), 0);
-        self.throttle(state, workers, limit, pending);
+        self.throttle(state, workers, limits.for_waiting_results(), pending);
         if !state.lists_uploads() {
             return;
         }
@@ -311,8 +315,8 @@ fn waiting_results(workers: &Workers) -> impl Iterator<Item = (TaskId, u64)> {
     living.flat_map(|worker| worker.status.values.waiting.iter().copied())
 }
 
-/// Returns a function that tells how many bytes of the task's values a node has on its machine. Voters have all
-/// values, and a node that computed a result has that one.
+/// Returns a function that tells how many bytes of the task's values a node has on its machine. A node that computed
+/// a result has that one. Without an external store, voters have all.
 pub(super) fn local_bytes<'a>(
     state: &ClusterState,
     workers: &'a Workers,
@@ -328,8 +332,10 @@ pub(super) fn local_bytes<'a>(
             *bytes.entry(host).or_default() += size;
         }
     }
-    let all = spec.blobs().map(|blob| blob.size).sum();
-    bytes.extend(voters.ids().iter().filter_map(host_of).map(|host| (host, all)));
+    if !state.uses_store() {
+        let all = spec.blobs().map(|blob| blob.size).sum();
+        bytes.extend(voters.ids().iter().filter_map(host_of).map(|host| (host, all)));
+    }
     move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
 }
 

@@ -328,7 +328,7 @@ impl ClusterState {
         self.retention.exceeds(rules)
             || self.failures.exceeds(rules, self.live_bytes())
             || (rules.blobs_bytes > 0 && self.blobs.bytes() > rules.blobs_bytes)
-            || (rules.journal_bytes > 0 && self.journals.excess(rules.journal_bytes).is_some())
+            || self.journals.excess(rules).is_some()
     }
 
     fn apply_one(&mut self, token: FencingToken, command: &Command, out: &mut Vec<Change>) {
@@ -408,6 +408,7 @@ impl ClusterState {
                 if !self.supports(Feature::Cache) {
                     (rules.cache_bytes, rules.dropped_bytes, rules.unread_ttl_ms) = (0, 0, 0);
                 }
+                rules.is_external &= self.supports(Feature::ExternalStore);
                 self.rules = Some(rules);
             }
             Command::PauseFunction { name, paused } => {

@@ -94,7 +94,12 @@ impl Log {
 
     pub(crate) fn upload(&mut self, name: u8, size: u64) -> BlobRef {
         let (blob, stamp) = (BlobRef { id: BlobId([name; 32]), size }, Stamp::default());
-        self.say(Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::PATIENT }));
+        self.say(Command::Value(ValueCommand::Store {
+            blob,
+            stamp,
+            lease: Lease::PATIENT,
+            object: None,
+        }));
         blob
     }
 

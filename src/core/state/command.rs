@@ -317,6 +317,16 @@ pub struct Rules {
     pub dropped_bytes: u64,
     /// How long a reserved outcome is kept.
     pub unread_ttl_ms: u64,
+    /// Large values go to an external store. False below feature level 18.
+    pub is_external: bool,
+}
+
+impl Rules {
+    /// The part of these bytes of large values that counts for the limits on outcomes, the cache and journals. In an
+    /// external store only `blobs_bytes` bounds them.
+    pub(super) fn counted(&self, large_bytes: u64) -> u64 {
+        if self.is_external { 0 } else { large_bytes }
+    }
 }
 
 /// A function that a node registers or a client sends.

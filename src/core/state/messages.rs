@@ -16,6 +16,7 @@ use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
 use crate::task::{Ended, id_bytes, task_id};
+use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
 use bytes::{BufMut, Bytes};
 use std::time::Duration;
@@ -37,6 +38,8 @@ impl Batch {
             Command::PutSchedule { schedule, .. } => {
                 schedule.task.level().max(Feature::Schedules.level())
             }
+            Command::Value(ValueCommand::Store { object: Some(_), .. })
+            | Command::Adopt(Rules { is_external: true, .. }) => Feature::ExternalStore.level(),
             Command::Value(_) => Feature::ListedValues.level(),
             Command::Journal { change, .. } => change.level(),
             Command::FireSchedule(fire) if fire.scheduled_for_ms > 0 => Feature::Journal.level(),
@@ -246,7 +249,8 @@ record! {
     Rules = pb::Rules {
         crash_budget, outcomes, outcome_bytes, outcome_ttl_ms, id_memory_ms, remembered_ids,
         failures, failure_bytes, failure_ttl_ms, argument_bytes, queued_bytes, blobs_bytes,
-        capacity, journal_bytes, cleanup_grace_ms, cache_bytes, dropped_bytes, unread_ttl_ms
+        capacity, journal_bytes, cleanup_grace_ms, cache_bytes, dropped_bytes, unread_ttl_ms,
+        is_external
     }
 }
 

@@ -23,6 +23,17 @@ impl ClusterState {
         self.rules.is_some_and(|rules| rules.blobs_bytes > 0)
     }
 
+    /// True if the limits are those for an external store.
+    pub fn uses_store(&self) -> bool {
+        self.rules.is_some_and(|rules| rules.is_external)
+    }
+
+    /// The state for a backup, which holds all values itself.
+    pub fn without_objects(mut self) -> Self {
+        self.blobs.forget_objects();
+        self
+    }
+
     /// True if a command must not refer to `blob`, because a majority may not have it.
     pub(crate) fn lacks(&self, blob: BlobRef) -> bool {
         self.lists_uploads() && !self.blobs.has(blob)
@@ -64,7 +75,9 @@ impl ClusterState {
 
     pub(super) fn apply_value(&mut self, command: &ValueCommand, out: &mut Vec<Change>) {
         match command {
-            ValueCommand::Store { blob, stamp, lease } => self.blobs.store(*blob, *stamp, *lease),
+            ValueCommand::Store { blob, stamp, lease, object } => {
+                self.blobs.store(*blob, *stamp, *lease, object.as_deref().copied());
+            }
             ValueCommand::Uncache(blobs) => blobs.iter().for_each(|blob| self.blobs.uncache(*blob)),
             ValueCommand::Lose { blob, stamp } => self.blobs.lose(*blob, *stamp),
             ValueCommand::Sweep { floor } => self.blobs.raise_floor(*floor),

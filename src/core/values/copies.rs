@@ -125,6 +125,7 @@ impl Copies {
                         held.promises.retain(|promise| *promise != stamp);
                     }
                 }
+                ValueChange::Released(..) => {}
                 ValueChange::Replaced => {
                     let known = self.held.keys().chain(self.missing.keys()).copied();
                     let all: Vec<BlobId> = known.chain(table.iter().map(|(b, _)| b.id)).collect();
@@ -163,7 +164,7 @@ impl Copies {
     ) -> bool {
         let held = self.held.get_mut(&blob.id).filter(|held| held.size == blob.size);
         let Some(held) = held else { return false };
-        let listed = table.get(blob.id);
+        let listed = table.on_voters(blob.id);
         (held.uploaded, held.was_listed) = (now, listed.is_some());
         held.promises.retain(|promise| promise.index >= table.floor() && *promise != stamp);
         // The copy for the last voter often arrives after the `Store`.
@@ -246,7 +247,9 @@ impl Copies {
         has_floor: bool,
         id: BlobId,
     ) -> bool {
-        let Some(held) = self.held.get(&id).filter(|_| !table.needs(id)) else { return false };
+        let Some(held) = self.held.get(&id).filter(|_| table.on_voters(id).is_none()) else {
+            return false;
+        };
         if has_floor {
             return !self.is_promised(table, held);
         }
@@ -257,7 +260,7 @@ impl Copies {
 
     /// Compares one value with the table. If it is missing, it is fetched at `due`.
     fn review(&mut self, due: MonotonicTime, table: &ValueTable, id: BlobId) {
-        let listed = table.get(id);
+        let listed = table.on_voters(id);
         match self.held.get_mut(&id) {
             Some(_) if listed.is_none() => drop(self.unlisted.insert(id)),
             Some(held) => {

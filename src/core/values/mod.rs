@@ -12,9 +12,12 @@
 //! No timer drops a value that an accepted task refers to. If a claim ends before its command comes, an argument is
 //! uploaded again, and the task of a result runs again. Timers also decide when a result may be evicted whose download
 //! no client confirms.
+//!
+//! An [`external`] store can take the place of the voters' copies.
 
 pub mod capacity;
 pub mod copies;
+pub mod external;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -25,6 +28,7 @@ use crate::proto as pb;
 use crate::proto::value_command::Command as Case;
 use crate::task::task_id;
 use capacity::Room;
+use external::Object;
 
 /// Identifies one upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,8 +58,8 @@ impl Lease {
 /// The commands of the log about values. A failed proposal of one is not repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueCommand {
-    /// A majority of the voters confirmed its copy for the upload with this stamp.
-    Store { blob: BlobRef, stamp: Stamp, lease: Lease },
+    /// A majority of the voters confirmed its copy for the upload with this stamp, or the store has its `object`.
+    Store { blob: BlobRef, stamp: Stamp, lease: Lease, object: Option<Box<Object>> },
     /// A client will not use these cached values again.
     Uncache(Vec<BlobRef>),
     /// No voter has the value. Ignored if it was uploaded again since `stamp`.
@@ -71,10 +75,12 @@ pub enum ValueCommand {
 /// A consequence of an entry for the voters' copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueChange {
-    /// A value was listed, unlisted or lost.
+    /// A value was listed, unlisted, lost or moved.
     Listing(BlobId),
     /// The upload with this stamp is over.
     Stored { id: BlobId, stamp: Stamp, is_listed: bool },
+    /// The table has stopped listing this object.
+    Released(BlobId, Object),
     /// A snapshot replaced the whole table.
     Replaced,
 }
@@ -90,6 +96,9 @@ pub struct ValueStatus {
     pub waiting: Vec<(TaskId, u64)>,
     /// `None` without a data directory.
     pub room: Option<Room>,
+    pub has_store: bool,
+    /// Why the node cannot use its external store; empty: it can.
+    pub store_problem: String,
 }
 
 impl Stamp {
@@ -107,9 +116,9 @@ oneof! {
     values { Sweep as Sweep.floor, Delivered as Delivered.0, }
     records { Abandon { task_id as task, reason }, }
     write {
-        &ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms } } => {
-            let (blob, stamp) = (blob.write(), stamp.write());
-            Case::Store(pb::StoreValue { blob, stamp, claim_ms, cache_ms })
+        &ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms }, ref object } => {
+            let (blob, stamp, object) = (blob.write(), stamp.write(), object.write());
+            Case::Store(pb::StoreValue { blob, stamp, claim_ms, cache_ms, object })
         }
         ValueCommand::Uncache(blobs) => {
             Case::Uncache(pb::UncacheRequest { blobs: blobs.write(), ..Default::default() })
@@ -119,9 +128,10 @@ oneof! {
         }
     }
     read(keep) {
-        Case::Store(pb::StoreValue { blob, stamp, claim_ms, cache_ms }) => {
+        Case::Store(pb::StoreValue { blob, stamp, claim_ms, cache_ms, object }) => {
             let (blob, stamp) = (read!(blob, blob, keep), Stamp::from_proto(stamp));
-            ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms } }
+            let object = read!(object, object, keep);
+            ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms }, object }
         }
         Case::Uncache(it) => ValueCommand::Uncache(read!(blobs, it.blobs, keep)),
         Case::Lose(pb::LoseValue { blob, stamp }) => {
@@ -149,7 +159,9 @@ impl ValueCommand {
     }
 }
 
-record! { ValueStatus = pb::ValueStatus { missing, needs_sweep, waiting, room } }
+record! {
+    ValueStatus = pb::ValueStatus { missing, needs_sweep, waiting, room, has_store, store_problem }
+}
 record! { Room = pb::Room { storage, is_full } }
 convert! {
     (TaskId, u64) = pb::WaitingResult,

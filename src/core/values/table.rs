@@ -1,11 +1,12 @@
 //! The replicated table of large values: what refers to each, and how many bytes each kind of use takes.
 
+use super::external::Object;
 use super::{Lease, Stamp, ValueChange};
 use crate::convert::Convert;
-use crate::ids::{BlobId, BlobRef, LogIndex};
+use crate::ids::{BlobId, BlobRef, ClusterId, LogIndex};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The kind of a reference. A value's bytes count for the first kind that refers to the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct Value {
     pub stamp: Stamp,
     /// No voter has the value. It stays listed for the tasks that refer to it, and an upload restores it.
     pub is_lost: bool,
+    /// `None`: the voters keep the value.
+    pub object: Option<Object>,
     /// References by [`Use`].
     references: [u32; 4],
     /// Uploads whose commands have not come yet, and until when they are expected.
@@ -45,7 +48,7 @@ pub struct Value {
 
 record! {
     Value = pb::HeldBlob {
-        since, stamp, is_lost, claims, claimed_until_ms, cache_ms, idle_until_ms
+        since, stamp, is_lost, claims, claimed_until_ms, cache_ms, idle_until_ms, object
     }
     write(it) { blob: None, count: it.references.iter().copied().map(u64::from).sum() }
     read(it, keep) { size: 0, references: [0; 4] }
@@ -75,6 +78,7 @@ pub struct ValueTable {
     /// Bytes by [`Use`].
     bytes: [u64; 4],
     lost: u64,
+    objects: BTreeMap<ClusterId, usize>,
     /// Values with claims, and idle cached values, each by the end of its time.
     claimed: BTreeSet<(u64, BlobId)>,
     idle: BTreeSet<(u64, BlobId)>,
@@ -89,6 +93,23 @@ pub struct ValueTable {
 impl ValueTable {
     pub fn get(&self, id: BlobId) -> Option<&Value> {
         self.values.get(&id)
+    }
+
+    /// The value, if it is listed for the voters to keep.
+    pub fn on_voters(&self, id: BlobId) -> Option<&Value> {
+        self.get(id).filter(|value| value.object.is_none())
+    }
+
+    /// Number of values in the external store, by the cluster that wrote them.
+    pub fn objects(&self) -> &BTreeMap<ClusterId, usize> {
+        &self.objects
+    }
+
+    /// Lists all values for the voters to keep.
+    pub(crate) fn forget_objects(&mut self) {
+        for (blob, _) in self.clone().iter().filter(|(_, value)| value.object.is_some()) {
+            self.update(blob, |value| value.object = None);
+        }
     }
 
     /// True if the value is listed, even if it is lost.
@@ -174,12 +195,20 @@ impl ValueTable {
         });
     }
 
-    pub(crate) fn store(&mut self, blob: BlobRef, stamp: Stamp, lease: Lease) {
-        let (is_listed, (index, now_ms)) = (stamp.index >= self.floor, self.now);
+    /// The `object` of an earlier upload counts only while it is listed.
+    pub(crate) fn store(
+        &mut self,
+        blob: BlobRef,
+        stamp: Stamp,
+        lease: Lease,
+        object: Option<Object>,
+    ) {
+        let exists = object.is_none_or(|it| it.stamp == stamp || self.object_of(blob) == object);
+        let (is_listed, (index, now_ms)) = (stamp.index >= self.floor && exists, self.now);
         if is_listed {
             self.update(blob, |value| {
-                if std::mem::take(&mut value.is_lost) {
-                    value.since = index;
+                if std::mem::take(&mut value.is_lost) || value.object != object {
+                    (value.since, value.object) = (index, object);
                 }
                 (value.size, value.stamp, value.idle_until_ms) = (blob.size, stamp, 0);
                 value.cache_ms = value.cache_ms.max(lease.cache_ms);
@@ -256,14 +285,20 @@ impl ValueTable {
             Some(value) => self.insert(id, value),
             None => drop(self.values.remove(&id)),
         }
-        if before.map(|value| value.is_lost) != after.map(|value| value.is_lost) {
+        let listing = |value: Value| (value.is_lost, value.object);
+        if before.map(listing) != after.map(listing) {
             self.changes.push(ValueChange::Listing(id));
+            let released = before
+                .and_then(|value| value.object)
+                .filter(|it| after.is_none_or(|value| value.object != Some(*it)));
+            self.changes.extend(released.map(|object| ValueChange::Released(id, object)));
         }
     }
 
     fn insert(&mut self, id: BlobId, value: Value) {
         self.bytes[value.used_for() as usize] += value.stored_bytes();
         self.lost += u64::from(value.is_lost);
+        self.count_object(&value, 1);
         if value.claims > 0 {
             self.claimed.insert((value.claimed_until_ms, id));
         } else if value.is_idle() {
@@ -275,10 +310,18 @@ impl ValueTable {
     fn unindex(&mut self, id: BlobId, value: &Value) {
         self.bytes[value.used_for() as usize] -= value.stored_bytes();
         self.lost -= u64::from(value.is_lost);
+        self.count_object(value, -1);
         if value.claims > 0 {
             self.claimed.remove(&(value.claimed_until_ms, id));
         } else if value.is_idle() {
             self.idle.remove(&(value.idle_until_ms, id));
+        }
+    }
+
+    fn count_object(&mut self, value: &Value, by: isize) {
+        if let Some(Object { cluster, .. }) = value.object.filter(|_| !value.is_lost) {
+            let count = self.objects.remove(&cluster).unwrap_or(0).saturating_add_signed(by);
+            self.objects.extend((count > 0).then_some((cluster, count)));
         }
     }
 

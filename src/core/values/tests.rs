@@ -3,7 +3,7 @@
 use super::capacity::Capacity;
 use super::copies::Copies;
 use super::table::{Use, ValueTable};
-use super::uploads::{Denial, Purpose, Uploads};
+use super::uploads::{Denial, Holders, Purpose, Uploads};
 use super::{Lease, Stamp, ValueChange, ValueCommand};
 use crate::MonotonicTime;
 use crate::config::Limits;
@@ -57,11 +57,11 @@ fn a_confirmed_copy_stays_for_any_time_until_the_log_has_decided() {
     voter.now = voter.now.after(YEAR);
     voter.apply(|table| table.raise_floor(5));
     assert_eq!(voter.garbage(), []);
-    voter.apply(|table| table.store(listed, stamp(5), Lease::ONCE));
+    voter.apply(|table| table.store(listed, stamp(5), Lease::ONCE, None));
     voter.apply(|table| table.raise_floor(6));
     assert_eq!(voter.garbage(), [failed.id]);
     // Its copies may be gone now, so a late command must not list it.
-    voter.apply(|table| table.store(failed, stamp(5), Lease::ONCE));
+    voter.apply(|table| table.store(failed, stamp(5), Lease::ONCE, None));
     assert!(!voter.table.has(failed) && voter.table.has(listed));
     voter.apply(|table| table.end_claim(listed));
     assert_eq!(voter.garbage(), [listed.id, failed.id]);
@@ -83,12 +83,13 @@ fn a_copy_from_before_a_restart_stays_until_the_floor_is_above_the_restart() {
 #[test]
 fn a_voter_is_ready_once_it_has_what_was_listed_at_its_seating_or_that_is_lost() {
     let (mut voter, [old, lost, new]) = (Voter::default(), [1, 2, 3].map(|n| blob(n, 10)));
-    voter
-        .apply(|table| [old, lost].into_iter().for_each(|b| table.store(b, stamp(0), Lease::ONCE)));
+    voter.apply(|table| {
+        [old, lost].into_iter().for_each(|b| table.store(b, stamp(0), Lease::ONCE, None))
+    });
     voter.apply(|table| table.hold(lost, Use::Work));
     voter.copies.on_admitted(voter.index, true);
     voter.copies.on_verified();
-    voter.apply(|table| table.store(new, stamp(0), Lease::ONCE));
+    voter.apply(|table| table.store(new, stamp(0), Lease::ONCE, None));
     voter.now = voter.now.after(Duration::from_secs(1));
     let repairs: Vec<_> = std::iter::from_fn(|| voter.copies.next_repair(voter.now)).collect();
     assert_eq!(repairs, [old, lost, new]);
@@ -114,7 +115,7 @@ fn totals_and_copies_follow_any_sequence_of_changes() {
             let lease =
                 Lease { claim_ms: chance.below(2) as u64, cache_ms: chance.below(2) as u64 };
             match chance.below(8) {
-                0 => voter.apply(|table| table.store(one, stamp(0), lease)),
+                0 => voter.apply(|table| table.store(one, stamp(0), lease, None)),
                 1 => voter.apply(|table| table.end_claim(one)),
                 2 => voter.apply(|table| table.uncache(one)),
                 3 => voter.apply(|table| table.lose(one, stamp(0))),
@@ -189,10 +190,12 @@ fn an_upload_is_listed_once_and_only_from_a_majority_of_the_present_voters() {
     uploads
         .begin((&table, true, 0), &Limits::default(), (one, Purpose::Result(None)), stamp(3))
         .unwrap();
-    let mut finish =
-        |holders| uploads.finish(stamp(3), Lease::ONCE, &nodes(holders), &nodes(&[1, 2, 3]));
+    let mut finish = |holders| {
+        uploads.finish(stamp(3), Lease::ONCE, &Holders::Voters(nodes(holders)), &nodes(&[1, 2, 3]))
+    };
     assert_eq!(finish(&[1, 4]), None);
-    let store = ValueCommand::Store { blob: one, stamp: stamp(3), lease: Lease::ONCE };
+    let store =
+        ValueCommand::Store { blob: one, stamp: stamp(3), lease: Lease::ONCE, object: None };
     assert_eq!(finish(&[1, 3]), Some(store));
     assert_eq!(finish(&[1, 3]), None);
     assert_eq!(uploads.floor(9), 3);

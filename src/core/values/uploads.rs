@@ -1,5 +1,6 @@
 //! The uploads that the leader has admitted, and the decision whether there is room for another one.
 
+use super::external::Object;
 use super::table::{Use, ValueTable};
 use super::{Lease, Stamp, ValueCommand};
 use crate::config::Limits;
@@ -28,11 +29,20 @@ pub enum Denial {
     Busy,
 }
 
+/// Who has confirmed the value of an upload.
+#[derive(Debug)]
+pub enum Holders {
+    Voters(BTreeSet<NodeId>),
+    Store(Object),
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Uploads {
     open: BTreeMap<Stamp, Upload>,
     /// Sum of the reserved bytes.
     reserved: u64,
+    /// The part of that sum which does not pass the leader.
+    direct: u64,
 }
 
 #[derive(Debug)]
@@ -40,6 +50,7 @@ struct Upload {
     blob: BlobRef,
     reserved: u64,
     is_proposed: bool,
+    is_direct: bool,
 }
 
 /// True if a result of `size` bytes is admitted while `taken` bytes cannot be evicted. Arguments never fill the store
@@ -70,7 +81,7 @@ impl Uploads {
         }
         let reserved = if is_counted { 0 } else { blob.size };
         self.reserved += reserved;
-        self.open.insert(stamp, Upload { blob, reserved, is_proposed: false });
+        self.open.insert(stamp, Upload { blob, reserved, is_proposed: false, is_direct: false });
         Ok(())
     }
 
@@ -103,27 +114,44 @@ impl Uploads {
                  instead of the memory)"
             )));
         }
-        let is_crowded = self.reserved > (limit / HEADROOM).min(limits.blob_bytes);
+        let is_crowded = self.reserved - self.direct > (limit / HEADROOM).min(limits.blob_bytes);
         if is_crowded || !fits(work + moving) { Err(Denial::Busy) } else { Ok(()) }
     }
 
-    /// The command that lists the value of an upload. `None` unless `holders` are a majority of `voters`. Each upload
+    /// The command that lists the value of an upload. `None` if its `holders` are a minority of `voters`. Each upload
     /// gets at most one command, because the voters end their promise when they see it.
     pub(crate) fn finish(
         &mut self,
         stamp: Stamp,
         lease: Lease,
-        holders: &BTreeSet<NodeId>,
+        holders: &Holders,
         voters: &BTreeSet<NodeId>,
     ) -> Option<ValueCommand> {
         let upload = self.open.get_mut(&stamp).filter(|upload| !upload.is_proposed)?;
-        upload.is_proposed = holders.intersection(voters).count() > voters.len() / 2;
-        upload.is_proposed.then_some(ValueCommand::Store { blob: upload.blob, stamp, lease })
+        let object = match holders {
+            Holders::Store(object) => Some(Box::new(*object)),
+            Holders::Voters(holders) if holders.intersection(voters).count() > voters.len() / 2 => {
+                None
+            }
+            Holders::Voters(_) => return None,
+        };
+        upload.is_proposed = true;
+        Some(ValueCommand::Store { blob: upload.blob, stamp, lease, object })
+    }
+
+    /// The sender writes to the external store itself, so the upload needs no memory of the leader.
+    pub(crate) fn bypass(&mut self, stamp: Stamp) {
+        if let Some(upload) = self.open.get_mut(&stamp).filter(|upload| !upload.is_direct) {
+            upload.is_direct = true;
+            self.direct += upload.reserved;
+        }
     }
 
     /// Frees the room of an upload that is listed or has failed.
     pub(crate) fn end(&mut self, stamp: Stamp) {
-        self.reserved -= self.open.remove(&stamp).map_or(0, |upload| upload.reserved);
+        let Some(Upload { reserved, is_direct, .. }) = self.open.remove(&stamp) else { return };
+        self.reserved -= reserved;
+        self.direct -= if is_direct { reserved } else { 0 };
     }
 
     /// The highest floor that no upload in progress is below, if the leader has applied the entry `applied`.

@@ -228,7 +228,8 @@ impl BlobExecutor {
 
 fn lost(blob: BlobRef) -> Report {
     let text = format!(
-        "a value of {} bytes that the task needs was lost together with all voters that had it; submit the task again",
+        "a value of {} bytes that the task needs was lost together with all voters that had it, or in the external \
+         store; submit the task again",
         blob.size
     );
     Report::Failure(Failure::final_error("TaskLostError", text))

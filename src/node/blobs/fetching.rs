@@ -1,10 +1,13 @@
-//! Finds the content of a value: in memory, in this node's copies, or on another voter.
+//! Finds the content of a value: in memory, in this node's copies, in the external store, or on another voter.
 
 use super::Values;
 use crate::content::region::Region;
 use crate::net::value_transport::{Transfer, TransferError};
 use bytes::Bytes;
+use futures::FutureExt;
 use hustings_core::ids::BlobRef;
+use hustings_core::values::ValueCommand;
+use hustings_core::values::external::Object;
 use std::time::Duration;
 
 /// How long a reader waits for a copy that this voter is receiving, and the time between checks. All readers of a new
@@ -18,14 +21,56 @@ impl Values {
         self.local.peek(blob).or_else(|| self.cache.get(blob))
     }
 
-    /// The content from this node alone.
+    /// The content without the help of another node.
     pub(super) async fn read(&self, blob: BlobRef) -> Transfer<Bytes> {
         if let Some(content) = self.peek(blob) {
             return Ok(content);
         }
         let read = self.local.read(blob, true).await;
-        read.map_err(|error| TransferError::Unavailable(error.to_string()))?
-            .ok_or(TransferError::NotHere)
+        match read.map_err(|error| TransferError::Unavailable(error.to_string()))? {
+            Some(content) => Ok(content),
+            None => self.read_listed_object(blob).boxed().await,
+        }
+    }
+
+    async fn read_listed_object(&self, blob: BlobRef) -> Transfer<Bytes> {
+        let listed = self.local.with(|_, state| {
+            Some((state.blobs().object_of(blob)?, state.blobs().get(blob.id)?.stamp))
+        });
+        let (object, stamp) = listed.ok_or(TransferError::NotHere)?;
+        let read = self.read_object(blob, object).await;
+        if read == Err(TransferError::NotHere)
+            && self.object_of(blob) == Some(object)
+            && self.propose(ValueCommand::Lose { blob, stamp })
+        {
+            let name = object.name(blob.id);
+            tracing::error!(
+                "{name} is missing or damaged in the external store; the tasks that need it will fail"
+            );
+        }
+        read
+    }
+
+    async fn read_object(&self, blob: BlobRef, object: Object) -> Transfer<Bytes> {
+        let unset = || {
+            TransferError::StoreDown(format!(
+                "a value is in an external store, but {} has no external_store",
+                self.local.node
+            ))
+        };
+        self.store.as_ref().ok_or_else(unset)?.read(blob, object).await
+    }
+
+    /// The content for a backup, although the log may have unlisted the value by now.
+    pub(crate) async fn fetch_pinned(
+        &self,
+        blob: BlobRef,
+        object: Option<Object>,
+    ) -> Transfer<Bytes> {
+        match object {
+            Some(object) if self.object_of(blob).is_none() => self.read_object(blob, object).await,
+            _ => self.fetch_uncached(blob).await,
+        }
     }
 
     /// Serves another node, which asks the other voters itself.
@@ -59,7 +104,18 @@ impl Values {
     /// Like [`Values::fetch`], for content that is read only once.
     pub(crate) async fn fetch_uncached(&self, blob: BlobRef) -> Transfer<Bytes> {
         match self.read(blob).await {
-            Err(TransferError::NotHere) => self.fetch_from_others(blob).await,
+            Err(TransferError::NotHere) => {
+                let ask = |request| self.use_store(blob, request, true);
+                if let Some(store) = &self.store
+                    && let Some(content) = store.download(&ask, blob).boxed().await
+                {
+                    return Ok(content);
+                }
+                self.fetch_from_others(blob).await
+            }
+            Err(down @ TransferError::StoreDown(_)) => {
+                self.fetch_from_others(blob).await.or(Err(down))
+            }
             read => read,
         }
     }

@@ -11,6 +11,7 @@ use hustings_core::messages::Change;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Member;
 use hustings_core::values::copies::Copies;
+use hustings_core::values::external::Object;
 use hustings_core::values::{Stamp, ValueChange, ValueStatus};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
@@ -42,7 +43,7 @@ impl Medium {
 }
 
 pub struct LocalCopies {
-    node: String,
+    pub(super) node: String,
     clock: Clock,
     /// Locked before `copies` where both are needed.
     state: Replica,
@@ -62,7 +63,7 @@ pub struct LocalCopies {
 pub struct Incoming<'a>(&'a LocalCopies, BlobId);
 
 /// Values that are not dropped until they are released, even if the log unlists them.
-pub(crate) struct Pins<'a>(&'a LocalCopies, VecDeque<BlobRef>);
+pub(crate) struct Pins<'a>(&'a LocalCopies, VecDeque<(BlobRef, Option<Object>)>);
 
 impl LocalCopies {
     /// Finds the copies that `medium` has. `node` is the name for the log.
@@ -123,10 +124,14 @@ impl LocalCopies {
     pub(crate) fn pin_state(&self) -> (ClusterState, Pins<'_>) {
         let state = self.state.lock();
         let stored = state.blobs().iter().filter(|(_, value)| !value.is_lost);
-        let blobs: VecDeque<BlobRef> = stored.map(|(blob, _)| blob).collect();
+        let blobs: VecDeque<_> = stored.map(|(blob, value)| (blob, value.object)).collect();
         let mut pinned = lock(&self.pinned);
-        blobs.iter().for_each(|blob| *pinned.entry(blob.id).or_default() += 1);
+        blobs.iter().for_each(|(blob, _)| *pinned.entry(blob.id).or_default() += 1);
         (state.clone(), Pins(self, blobs))
+    }
+
+    pub(super) fn is_pinned(&self, id: BlobId) -> bool {
+        lock(&self.pinned).contains_key(&id)
     }
 
     pub fn holds(&self, blob: BlobRef) -> bool {
@@ -209,7 +214,7 @@ impl LocalCopies {
             // A value that is being written or read waits for the next round.
             let Ok(writer) = self.writer_lock(id).try_lock_owned() else { continue };
             if self.with(|copies, state| {
-                !lock(&self.pinned).contains_key(&id)
+                !self.is_pinned(id)
                     && copies.take_garbage(now, state.blobs(), state.lists_uploads(), id)
             }) {
                 dropped.push(id);
@@ -256,18 +261,18 @@ impl Pins<'_> {
         self.1.len()
     }
 
-    pub(crate) fn first(&self) -> Option<BlobRef> {
+    pub(crate) fn first(&self) -> Option<(BlobRef, Option<Object>)> {
         self.1.front().copied()
     }
 
     pub(crate) fn release_first(&mut self) {
-        self.1.pop_front().into_iter().for_each(|blob| count_down(&self.0.pinned, blob.id));
+        self.1.pop_front().into_iter().for_each(|(blob, _)| count_down(&self.0.pinned, blob.id));
     }
 }
 
 impl Drop for Pins<'_> {
     fn drop(&mut self) {
-        self.1.iter().for_each(|blob| count_down(&self.0.pinned, blob.id));
+        self.1.iter().for_each(|(blob, _)| count_down(&self.0.pinned, blob.id));
     }
 }
 

@@ -5,6 +5,9 @@
 //!   client, worker ──Put──▶ leader ──Put──▶ voters      once a majority has it, the leader lists it in the log
 //!   worker, client, voter ──Get──▶ a voter that has it  the receiver checks the content against its id
 //! ```
+//!
+//! With an external store, clients and workers ask the leader for the name of an object, and use the store themselves.
+//! Whenever that fails they take the way above, on which the node that they ask uses the store.
 
 mod bodies;
 mod cache;
@@ -12,21 +15,29 @@ pub mod executor;
 mod fetching;
 pub mod local;
 mod repair;
+mod store_upkeep;
+mod store_uploads;
 pub(crate) mod uploading;
 mod voters;
 
 use crate::clock::Clock;
+use crate::external::ExternalStore;
 use crate::net::value_transport::ValueTransport;
-use crate::platform::spawn;
+use crate::platform::{lock, spawn};
 use crate::raft::Consensus;
+use bytes::Bytes;
 use cache::Cache;
 use futures::future::BoxFuture;
 use hustings_core::config::Config;
-use hustings_core::ids::NodeId;
-use hustings_core::messages::Event;
+use hustings_core::ids::{BlobRef, ClusterId, LogIndex, NodeId};
+use hustings_core::messages::{Change, Event};
 use hustings_core::state::command::Member;
+use hustings_core::values::external::Object;
+use hustings_core::values::{Stamp, ValueChange, ValueStatus};
 use local::LocalCopies;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock};
+use store_uploads::Writing;
 use uploading::ValueRequest;
 use voters::{Voter, Voters};
 
@@ -54,6 +65,11 @@ pub struct Values {
     pub local: LocalCopies,
     cache: Cache,
     voters: Voters,
+    store: Option<ExternalStore>,
+    cluster: Arc<OnceLock<Bytes>>,
+    writing: Mutex<BTreeMap<Stamp, Writing>>,
+    /// The names of the objects that the leader may have to delete. Locked after the state.
+    to_review: Mutex<BTreeSet<String>>,
 }
 
 /// The parts that [`Values`] needs.
@@ -67,20 +83,61 @@ pub struct ValuesOptions {
     pub local: LocalCopies,
     /// Bytes of recently used values that the nodes of this machine keep in memory.
     pub cache_bytes: u64,
+    pub store: Option<ExternalStore>,
+    /// The id of the cluster, once it is known.
+    pub cluster: Arc<OnceLock<Bytes>>,
 }
 
 impl Values {
     /// Starts the background work, which ends with the task loop.
     pub fn start(options: ValuesOptions) -> Arc<Self> {
-        let ValuesOptions { me, config, clock, consensus, driver, transport, local, cache_bytes } =
-            options;
-        let (cache, voters) = (Cache::new(cache_bytes), Voters::default());
-        let values =
-            Values { me, config, clock, consensus, driver, transport, local, cache, voters };
-        let values = Arc::new(values);
+        let values = Arc::new(Values {
+            me: options.me,
+            config: options.config,
+            clock: options.clock,
+            consensus: options.consensus,
+            driver: options.driver,
+            transport: options.transport,
+            local: options.local,
+            cache: Cache::new(options.cache_bytes),
+            voters: Voters::default(),
+            store: options.store,
+            cluster: options.cluster,
+            writing: Mutex::default(),
+            to_review: Mutex::default(),
+        });
+        if values.store.is_some() {
+            spawn(values.clone().maintain_store());
+        }
         spawn(values.clone().maintain());
         spawn(values.clone().verify_inherited());
         values
+    }
+
+    /// Follows an applied entry.
+    pub(crate) fn on_applied(&self, index: LogIndex, changes: &[Change]) {
+        self.local.on_applied(index, changes);
+        for change in changes.iter().rev().take_while(|change| matches!(change, Change::Value(_))) {
+            if let &Change::Value(ValueChange::Released(id, object)) = change {
+                self.cache.remove(id);
+                if self.store.is_some() {
+                    self.review_later(id, object);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn status(&self) -> ValueStatus {
+        let mut status = self.local.status();
+        if let Some(store) = &self.store {
+            (status.has_store, status.store_problem) = (true, store.problem());
+            status.needs_sweep |= self.leads() && !lock(&self.to_review).is_empty();
+        }
+        status
+    }
+
+    pub(crate) fn object_of(&self, blob: BlobRef) -> Option<Object> {
+        self.local.with(|_, state| state.blobs().object_of(blob))
     }
 
     /// Notes the members that the leader sent. A node without the log knows the voters only from them.
@@ -112,6 +169,10 @@ impl Values {
         let group =
             group.map(|group| group.iter().map(|(id, v)| (*id, v.address.clone())).collect());
         self.voters.others(self.me, group)
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        ClusterId::from_bytes(self.cluster.get()?)
     }
 
     fn leads(&self) -> bool {

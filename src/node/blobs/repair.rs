@@ -59,7 +59,11 @@ impl Values {
 
     async fn fetch_copy(&self, blob: BlobRef) {
         let listed = self.local.with(|_, state| {
-            state.blobs().get(blob.id).filter(|_| state.lists_uploads()).map(|value| value.stamp)
+            state
+                .blobs()
+                .on_voters(blob.id)
+                .filter(|_| state.lists_uploads())
+                .map(|value| value.stamp)
         });
         // Twice, because a copy may move to a voter that has answered already.
         for _ in 0..2 {

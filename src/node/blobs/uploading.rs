@@ -2,15 +2,16 @@
 
 use super::voters::{Voter, copy_to_majority};
 use super::{DriverPort, Values};
-use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
+use crate::net::value_transport::{Peer, Put, Receipt, Transfer, TransferError};
 use crate::platform::random::random_u64;
 use crate::platform::spawn;
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use hustings_core::error::Error;
-use hustings_core::ids::{BlobRef, NodeId};
-use hustings_core::values::uploads::{Denial, HEADROOM, Purpose};
+use hustings_core::ids::BlobRef;
+use hustings_core::values::uploads::{Denial, HEADROOM, Holders, Purpose};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -32,9 +33,11 @@ pub enum ValueRequest {
     Finish {
         stamp: Stamp,
         lease: Lease,
-        holders: BTreeSet<NodeId>,
+        holders: Holders,
         answer: oneshot::Sender<Listing>,
     },
+    /// The sender writes to the external store itself.
+    Bypass(Stamp),
     End(Stamp),
     Propose(ValueCommand),
 }
@@ -54,34 +57,59 @@ impl Drop for Ticket {
     }
 }
 
-fn unavailable(problem: impl ToString) -> TransferError {
+pub(super) fn unavailable(problem: impl ToString) -> TransferError {
     TransferError::Unavailable(problem.to_string())
 }
 
 impl Values {
     /// Serves a [`Put`]. `receive` yields the content, or `None` if it was only offered; it is not awaited if the
     /// value is refused. `may_forward`: an upload goes on to the leader if this node does not lead.
-    pub async fn put(
+    pub fn put<'a>(
+        self: &'a Arc<Self>,
+        blob: BlobRef,
+        (put, may_forward): (Put, bool),
+        receive: impl Future<Output = Transfer<Option<Bytes>>> + Send + 'a,
+    ) -> BoxFuture<'a, Transfer<Receipt>> {
+        self.serve_put(blob, (put, may_forward), receive.boxed()).boxed()
+    }
+
+    /// Not generic, so that it is compiled once.
+    async fn serve_put(
         self: &Arc<Self>,
         blob: BlobRef,
         (put, may_forward): (Put, bool),
-        receive: impl Future<Output = Transfer<Option<Bytes>>>,
+        receive: BoxFuture<'_, Transfer<Option<Bytes>>>,
     ) -> Transfer<Receipt> {
         match put {
             Put::Copy(stamp) => self.keep_copy(blob, stamp, receive).await,
             Put::Upload(purpose, lease) if self.leads() => {
                 let ticket = self.admit(blob, purpose).await?;
+                if let Some(target) = self.target() {
+                    return self
+                        .store_for_sender(target, (blob, receive), ticket, (purpose, lease))
+                        .await;
+                }
                 let content = receive.await?.or_else(|| self.peek(blob));
                 self.store(blob, content, ticket, (purpose, lease)).await
             }
-            Put::Upload(..) => {
-                let leader =
-                    self.voters.leader().filter(|leader| may_forward && leader.id != self.me);
-                let leader = leader.ok_or_else(|| unavailable("this node knows no leader"))?;
+            Put::Upload(purpose, lease) => {
+                let leader = self.other_leader(may_forward)?;
                 let content = receive.await?.or_else(|| self.peek(blob));
+                let ask = |request| self.use_store(blob, request, true);
+                if let Some((store, content)) = self.store.as_ref().zip(content.as_ref())
+                    && let Some(answer) =
+                        store.upload(&ask, (blob, content), (purpose, lease)).await
+                {
+                    return answer;
+                }
                 self.transport.put(&leader, blob, content, put).await
             }
         }
+    }
+
+    pub(super) fn other_leader(&self, may_forward: bool) -> Transfer<Peer> {
+        let leader = self.voters.leader().filter(|leader| may_forward && leader.id != self.me);
+        leader.ok_or_else(|| unavailable("this node knows no leader"))
     }
 
     /// Proposes a command if this node leads. Returns false if it does not.
@@ -131,7 +159,7 @@ impl Values {
         })
     }
 
-    async fn admit(&self, blob: BlobRef, purpose: Purpose) -> Transfer<Ticket> {
+    pub(super) async fn admit(&self, blob: BlobRef, purpose: Purpose) -> Transfer<Ticket> {
         let end = self.clock.now().after(ROOM_WAIT);
         loop {
             let (answer, answered) = oneshot::channel();
@@ -173,7 +201,18 @@ impl Values {
         let (own, others) = futures::join!(own, copy_to_majority(self.other_voters(), copy));
         let mut holders = own.and(others)?;
         holders.insert(self.me);
-        let (count, (answer, answered)) = (holders.len() as u32, oneshot::channel());
+        self.list(ticket, Holders::Voters(holders), (purpose, lease)).await
+    }
+
+    /// Proposes the `Store` of an upload.
+    pub(super) async fn list(
+        &self,
+        ticket: Ticket,
+        holders: Holders,
+        (purpose, lease): (Purpose, Lease),
+    ) -> Transfer<Receipt> {
+        let count = if let Holders::Voters(voters) = &holders { voters.len() as u32 } else { 1 };
+        let (stamp, (answer, answered)) = (ticket.stamp, oneshot::channel());
         self.driver.request(ValueRequest::Finish { stamp, lease, holders, answer });
         let changed = || unavailable("the leader or the voters changed during the upload");
         let Some(listing) = answered.await.map_err(|_| changed())? else {

@@ -4,17 +4,19 @@ use super::{Client, Shared};
 use crate::clock::Clock;
 use crate::content::naming::{Naming, name};
 use crate::content::region::{LEAST, Region};
+use crate::external::ExternalStore;
 use crate::net::blob_calls::BlobPeer;
-use crate::net::value_transport::{Put, TransferError};
+use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
 use crate::platform::lock;
 use bytes::Bytes;
+use futures::FutureExt;
 use hustings_core::client::{DownloadId, Event, stopped};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{BlobRef, NodeId, TaskId};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::{Denial, Purpose};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Maximum number of concurrent downloads of results.
@@ -29,6 +31,21 @@ const BUSY_PATIENCE: Duration = Duration::from_secs(10);
 /// When a client may try again if the store is full.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 static NO_CLUSTER: Bytes = Bytes::new();
+
+/// The cluster's external store, which is opened at its first use.
+#[derive(Default)]
+pub(super) struct StoreAccess {
+    pub(super) url: OnceLock<String>,
+    opened: OnceLock<Option<ExternalStore>>,
+    has_warned: AtomicBool,
+}
+
+impl StoreAccess {
+    fn get(&self) -> Option<&ExternalStore> {
+        let url = self.url.get()?;
+        self.opened.get_or_init(|| ExternalStore::for_script(url)).as_ref()
+    }
+}
 
 /// A large value with its id.
 #[derive(Clone, Debug)]
@@ -113,7 +130,45 @@ impl Shared {
         BlobPeer { dialler: self.peers.dialler(), address, cluster: &NO_CLUSTER, node: NodeId(0) }
     }
 
-    /// Uploads a value to a majority of the voters. Waits while other transfers take the room, and for `patience`
+    /// Sends a value to the external store if this process reaches it, and else to the node.
+    async fn put(
+        &self,
+        address: &str,
+        Upload { blob, content }: &Upload,
+        (purpose, lease): (Purpose, Lease),
+    ) -> Transfer<Receipt> {
+        let peer = self.blob_peer(address);
+        let ask = |request| peer.use_store(*blob, request).boxed();
+        if let Some(store) = self.store.get()
+            && let Some(answer) =
+                store.upload(&ask, (*blob, content), (purpose, lease)).boxed().await
+        {
+            return answer;
+        }
+        peer.put(*blob, Some(content.clone()), Put::Upload(purpose, lease)).await
+    }
+
+    async fn get(&self, address: &str, blob: BlobRef) -> Transfer<Bytes> {
+        let peer = self.blob_peer(address);
+        let ask = |request| peer.use_store(blob, request).boxed();
+        if let Some(store) = self.store.get()
+            && let Some(content) = store.download(&ask, blob).boxed().await
+        {
+            return Ok(content);
+        }
+        peer.get(blob).await
+    }
+
+    fn warn_of_store(&self, problem: &str) {
+        if !self.store.has_warned.swap(true, Ordering::Relaxed) {
+            self.on_warning
+                .get()
+                .into_iter()
+                .for_each(|warn| warn(format!("large values wait, since {problem}")));
+        }
+    }
+
+    /// Uploads a value until the cluster keeps it. Waits while other transfers take the room, and for `patience`
     /// while there is no leader.
     pub(super) async fn upload(
         &self,
@@ -121,13 +176,13 @@ impl Shared {
         (purpose, lease): (Purpose, Lease),
         patience: impl Fn() -> Duration,
     ) -> Result<()> {
-        let (Upload { blob, content }, put) = (upload, Put::Upload(purpose, lease));
+        let Upload { blob, content } = upload;
         let (clock, mut problem) = (Clock::start(), String::new());
         let began = clock.now();
         let mut answered = began;
         while !self.closing.is_closed() {
             for address in self.peers.candidates() {
-                match self.blob_peer(&address).put(*blob, Some(content.clone()), put).await {
+                match self.put(&address, upload, (purpose, lease)).await {
                     Ok(receipt) => {
                         self.lists_uploads.store(receipt.is_listed, Ordering::Relaxed);
                         return Ok(());
@@ -159,6 +214,11 @@ impl Shared {
                         break;
                     }
                     Err(TransferError::Unavailable(text)) => problem = text,
+                    Err(TransferError::StoreDown(text)) => {
+                        self.warn_of_store(&text);
+                        problem = text;
+                        break;
+                    }
                     Err(_) => problem = format!("{address} did not take it"),
                 }
             }
@@ -187,13 +247,17 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
         let mut doubted = clock.now();
         loop {
             for address in shared.peers.candidates() {
-                match shared.blob_peer(&address).get(blob).await {
+                match shared.get(&address, blob).await {
                     Ok(content) => return Ok(content),
                     Err(TransferError::Unlisted) => {
                         return Err(Error::TaskNotFound { task: task.into() });
                     }
                     Err(TransferError::Lost) => return Err(Error::ValueLost { task: task.into() }),
                     Err(TransferError::NotHere) => {}
+                    Err(TransferError::StoreDown(text)) => {
+                        shared.warn_of_store(&text);
+                        doubted = clock.now();
+                    }
                     Err(_) => doubted = clock.now(),
                 }
             }

@@ -24,13 +24,14 @@ pub(super) struct Found {
 }
 
 /// How the cluster takes arguments.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct ValueRules {
     /// Maximum size of arguments in the log.
     pub payload_bytes: u64,
     /// True if the cluster refuses requests whose large values it does not have.
     pub lists_uploads: bool,
     pub wants_receipts: bool,
+    pub external_store: String,
 }
 
 impl From<&StatusResponse> for ValueRules {
@@ -40,6 +41,7 @@ impl From<&StatusResponse> for ValueRules {
             payload_bytes: status.payload_bytes,
             lists_uploads,
             wants_receipts: status.wants_receipts,
+            external_store: status.external_store.clone(),
         }
     }
 }

@@ -124,6 +124,7 @@ fn member(status: &MemberStatus) -> Value {
         score: number(status.score),
         queued, running, missing_copies,
         disk_full: status.is_disk_full,
+        store_problem: text(&status.store_problem),
         assignments,
         certificate_expires_at: Some(status.certificate_expires_s).filter(|s| *s > 0),
         synthetic: status.synthetic || status.load.is_some_and(|load| load.synthetic),
@@ -223,6 +224,7 @@ fn paused_workflows(status: &StatusResponse) -> Value {
 pub fn status(status: &StatusResponse) -> Value {
     object!(status => {
         me: status.me.as_ref().map(me),
+        external_store: text(&status.external_store),
         cluster_id: ClusterId::from_bytes(&status.cluster_id).map(|id| id.to_string()),
         role: status.role().into_str(),
         term,

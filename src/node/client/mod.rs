@@ -155,6 +155,7 @@ struct Shared {
     /// Addresses whose history has arrived, or that do not answer.
     histories_read: Sender<BTreeSet<String>>,
     large_functions: LargeFunctions,
+    store: blobs::StoreAccess,
     parts: Arc<parts::Parts>,
     /// The cluster's `limits.payload_bytes`.
     payload_limit: AtomicUsize,
@@ -194,6 +195,7 @@ impl Shared {
             histories_read: channel(BTreeSet::new()).0,
             large_functions: LargeFunctions::default(),
             parts: Arc::default(),
+            store: blobs::StoreAccess::default(),
             payload_limit: AtomicUsize::new(Limits::default().payload_bytes as usize),
             lists_uploads: AtomicBool::new(false),
             uploading_again: tokio::sync::Mutex::default(),
@@ -202,11 +204,15 @@ impl Shared {
     }
 
     /// Adopts the rules for arguments, if the connected node reported them.
-    fn heed_rules(self: &Arc<Self>, rules: Option<found::ValueRules>) {
+    fn heed_rules(self: &Arc<Self>, rules: Option<&found::ValueRules>) {
         let payload_bytes = rules.map(|rules| rules.payload_bytes);
         if let Some(rules) = rules {
             self.handle(Event::PayloadLimit(rules.payload_bytes as usize));
             self.handle(Event::WantsReceipts(rules.wants_receipts));
+            // A task leaves the store to its node.
+            if !rules.external_store.is_empty() && self.options.door.is_none() {
+                self.store.url.get_or_init(|| rules.external_store.clone());
+            }
         }
         if rules.is_some_and(|rules| rules.lists_uploads) {
             self.lists_uploads.store(true, Ordering::Relaxed);
@@ -284,7 +290,7 @@ impl Client {
         };
         let found = found.map_err(|_| shared.nobody_answers(addresses))?;
         lock(&shared.contact).connected = Some(found.address.clone());
-        shared.heed_rules(found.rules);
+        shared.heed_rules(found.rules.as_ref());
         Ok(Client::start(shared, Some(found)))
     }
 

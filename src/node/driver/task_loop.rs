@@ -106,7 +106,7 @@ impl Environment for Host {
         NodeStatus {
             runners: self.executor.runners() as u32,
             starting: self.executor.loading(),
-            values: ValueStatus { waiting, ..self.values.local.status() },
+            values: ValueStatus { waiting, ..self.values.status() },
             certificate_expires_s: self.tls.as_ref().map_or(0, |tls| tls.current().expires_s),
             ..NodeStatus::default()
         }

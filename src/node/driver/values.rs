@@ -35,6 +35,7 @@ impl TaskLoop {
                     listing
                 }));
             }
+            ValueRequest::Bypass(stamp) => self.engine.bypass_upload(stamp),
             ValueRequest::End(stamp) => {
                 self.engine.end_upload(stamp);
                 self.store_answers.remove(&stamp);
@@ -49,7 +50,7 @@ impl TaskLoop {
 
     /// Tells the copies of this node about an applied entry, and answers the uploads that it ends.
     pub(super) fn follow_values(&mut self, index: LogIndex, changes: &[Change]) {
-        self.host.values.local.on_applied(index, changes);
+        self.host.values.on_applied(index, changes);
         let moved = |change: &Change| {
             matches!(
                 change,

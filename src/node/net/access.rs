@@ -86,6 +86,7 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.BlobService/Get", MEMBER),
     row("hustings.v1.BlobService/Share", MEMBER),
     row("hustings.v1.BlobService/Uncache", MEMBER),
+    row("hustings.v1.BlobService/UseStore", MEMBER),
     row("hustings.v1.BlobService/CheckCopies", PEER),
     row("hustings.v1.ClientService/Submit", SCRIPT),
     row("hustings.v1.ClientService/Outcomes", SCRIPT),

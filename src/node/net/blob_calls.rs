@@ -5,13 +5,16 @@ use super::blob_wire::{self, collect, error_in, pieces};
 use super::dialling::{Dialler, FRAME};
 use super::fault_injector::FaultInjector;
 use crate::content::region::Region;
-use crate::net::value_transport::{Peer, Put, Receipt, Transfer, TransferError, ValueTransport};
+use crate::net::value_transport::{
+    Peer, Put, Receipt, StoreAnswer, StoreRequest, Transfer, TransferError, ValueTransport,
+};
 use crate::proto as pb;
 use crate::proto::share_request::Request;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use hustings_core::ids::{BlobRef, LogIndex, NodeId};
+use hustings_core::values::external::Object;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -138,6 +141,13 @@ impl BlobPeer<'_> {
         self.transfer(patience(blob), &moved, get).await
     }
 
+    pub(crate) async fn use_store(self, blob: BlobRef, request: StoreRequest) -> StoreAnswer {
+        let request = blob_wire::store_request_out(self.cluster.clone(), blob, request);
+        let call = async move |to: &mut BlobConnection| to.service.use_store(request).await;
+        let answer = self.transfer(SILENCE, &AtomicU64::default(), call).await?.into_inner();
+        answer.object.map(Object::from_proto).transpose().map_err(TransferError::Unavailable)
+    }
+
     /// Tells the leader that these blobs need not be cached any more.
     pub(crate) async fn uncache(self, blobs: &[BlobRef]) -> Transfer<()> {
         let blobs = blobs.iter().map(|blob| blob.to_proto()).collect();
@@ -261,6 +271,19 @@ impl ValueTransport for GrpcValueTransport {
         self.call(from, move |dialler, Peer { id, address }, cluster| async move {
             BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
                 .get(blob)
+                .await
+        })
+    }
+
+    fn use_store(
+        &self,
+        leader: &Peer,
+        blob: BlobRef,
+        request: StoreRequest,
+    ) -> BoxFuture<'static, StoreAnswer> {
+        self.call(leader, move |dialler, Peer { id, address }, cluster| async move {
+            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
+                .use_store(blob, request)
                 .await
         })
     }

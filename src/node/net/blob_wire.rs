@@ -2,7 +2,7 @@
 
 use crate::content::collector::{CollectError, Collector, PIECE};
 use crate::net::describe;
-use crate::net::value_transport::{Put, TransferError};
+use crate::net::value_transport::{Put, StoreRequest, TransferError};
 use crate::proto as pb;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -20,6 +20,8 @@ const MAX_HOLD_S: u32 = 86_400;
 /// Details of `NOT_FOUND` that make it final.
 const UNLISTED: &[u8] = b"unlisted";
 const LOST: &[u8] = b"lost";
+/// Details of `UNAVAILABLE`.
+const STORE_DOWN: &[u8] = b"store";
 
 /// Reads a blob reference from a message.
 pub(crate) fn blob_in(blob: &pb::Blob) -> Result<BlobRef, Status> {
@@ -60,6 +62,35 @@ pub(crate) fn put_in(head: &pb::PutHead) -> Put {
     Put::Upload(purpose, lease)
 }
 
+pub(crate) fn store_request_out(
+    cluster: Bytes,
+    blob: BlobRef,
+    request: StoreRequest,
+) -> pb::UseStoreRequest {
+    let (step, put) = match request {
+        StoreRequest::Locate => (pb::StoreUse::Locate, Put::Copy(Stamp::default())),
+        StoreRequest::Begin(purpose, lease) => (pb::StoreUse::Begin, Put::Upload(purpose, lease)),
+        StoreRequest::Continue(stamp) => (pb::StoreUse::Continue, Put::Copy(stamp)),
+        StoreRequest::Finish(stamp) => (pb::StoreUse::Finish, Put::Copy(stamp)),
+        StoreRequest::Abort(stamp) => (pb::StoreUse::Abort, Put::Copy(stamp)),
+    };
+    pb::UseStoreRequest { head: Some(head_out(cluster, blob, put)), step: step.into() }
+}
+
+pub(crate) fn store_request_in(
+    step: pb::StoreUse,
+    head: &pb::PutHead,
+) -> Result<StoreRequest, Status> {
+    Ok(match (step, put_in(head)) {
+        (pb::StoreUse::Locate, _) => StoreRequest::Locate,
+        (pb::StoreUse::Begin, Put::Upload(purpose, lease)) => StoreRequest::Begin(purpose, lease),
+        (pb::StoreUse::Continue, _) => StoreRequest::Continue(Stamp::from_proto(head.stamp)),
+        (pb::StoreUse::Finish, _) => StoreRequest::Finish(Stamp::from_proto(head.stamp)),
+        (pb::StoreUse::Abort, _) => StoreRequest::Abort(Stamp::from_proto(head.stamp)),
+        _ => return Err(Status::invalid_argument("step: missing, or not for this head")),
+    })
+}
+
 pub(crate) fn error_out(blob: BlobRef, error: TransferError) -> Status {
     let not_found =
         |text, details| Status::with_details(Code::NotFound, text, Bytes::from_static(details));
@@ -83,6 +114,9 @@ pub(crate) fn error_out(blob: BlobRef, error: TransferError) -> Status {
         TransferError::Unlisted => not_found("the cluster does not keep it any more", UNLISTED),
         TransferError::Lost => not_found("it was lost with all voters that had it", LOST),
         TransferError::Unavailable(text) => Status::unavailable(text),
+        TransferError::StoreDown(text) => {
+            Status::with_details(Code::Unavailable, text, Bytes::from_static(STORE_DOWN))
+        }
     }
 }
 
@@ -99,6 +133,7 @@ pub(crate) fn error_in(address: &str, status: &Status) -> TransferError {
             TransferError::Denied(Denial::Full(status.message().to_owned()))
         }
         (Code::Aborted, _) => TransferError::Denied(Denial::Busy),
+        (Code::Unavailable, STORE_DOWN) => TransferError::StoreDown(status.message().to_owned()),
         (Code::NotFound, UNLISTED) => TransferError::Unlisted,
         (Code::NotFound, LOST) => TransferError::Lost,
         (Code::NotFound, _) => TransferError::NotHere,

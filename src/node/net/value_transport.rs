@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hustings_core::ids::{BlobRef, LogIndex, NodeId};
+use hustings_core::values::external::Object;
 use hustings_core::values::uploads::{Denial, Purpose};
 use hustings_core::values::{Lease, Stamp};
 
@@ -21,6 +22,19 @@ pub enum Put {
     /// A voter keeps a copy for this upload.
     Copy(Stamp),
 }
+
+/// A request to the leader from a process that reaches the external store; see `UseStore` in `blob.proto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreRequest {
+    Locate,
+    Begin(Purpose, Lease),
+    Continue(Stamp),
+    Finish(Stamp),
+    Abort(Stamp),
+}
+
+/// The object to read or to write. `None`: the value is not in the store, or needs no upload.
+pub type StoreAnswer = Transfer<Option<Object>>;
 
 /// The answer to a [`Put`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +58,8 @@ pub enum TransferError {
     Lost,
     /// No answer, or the node cannot serve now.
     Unavailable(String),
+    /// The external store cannot be used now.
+    StoreDown(String),
 }
 
 pub type Transfer<T> = Result<T, TransferError>;
@@ -60,6 +76,13 @@ pub trait ValueTransport: Send + Sync {
 
     /// Fetches a voter's own copy, checked against its id.
     fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>>;
+
+    fn use_store(
+        &self,
+        leader: &Peer,
+        blob: BlobRef,
+        request: StoreRequest,
+    ) -> BoxFuture<'static, StoreAnswer>;
 
     /// Asks whether a voter holds all values up to the entry `index`. `None`: no answer.
     fn is_complete(&self, voter: &Peer, index: LogIndex) -> BoxFuture<'static, Option<bool>>;

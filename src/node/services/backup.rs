@@ -42,8 +42,8 @@ pub(super) fn start(
         let sent = async {
             send(&outbox, Record::Head(head.to_proto())).await?;
             send_state(state, outbox.clone()).await?;
-            while let Some(blob) = pins.first() {
-                let content = values.fetch_uncached(blob).await.map_err(|error| {
+            while let Some((blob, object)) = pins.first() {
+                let content = values.fetch_pinned(blob, object).await.map_err(|error| {
                     Status::unavailable(format!("the value {} cannot be read: {error:?}", blob.id))
                 })?;
                 pins.release_first();
@@ -70,7 +70,7 @@ async fn send(outbox: &Outbox, record: Record) -> Result<(), Status> {
 async fn send_state(state: State, outbox: Outbox) -> Result<(), Status> {
     let encode = move || {
         let mut pieces = BufWriter::with_capacity(PIECE, Pieces(outbox));
-        state.encode(&mut pieces).and_then(|()| pieces.flush())
+        state.without_objects().encode(&mut pieces).and_then(|()| pieces.flush())
     };
     let encoded = tokio::task::spawn_blocking(encode).await.map_err(io::Error::other).flatten();
     encoded.map_err(|error| Status::unavailable(error.to_string()))

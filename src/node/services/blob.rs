@@ -6,7 +6,7 @@ use crate::content::region::Region;
 use crate::driver::leadership::LeaderTracker;
 use crate::membership::ClusterView;
 use crate::net::blob_calls::BlobPeer;
-use crate::net::blob_wire::{blob_in, collect, error_out, pieces, put_in};
+use crate::net::blob_wire::{blob_in, collect, error_out, pieces, put_in, store_request_in};
 use crate::net::dialling::Dialler;
 use crate::net::value_transport::{Receipt, Transfer, TransferError};
 use crate::proto as pb;
@@ -84,7 +84,7 @@ impl Blobs {
         &self,
         head: &pb::PutHead,
         blob: BlobRef,
-        receive: impl Future<Output = Transfer<Option<Bytes>>>,
+        receive: impl Future<Output = Transfer<Option<Bytes>>> + Send,
     ) -> Transfer<Receipt> {
         let limit = self.config.limits.blob_bytes;
         if blob.size > limit {
@@ -180,7 +180,8 @@ impl BlobService for Blobs {
             self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?,
             &self.values,
         );
-        let is_read = values.peek(blob).is_none() && values.local.holds(blob);
+        let is_read = values.peek(blob).is_none()
+            && (values.local.holds(blob) || values.object_of(blob).is_some());
         let room = if is_read { take(&self.room.giving, blob).await } else { None };
         let content = match request.cluster_id.is_empty() {
             // A task on this node can ask no other node itself.
@@ -219,6 +220,19 @@ impl BlobService for Blobs {
             passed.map_err(|_| Status::unavailable("the leader does not answer"))?;
         }
         Ok(Response::new(pb::UncacheResponse {}))
+    }
+
+    async fn use_store(
+        &self,
+        request: Request<pb::UseStoreRequest>,
+    ) -> Reply<pb::UseStoreResponse> {
+        let (step, head) =
+            (request.get_ref().step(), request.into_inner().head.unwrap_or_default());
+        let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
+        let asked =
+            self.values.use_store(blob, store_request_in(step, &head)?, head.cluster_id.is_empty());
+        let object = asked.await.map_err(|error| error_out(blob, error))?;
+        Ok(Response::new(pb::UseStoreResponse { object: object.map(|it| it.to_proto()) }))
     }
 
     async fn check_copies(

@@ -82,6 +82,7 @@ impl StatusService {
             removed: self.lifecycle.removed.load(Ordering::Acquire),
             problem: self.view.refusal().as_ref().map(Error::to_string).unwrap_or_default(),
             refusals: Some(refusals(&self.refusals)),
+            external_store: self.config.external_store.clone(),
             payload_bytes: self.config.limits.payload_bytes,
             wants_receipts: self.config.limits.expires_by_time(),
             feature_level: self.view.consensus.as_ref().map_or(0, |c| c.state().lock().level()),

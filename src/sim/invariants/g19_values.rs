@@ -1,5 +1,6 @@
 //! G19: a large value is on a majority of the voters when the log refers to it, and is never lost while a majority
 //! stays ready. Tasks and clients get it intact. The store keeps its bound, and copies follow the log in the end.
+//! With an external store, the same holds for its objects.
 
 use super::{Fact, LogEntry, Promise};
 use hustings_core::ids::{BlobId, NodeId, TaskId};
@@ -12,6 +13,8 @@ use std::time::Duration;
 pub enum ValueFact {
     /// A committed entry lists the value or refers to it, and so many of the voters have no copy.
     Needed { value: BlobId, without: usize, voters: usize },
+    /// A committed state lists an object that the external store lacks.
+    NoObject { value: BlobId },
     /// An attempt got an argument, or a client got a result.
     Received { task: TaskId, is_intact: bool },
     /// An attempt began without the bundle that its client sent.
@@ -20,7 +23,7 @@ pub enum ValueFact {
     Gone { task: TaskId },
     /// The bytes of all listed values in the state of a voter.
     Listed { node: NodeId, bytes: u64 },
-    /// Long after the last fault and the last task, the copies of a voter differ from its log.
+    /// Long after the last fault and the last task, the copies of a voter or the objects differ from its log.
     Unsettled { node: NodeId, missing: usize, unused: usize },
 }
 
@@ -50,6 +53,9 @@ impl Promise for Values {
                 (voters - without <= voters / 2).then(|| {
                     format!("the log needs {value}, and {without} of {voters} voters lack it")
                 })
+            }
+            ValueFact::NoObject { value } => {
+                Some(format!("the log needs {value}, and the external store lacks it"))
             }
             ValueFact::Received { task, is_intact } => {
                 (!is_intact).then(|| format!("a value of {task} arrived damaged"))

@@ -267,3 +267,16 @@ def test_variables_arguments_and_a_storage_class_can_be_given(tmp_path):
     assert made["voter"]["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] == "ssd"
     for (node,) in (pod(one)["containers"] for one in made.values()):
         assert (variables(node, "n", "ip")["A"], node["args"][-1]) == ("b: c", "--label=x=y: z")
+
+
+@pytest.mark.parametrize("store", [{"url": "s3://b/p", "secret": "keys"}, {"claim": "shared"}])
+def test_all_nodes_get_the_external_store(tmp_path, store):
+    for made in sets(render(tmp_path, externalStore=store)).values():
+        kubernetes_validate.validate(made, KUBERNETES[-1], strict=True)
+        (node,) = pod(made)["containers"]
+        assert f"--external-store={store.get('url', '/store')}" in node["args"]
+        if "claim" in store:
+            assert {"name": "store", "mountPath": "/store"} in node["volumeMounts"]
+            assert pod(made)["volumes"][0]["persistentVolumeClaim"] == {"claimName": "shared"}
+        else:
+            assert node["envFrom"] == [{"secretRef": {"name": "keys"}}]

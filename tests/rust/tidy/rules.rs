@@ -142,6 +142,7 @@ const NODE_LAYERS: &[&[&str]] = &[
     &["proto", "clock", "histogram", "outcome_kinds"],
     &["content", "load", "log", "registry", "tls"],
     &["net", "storage", "runner"],
+    &["external"],
     &["client", "raft"],
     &["blobs"],
     &["driver"],

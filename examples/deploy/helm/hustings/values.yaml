@@ -41,6 +41,15 @@ slots: 1
 # quarters of a worker's memory.
 runnerMemory: null
 
+# Keeps large values in place of the voters; see docs/external-store.md. Give a url or a claim.
+externalStore:
+  # s3://BUCKET/PREFIX
+  url: ""
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID.
+  secret: ""
+  # A PersistentVolumeClaim that all pods can write to (ReadWriteMany).
+  claim: ""
+
 # More variables, as a container lists them, and more arguments for all nodes.
 env: []
 extraArgs: []

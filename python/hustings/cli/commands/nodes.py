@@ -72,6 +72,7 @@ def _up(arguments: Namespace) -> int:
         reload=arguments.reload,
         first_port=arguments.port,
         profile=arguments.profile,
+        external_store=arguments.external_store,
         timeout=arguments.timeout,
         data_dir=arguments.data_dir,
         first_metrics_port=arguments.metrics,
@@ -199,7 +200,12 @@ def add_launchers(parser: ArgumentParser) -> None:
 
 
 def add_running(parser: ArgumentParser) -> None:
-    """Whether tasks may run inside a node, and whether it follows edits of their code."""
+    """The options about tasks that ``up`` and ``node`` share."""
+    parser.add_argument(
+        "--external-store",
+        metavar="URL",
+        help="a shared folder or s3://BUCKET/PREFIX for large values",
+    )
     add_flag(parser, "--reload", "for development: take the new code after each edit")
     add_flag(
         parser,

@@ -35,9 +35,13 @@ impl CacheEntry {
         self.value.blob.map_or(self.value.body.len() as u64, |blob| blob.size)
     }
 
+    fn large_bytes(&self) -> u64 {
+        self.value.blob.map_or(0, |blob| blob.size)
+    }
+
     /// Bytes that count against the limit.
-    fn cost(&self) -> u64 {
-        self.value.blob.map_or(0, |blob| blob.size) + self.value.size() as u64 + ENTRY_BYTES
+    fn cost(&self, rules: &Rules) -> u64 {
+        rules.counted(self.large_bytes()) + self.value.size() as u64 + ENTRY_BYTES
     }
 }
 
@@ -47,7 +51,7 @@ pub struct CacheTable {
     /// All keys by their last use, and those of large values.
     by_use: SharedMap<(u64, u128), ()>,
     large_by_use: BTreeSet<(u64, u128)>,
-    bytes: u64,
+    large_bytes: u64,
     inline_bytes: u64,
     pub(super) parts: PartsTable,
     /// The unfinished tasks that wait for no other, by their keys.
@@ -96,7 +100,7 @@ impl CacheTable {
         rules: &Rules,
         blobs: &mut ValueTable,
     ) {
-        if entry.cost() <= rules.cache_bytes {
+        if entry.cost(rules) <= rules.cache_bytes {
             entry.value.blob.into_iter().for_each(|blob| blobs.hold(blob, Use::Spare));
             parts.iter().for_each(|parts| self.parts.add(parts));
             self.evict(key, blobs);
@@ -109,8 +113,16 @@ impl CacheTable {
         keys.into_iter().for_each(|key| self.evict(key, blobs));
     }
 
+    fn small_bytes(&self) -> u64 {
+        self.inline_bytes + self.entries.len() as u64 * ENTRY_BYTES
+    }
+
+    fn cost(&self, rules: &Rules) -> u64 {
+        self.small_bytes() + rules.counted(self.large_bytes)
+    }
+
     pub(crate) fn exceeds(&self, rules: &Rules) -> bool {
-        self.bytes + self.parts.bytes > rules.cache_bytes
+        self.cost(rules) + self.parts.bytes > rules.cache_bytes
             || self.entries.len() as u64 > rules.outcomes
     }
 
@@ -119,8 +131,8 @@ impl CacheTable {
         let (&(_, task), ()) = self.computing.first_key_value()?;
         let large = self.large_by_use.last().and_then(|(_, key)| self.get(*key));
         let count = self.entries.len() as u64;
-        let size = large.map_or(self.bytes / count.max(1), CacheEntry::cost);
-        (self.bytes + self.parts.bytes + size > rules.cache_bytes || count >= rules.outcomes)
+        let size = large.map_or(self.cost(rules) / count.max(1), |entry| entry.cost(rules));
+        (self.cost(rules) + self.parts.bytes + size > rules.cache_bytes || count >= rules.outcomes)
             .then_some(task)
     }
 
@@ -130,9 +142,8 @@ impl CacheTable {
         for _ in 0..EVICT_PER_ENTRY {
             let oldest = self.exceeds(rules).then(|| self.by_use.first_key_value()).flatten();
             let Some((&(_, key), ())) = oldest else { return };
-            let small_bytes = self.inline_bytes + self.entries.len() as u64 * ENTRY_BYTES;
-            let is_by_size =
-                self.bytes + self.parts.bytes > rules.cache_bytes && small_bytes < self.bytes / 2;
+            let is_by_size = self.cost(rules) + self.parts.bytes > rules.cache_bytes
+                && self.small_bytes() < self.cost(rules) / 2;
             let large = self.large_by_use.first().filter(|_| is_by_size);
             self.evict(large.map_or(key, |(_, large)| *large), blobs);
         }
@@ -158,7 +169,7 @@ impl CacheTable {
     }
 
     fn insert(&mut self, key: u128, entry: CacheEntry) {
-        self.bytes += entry.cost();
+        self.large_bytes += entry.large_bytes();
         self.inline_bytes += entry.value.size() as u64;
         self.by_use.insert((entry.used_ms, key), ());
         if entry.value.blob.is_some() {
@@ -169,7 +180,7 @@ impl CacheTable {
 
     fn remove(&mut self, key: u128) -> Option<Arc<CacheEntry>> {
         let entry = self.entries.remove(&key)?;
-        self.bytes -= entry.cost();
+        self.large_bytes -= entry.large_bytes();
         self.inline_bytes -= entry.value.size() as u64;
         self.by_use.remove(&(entry.used_ms, key));
         self.large_by_use.remove(&(entry.used_ms, key));

@@ -185,10 +185,10 @@ impl ClusterState {
 
     /// Drops what exceeds `limits.journal_bytes`.
     pub(in crate::state) fn limit_journals(&mut self) {
-        let limit = self.rules.map_or(0, |rules| rules.journal_bytes);
         for _ in 0..DROP_PER_ENTRY {
-            // The rules of this feature level follow the entry that raises it.
-            let Some(kept) = self.journals.excess(limit).filter(|_| limit > 0) else { return };
+            let Some(kept) = self.rules.as_ref().and_then(|it| self.journals.excess(it)) else {
+                return;
+            };
             self.drop_kept(kept);
         }
     }

@@ -8,6 +8,7 @@ use super::Journal;
 use super::index::Index;
 use crate::ids::{BlobRef, TaskId};
 use crate::shared_map::SharedMap;
+use crate::state::command::Rules;
 use crate::state::retention::{Done, End};
 use crate::values::table::{Use, ValueTable};
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ pub struct Journals {
     kept: SharedMap<Rank, ()>,
     large: BTreeSet<Rank>,
     kept_bytes: u64,
+    kept_blob_bytes: u64,
     pub(super) index: Index,
 }
 
@@ -53,13 +55,13 @@ type Rank = (u32, u64, Kept);
 struct Weight {
     rank: Rank,
     bytes: u64,
-    is_large: bool,
+    blob_bytes: u64,
 }
 
 impl Weight {
     fn new(kept: Kept, at_ms: u64, inline_bytes: u64, blob_bytes: u64) -> Self {
         let bytes = inline_bytes + blob_bytes;
-        Weight { rank: (bytes.leading_zeros(), at_ms, kept), bytes, is_large: blob_bytes > 0 }
+        Weight { rank: (bytes.leading_zeros(), at_ms, kept), bytes, blob_bytes }
     }
 
     fn of_journal(id: TaskId, journal: &Journal) -> Option<Self> {
@@ -121,14 +123,16 @@ impl Journals {
 
     fn add_weight(&mut self, weight: &Weight) {
         self.kept_bytes += weight.bytes;
+        self.kept_blob_bytes += weight.blob_bytes;
         self.kept.insert(weight.rank, ());
-        if weight.is_large {
+        if weight.blob_bytes > 0 {
             self.large.insert(weight.rank);
         }
     }
 
     fn remove_weight(&mut self, weight: &Weight) {
         self.kept_bytes -= weight.bytes;
+        self.kept_blob_bytes -= weight.blob_bytes;
         self.kept.remove(&weight.rank);
         self.large.remove(&weight.rank);
     }
@@ -242,10 +246,12 @@ impl Journals {
         }
     }
 
-    /// What must be dropped next to stay within `limit` bytes.
-    pub(in crate::state) fn excess(&self, limit: u64) -> Option<Kept> {
+    /// The next outcome or journal to drop, while they exceed their limit.
+    pub(in crate::state) fn excess(&self, rules: &Rules) -> Option<Kept> {
         let (&(.., first), ()) = self.kept.first_key_value()?;
-        (self.kept_bytes > limit).then_some(first)
+        let bytes = self.kept_bytes - self.kept_blob_bytes + rules.counted(self.kept_blob_bytes);
+        // The rules of this feature level follow the entry that raises it.
+        (rules.journal_bytes > 0 && bytes > rules.journal_bytes).then_some(first)
     }
 
     /// What frees a large value if it is dropped.

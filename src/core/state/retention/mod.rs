@@ -370,7 +370,7 @@ impl Retention {
     ) {
         let done = self.done.get(&task).filter(|done| done.undelivered);
         let Some((blob, _)) = done.and_then(|done| done.blob()) else { return };
-        match blob.size > rules.outcome_bytes.min(rules.blobs_bytes / 2) {
+        match rules.counted(blob.size) > rules.outcome_bytes || blob.size > rules.blobs_bytes / 2 {
             true => self.forget_outcome(task, now_ms, blobs),
             false => self.change(task, blobs, |done| done.undelivered = false),
         }
@@ -459,7 +459,7 @@ impl Retention {
 
     fn is_crowded(&self, rules: &Rules) -> bool {
         // Below feature level 3, voters of an older release do not count large results.
-        let large = if rules.blobs_bytes > 0 { self.large_bytes } else { 0 };
+        let large = if rules.blobs_bytes > 0 { rules.counted(self.large_bytes) } else { 0 };
         self.evictable() as u64 > rules.outcomes || self.bytes + large > rules.outcome_bytes
     }
 

@@ -20,6 +20,7 @@ enum Kind {
     NoMajority,
     NoLeader,
     Disk,
+    ExternalStore,
     LastMajority,
     CutOff,
     NotLoaded,

@@ -59,6 +59,7 @@ pub(super) fn find(
     } else if !status["problem"].is_null() {
         found.push(Problem::new(Kind::NoLeader, status["problem"].clone(), ""));
     }
+    found.extend(external_store(&members));
     if !cut_off.is_empty() {
         let (who, verb) = (
             names(cut_off.iter().map(|it| name(it))),
@@ -87,6 +88,18 @@ pub(super) fn find(
         });
     }
     found
+}
+
+fn external_store(members: &[&Value]) -> Option<Problem> {
+    let living = || members.iter().filter(|it| it["alive"] == true);
+    let problem = living().map(|it| &it["store_problem"]).find(|it| !it.is_null())?;
+    let who = names(living().filter(|it| it["store_problem"] == *problem).map(|it| name(it)));
+    let advice = "Their large values pass the leader. While that cannot use the store, tasks wait.";
+    Some(Problem::new(
+        Kind::ExternalStore,
+        json!(["On ", who, ", ", { "quote": problem }, "."]),
+        advice,
+    ))
 }
 
 fn since_part(at: Option<f64>) -> Value {

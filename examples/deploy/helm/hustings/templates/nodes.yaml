@@ -117,9 +117,18 @@ spec:
             {{- range $.Values.tasks }}
             - --tasks={{ . }}
             {{- end }}
+            {{- $store := $.Values.externalStore | default dict }}
+            {{- if or $store.url $store.claim }}
+            - {{ $store.url | default "/store" | print "--external-store=" | quote }}
+            {{- end }}
             {{- range $.Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          {{- with $store.secret }}
+          envFrom:
+            - secretRef:
+                name: {{ quote . }}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -181,6 +190,10 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            {{- if $store.claim }}
+            - name: store
+              mountPath: /store
+            {{- end }}
             - name: tls
               mountPath: /tls
             - name: tmp
@@ -195,6 +208,11 @@ spec:
               readOnly: true
             {{- end }}
       volumes:
+        {{- with $store.claim }}
+        - name: store
+          persistentVolumeClaim:
+            claimName: {{ quote . }}
+        {{- end }}
         - name: tls
           emptyDir:
             medium: Memory

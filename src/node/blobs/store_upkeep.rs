@@ -1,0 +1,139 @@
+//! Keeps the external store consistent with the log. Each node watches the store. The leader deletes the objects that
+//! nothing needs, and moves in the values that are elsewhere.
+
+use super::Values;
+use super::store_uploads::Target;
+use crate::external::DELETED_AT_ONCE;
+use crate::net::value_transport::Put;
+use crate::platform::lock;
+use futures::future::{join_all, join3};
+use hustings_core::ids::{BlobId, BlobRef, ClusterId};
+use hustings_core::values::Lease;
+use hustings_core::values::external::{Object, Verdict};
+use hustings_core::values::uploads::Purpose;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ROUND: Duration = Duration::from_millis(500);
+const WATCH_EVERY: Duration = Duration::from_secs(3);
+/// The time between two listings doubles from the first to the last of these. Most orphans appear just after the loss
+/// of a leader or of a writer.
+const FIRST_LISTING: Duration = Duration::from_secs(5);
+const LAST_LISTING: Duration = Duration::from_secs(600);
+
+impl Values {
+    /// Runs until the task loop ends.
+    pub(super) async fn maintain_store(self: Arc<Self>) {
+        let work = join3(self.watch_store(), self.delete_garbage(), self.move_in());
+        tokio::select! {
+            biased;
+            () = self.driver.closed() => {}
+            _ = work => {}
+        }
+    }
+
+    /// Notes an object that may become garbage.
+    pub(super) fn review_later(&self, id: BlobId, object: Object) {
+        lock(&self.to_review).insert(object.name(id));
+    }
+
+    fn target_as_leader(&self) -> Option<Target<'_>> {
+        self.target().filter(|_| self.leads())
+    }
+
+    async fn watch_store(&self) {
+        let mut was_well = true;
+        loop {
+            // The first leader has this time to write the marker.
+            let target =
+                self.store.as_ref().zip(self.cluster()).filter(|_| self.voters.leader().is_some());
+            self.clock.sleep(WATCH_EVERY).await;
+            let Some((store, cluster)) = target else { continue };
+            // The store remembers the result.
+            let _ = store.find_marker(cluster).await;
+            let problem = store.problem();
+            if std::mem::replace(&mut was_well, problem.is_empty()) && !problem.is_empty() {
+                tracing::warn!(node = %self.local.node, "{problem}");
+            }
+        }
+    }
+
+    async fn delete_garbage(&self) {
+        let (mut list_at, mut pause) = (self.clock.now(), FIRST_LISTING);
+        loop {
+            self.clock.sleep(ROUND).await;
+            let now = self.clock.now();
+            let given_up = lock(&self.writing).extract_if(.., |_, it| it.until <= now).count();
+            if given_up > 0 || !self.leads() {
+                (list_at, pause) = (now, FIRST_LISTING);
+            }
+            let Some((store, cluster)) =
+                self.store.as_ref().zip(self.cluster()).filter(|_| self.leads())
+            else {
+                lock(&self.to_review).clear();
+                continue;
+            };
+            if self.claim((store, cluster)).await.is_err() || store.check(cluster).await.is_err() {
+                continue;
+            }
+            if now >= list_at {
+                match store.objects.list(cluster.to_string()).await {
+                    Ok(names) => {
+                        self.review((store, cluster), names).await;
+                        (list_at, pause) = (now.after(pause), (pause * 2).min(LAST_LISTING));
+                    }
+                    Err(error) => drop(store.fail(error)),
+                }
+            }
+            let names = Vec::from_iter(lock(&self.to_review).iter().cloned());
+            self.review((store, cluster), names).await;
+        }
+    }
+
+    async fn review(&self, (store, cluster): Target<'_>, names: Vec<String>) {
+        let delete = async |name: String| match store.objects.delete(name.clone()).await {
+            Ok(()) => drop(lock(&self.to_review).remove(&name)),
+            Err(error) => drop(store.fail(error)),
+        };
+        for some in names.chunks(DELETED_AT_ONCE) {
+            let garbage =
+                Vec::from_iter(some.iter().filter(|name| self.is_garbage(cluster, name)).cloned());
+            join_all(garbage.into_iter().map(&delete)).await;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// An object stays under review until it is listed or deleted.
+    fn is_garbage(&self, cluster: ClusterId, name: &str) -> bool {
+        let Some((id, object)) = Object::parse(name) else { return false };
+        self.local.with(|_, state| {
+            let verdict = state.blobs().verdict(cluster, id, object);
+            match verdict {
+                Verdict::Keep => lock(&self.to_review).remove(name),
+                Verdict::Delete | Verdict::Undecided => {
+                    lock(&self.to_review).insert(name.to_owned())
+                }
+            };
+            verdict == Verdict::Delete && !self.local.is_pinned(id)
+        })
+    }
+
+    /// Uploads the values of a backup, of a former cluster, and those from before the store was set.
+    async fn move_in(self: &Arc<Self>) {
+        let put = Put::Upload(Purpose::Result(None), Lease { claim_ms: 0, cache_ms: 0 });
+        loop {
+            self.clock.sleep(2 * ROUND).await;
+            let Some((store, cluster)) = self.target_as_leader() else { continue };
+            let outside: Vec<BlobRef> =
+                self.local.with(|_, state| state.blobs().outside_of(cluster).collect());
+            for blob in outside {
+                if !self.leads() || store.check(cluster).await.is_err() {
+                    break;
+                }
+                let content = async { self.fetch_uncached(blob).await.map(Some) };
+                // After a failure the next round finds the value again.
+                let _ = self.put(blob, (put, false), content).await;
+            }
+        }
+    }
+}
