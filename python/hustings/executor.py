@@ -152,7 +152,8 @@ class Executor(concurrent.futures.Executor):
         chunksize: int = 1,
         buffersize: int | None = None,
     ) -> Iterator[R]:
-        """Results in the order of the calls; see ``Cluster.map`` for the arguments.
+        """Results in the order of the calls; see ``Cluster.map`` for the arguments. ``chunksize``
+        is a number here.
 
         Raises:
             TimeoutError: Raised during iteration if the timeout expires.

@@ -21,6 +21,7 @@ from typing import (
     Any,
     Concatenate,
     Generic,
+    Literal,
     ParamSpec,
     TypeVar,
     cast,
@@ -242,7 +243,7 @@ class Task(Generic[P, R]):
         self,
         *iterables: Iterable[Any],
         timeout: Duration | None = None,
-        chunksize: int = 1,
+        chunksize: int | Literal["auto"] = 1,
         buffersize: int | None = None,
         ordered: bool = True,
         progress: bool = False,
@@ -467,11 +468,16 @@ async def _run_all(fn: Callable[..., Any], calls: list[tuple[Any, ...]]) -> list
 
 def chunked(inner: Task[..., R], chunksize: int) -> Task[..., list[R]]:
     """A task that runs up to ``chunksize`` calls of ``inner``; its timeout grows with the chunk."""
-    options = inner._options
-    if options.timeout is not None:
-        options = options.with_options({"timeout": min(options.timeout * chunksize, MAX_TIMEOUT_S)})
+    made, timeout = chunk_task(ChunkCall(inner), inner), inner._options.timeout
+    return (
+        made if timeout is None else made.options(timeout=min(timeout * chunksize, MAX_TIMEOUT_S))
+    )
+
+
+def chunk_task(run: Callable[..., Any], inner: Task[..., Any]) -> Task[..., Any]:
+    """``run`` as a task with the options of ``inner``, and a name like it."""
     name = f"{inner.name}[chunk]"[-MAX_NAME:]
-    return Task(ChunkCall(inner), name, options.with_options({"codec": "pickle"}))
+    return Task(run, name, inner._options.with_options({"codec": "pickle"}))
 
 
 def as_task(fn: Callable[..., Any]) -> Task[..., Any]:

@@ -38,6 +38,17 @@ class CallsBar:
                 self._open[future] = self._open.get(future, 0) + calls
             future._on_done(self._count)
 
+    def expect(self, calls: int) -> None:
+        """Add calls whose end is told by :meth:`advance`."""
+        if self._is_on:
+            self._added += calls
+
+    def advance(self, calls: int) -> None:
+        """Count calls as finished."""
+        if self._is_on:
+            with self._lock:
+                self._finished += calls
+
     def _count(self, future: Future[Any]) -> None:
         with self._lock:
             self._finished += self._open.pop(future, 0)

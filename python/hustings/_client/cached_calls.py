@@ -192,7 +192,9 @@ class CachedCalls:
         return state[2]
 
 
-def _key(inputs: bytes, call: CallDigests, around: bytes, listed: bytes) -> tuple[bytes, bytes, bytes]:
+def _key(
+    inputs: bytes, call: CallDigests, around: bytes, listed: bytes
+) -> tuple[bytes, bytes, bytes]:
     stable = b"" if call.stable == call.released else short_hash(inputs + call.stable + around)
     return short_hash(inputs + call.released + around), stable, listed
 

@@ -54,9 +54,12 @@ class Results(Generic[R]):
         is_nested: bool = False,
         interrupt: Callable[[Iterable[Future[Any]]], None] | None = None,
         read_input: Callable[[Future[Any]], Arguments] | None = None,
+        on_end: Callable[[int], None] | None = None,
     ) -> None:
         """``interrupt`` takes the place of ``cancel`` after Ctrl-C. ``read_input`` gets the
-        arguments of a failed task from the cluster, so that a map need not keep its inputs."""
+        arguments of a failed task from the cluster, so that a map need not keep its inputs.
+        ``on_end`` gets the number of calls after the last result."""
+        self._on_end = on_end
         self._read_input, self._count = read_input, 0
         self._try_submit = submit
         self._room = RoomInTask() if is_nested else None
@@ -173,6 +176,8 @@ class Results(Generic[R]):
                         yield result
                     # The next one may take long: do not hold the last one meanwhile.
                     del result
+            if self._on_end is not None:
+                self._on_end(self._count)
         except BaseException as error:
             self._abandon(error)
             raise
@@ -186,8 +191,10 @@ class Results(Generic[R]):
         which = "chunk from" if self._chunked and within is None else "call at"
         note = f"map: the {which} index {index + (within or 0)} failed"
         try:
+            from .._serialization.chunks import thaw
+
             args, _ = self._read_input(future)
-            shown = show_call((args if within is None else args[0][within], {}), _NOTED_INPUT)
+            shown = show_call((args if within is None else thaw(args[0][within]), {}), _NOTED_INPUT)
         except Exception as reason:
             shown = f"<{reason}>"
         add_note(error, f"{note}, as task {future._id}; its input: {shown}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from .._base.durations import Duration
 from ..options import ExceptionClass, Limit, Paths
@@ -81,7 +81,7 @@ class MapOptions(TypedDict, total=False):
     """The keyword arguments of ``map``."""
 
     timeout: Duration | None
-    chunksize: int
+    chunksize: int | Literal["auto"]
     buffersize: int | None
     ordered: bool
     progress: bool

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
+import time
 import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
@@ -27,6 +29,7 @@ from ..history.tasks import Explanation, TaskEvent, build_explanation, build_his
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import offload, parent
+from .bars import CallsBar
 from .binding import CALL_CARRIED as CALL_CARRIED, Bound, NamedCall, Send as Send, Shipping
 from .cache import CachedResult, LocalRunners, ProjectCode, list_cache
 from .earlier_work import EarlierWork
@@ -39,6 +42,7 @@ from .stream import Stream, check_stream
 from .waiting import Deadline
 
 if TYPE_CHECKING:
+    from .chunk_feeder import ChunkFeeder
     from .insight.description import TaskDescription
     from .script_process import ScriptProcess
 
@@ -145,7 +149,7 @@ class BaseCluster:
         fn: Callable[..., Any] | str,
         *iterables: Iterable[Any],
         timeout: Duration | None = None,
-        chunksize: int = 1,
+        chunksize: int | Literal["auto"] = 1,
         buffersize: int | None = None,
         ordered: bool = True,
         progress: bool = False,
@@ -160,6 +164,7 @@ class BaseCluster:
             *iterables: Arguments; the shortest one ends the calls.
             timeout: Seconds for all results, from this call.
             chunksize: So many calls travel, run and fail as one task (where pickle is allowed).
+                ``"auto"`` chooses by their measured time, and copies each call's arguments.
             buffersize: Tasks submitted ahead of the consumer; ``None``: all, at once.
             ordered: Results in the order of the calls, else as they come.
             progress: Shows a bar, which counts finished calls.
@@ -167,8 +172,13 @@ class BaseCluster:
         Raises:
             WaitTimeoutError: Raised during iteration if the timeout expires.
         """
-        called = task_of(fn)
-        check_map(chunksize, buffersize, called._options)
+        from . import tiny_calls
+
+        called, began = task_of(fn), time.monotonic()
+        is_auto, size = (True, 1) if chunksize == "auto" else (False, chunksize)
+        if isinstance(size, str):
+            raise TypeError(f'chunksize={size!r}: give a whole number, at least 1, or "auto"')
+        check_map(size, buffersize, called._options)
         if not iterables:
             raise TypeError("map: give at least one iterable of arguments")
         deadline = Deadline.for_futures(timeout)
@@ -176,10 +186,24 @@ class BaseCluster:
         calls: Iterable[tuple[Any, ...]] = zip(*iterables, strict=False)
         # A chunk would have one key, which changes with each of its calls, and one journal.
         may_group = self._allow_pickle and isinstance(called, Task) and not called._options.cache
-        grouped = chunksize > 1 and may_group and not called._options.workflow
+        grouped = size > 1 and may_group and not called._options.workflow
         if grouped:
             assert isinstance(called, Task)
-            called, calls = chunked(called, chunksize), chunks(calls, chunksize)
+            called, calls = chunked(called, size), chunks(calls, size)
+        # The children of a task must be the same in each of its attempts.
+        may_adapt = may_group and not (grouped or self._is_nested or self._inline)
+        on_end = None
+        if may_adapt and isinstance(called, Task) and tiny_calls.allows_chunks(called):
+            if not is_auto:
+                on_end = functools.partial(
+                    tiny_calls.suggest_chunks, self._client, called.name, began
+                )
+            elif first := list(itertools.islice(calls, 1)):
+                calls = itertools.chain(first, calls)
+                bar = CallsBar(progress, total=0 if buffersize is None else total)
+                how = {"deadline": deadline, "buffersize": buffersize, "ordered": ordered}
+                if results := self._map_in_chunks(called, first[0], calls, bar, how):
+                    return results
         # All calls belong to where they were asked for, however late they are sent.
         trace = current() or ""
         series = Series(iterables, buffersize)
@@ -206,7 +230,52 @@ class BaseCluster:
             interrupt=functools.partial(self._cancel_many, kill=self._is_local),
             # A replay must see the same exception.
             read_input=None if is_recorded else self._read_input,
+            on_end=on_end,
         )
+
+    def _map_in_chunks(
+        self,
+        inner: Task[..., Any],
+        first: tuple[Any, ...],
+        calls: Iterable[tuple[Any, ...]],
+        bar: CallsBar,
+        how: dict[str, Any],
+    ) -> Results[Any] | None:
+        """Return ``None``, before any call is read, if they must be single tasks."""
+        from .auto_map import AutoResults, Copier
+        from .tiny_calls import count_slots
+
+        self._check_open()
+        copier, count = Copier(), functools.partial(count_slots, self._client)
+        if (task := copier.task_for(inner, first)) is None or not (slots := count()):
+            return None
+        # All chunks get the globals of the first, whatever the script does while they are sent.
+        series, trace = Series((), how["buffersize"]), current() or ""
+
+        def submit(chunk: tuple[Any, ...]) -> _core.Future[Any]:
+            self._has_submitted = True
+            send, payload = self._bind(task).pack(task, chunk, {}, series)
+            return send(payload, traceparent=trace)
+
+        interrupt = functools.partial(self._cancel_many, kill=self._is_local)
+        results: AutoResults[Any] = AutoResults(
+            submit,
+            (),
+            cancel=self._cancel_many,
+            chunked=True,
+            interrupt=interrupt,
+            read_input=self._read_input,
+            **how,
+        )
+        feeder = results.start(calls, copier, (count, slots), bar)
+        if how["buffersize"] is None:
+            self._feeders.add(feeder)
+        return results
+
+    @functools.cached_property
+    def _feeders(self) -> weakref.WeakSet[ChunkFeeder]:
+        """The maps that may have calls which the cluster does not know yet."""
+        return weakref.WeakSet()
 
     def _read_input(self, future: _core.Future[Any]) -> arguments.Arguments:
         return arguments.read(

@@ -58,7 +58,7 @@ def encode_result(codec: str, value: Any, limit: int, what: str) -> bytes:
     elif codec == "safe":
         body = _core.safe_dumps(value, what, limit)
     else:
-        body = _pickle(value)
+        body = pickle_value(value)
     if len(body) > limit:
         raise _too_large(f"{len(body)} bytes", limit)
     return body
@@ -73,7 +73,7 @@ def pickle_result(value: Any, limit: int) -> Body:
         body = pickle.dumps(value, 5)
     else:
         buffers = mapped_pickle.LargeBuffers()
-        body = _pickle(value, buffers)
+        body = pickle_value(value, buffers)
         pieces = mapped_pickle.join(body, buffers) if buffers else None
     size = sum(map(len, pieces)) if pieces else len(body)
     if size > limit:
@@ -81,7 +81,7 @@ def pickle_result(value: Any, limit: int) -> Body:
     return pieces or body
 
 
-def _pickle(value: Any, buffers: mapped_pickle.LargeBuffers | None = None) -> bytes:
+def pickle_value(value: Any, buffers: mapped_pickle.LargeBuffers | None = None) -> bytes:
     """Protocol 5; what other processes cannot import travels by value."""
     try:
         body = pickle.dumps(value, 5, buffer_callback=buffers)
@@ -176,7 +176,7 @@ def encode_exception(exc: BaseException, limit: int, *, allow_pickle: bool) -> b
             return exceptions.as_data(exc)
         is_plain = not (exc.__cause__ or hasattr(exc, "name") or hasattr(exc, "exceptions"))
         if type(exc).__module__ == "builtins" and is_plain:
-            body = _pickle(exc)
+            body = pickle_value(exc)
         else:
             from .pickling import dumps_result
 

@@ -261,6 +261,17 @@ class Unopened:
         return tuple, (self._ref.__reduce__()[1],)
 
 
+class Needs:
+    """Makes globals of the script travel with a call, for pickles inside of its arguments."""
+
+    def __init__(self) -> None:
+        self.needs: dict[str, None] = {}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Only pickles that mention the script are searched for `needs`.
+        return str, ("__main__" if self.needs else "",)
+
+
 def rebuild(body: bytes, buffers: list[Any]) -> Any:
     """The object that a ``Ref`` names."""
     if not body:

@@ -96,6 +96,7 @@ class Shutdown:
         with self._closing:
             if not self._cluster._open:
                 return
+            self._finish_maps(self._close_timeout if timeout is None else timeout)
             self._cluster._open = False
             current.kept.discard(self._cluster)
             with current.lock:
@@ -118,6 +119,19 @@ class Shutdown:
                     self._deployment.close()
                     while self.cleanups:
                         self.cleanups.pop()()
+
+    def _finish_maps(self, timeout: float) -> None:
+        """Wait for the maps that submit in chunks as they go, and report unfinished calls."""
+        end = time.monotonic() + (0.0 if self._deployment.owns_nodes else timeout)
+        feeders = list(self._cluster._feeders)
+        with contextlib.suppress(KeyboardInterrupt):  # the cluster must still be closed
+            while any(x.ended < x.added for x in feeders) and time.monotonic() < end:
+                time.sleep(_POLL_S)
+        if (left := sum(x.added - x.ended for x in feeders)) and self._on_exit != "cancel":
+            self._notify(
+                f'closes with {left} unfinished calls of map(chunksize="auto"), which '
+                "may never run; read its results first"
+            )
 
     def _count_last(self) -> int:
         """Count the unfinished tasks in the last status."""

@@ -108,7 +108,8 @@ def _held_by(value: Any) -> Iterable[Any]:
         return (value.fget,)
     if kind is functools.cached_property:
         return (value.func,)
-    if kind.__module__ in ("hustings.tasks", "joblib.parallel"):  # chunks and batches of calls
+    # Chunks and batches of calls.
+    if kind.__module__ in ("hustings.tasks", "hustings._serialization.chunks", "joblib.parallel"):
         return list(getattr(value, "__dict__", {}).values())
     attributes = attributes_of(value)
     if attributes is not None:

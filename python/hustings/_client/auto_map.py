@@ -1,0 +1,201 @@
+"""``map(chunksize="auto")``: copies the calls, and yields the results of their chunks."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
+from itertools import islice
+from types import BuiltinFunctionType, FunctionType, ModuleType
+from typing import Any, TypeVar
+
+from .._base.imports import asyncio
+from .._core import CompletionQueue, Future
+from .._inspect.modules import is_own
+from .._serialization import parts
+from .._serialization.chunks import Frozen, TimedChunk
+from .._serialization.codec import encode_pickle
+from .._serialization.names import SCALARS, is_named
+from .._serialization.repeated import LARGE_BYTES
+from ..errors import QueueFullError
+from ..tasks import Task, chunk_task
+from .bars import CallsBar
+from .chunk_feeder import LIMIT_S, ChunkFeeder
+from .map_results import Results
+from .room import pause_for
+from .waiting import Arrivals, mark_refusals_seen
+
+R = TypeVar("R")
+
+MAX_UNSENT_BYTES = 256 << 20
+"""With more, ``map`` reads further arguments only as chunks end."""
+_CALL_BYTES = 32
+"""Counted for each call besides its arguments."""
+
+
+class Copier:
+    """Copies calls as they are at the time of ``map``."""
+
+    def __init__(self) -> None:
+        self.needs = parts.Needs()
+        self.sample: tuple[Any, ...] = ()
+        """The user's classes in the first call, whose methods may read state of the script."""
+
+    def freeze(self, call: tuple[Any, ...]) -> tuple[Frozen, int]:
+        """Return a copy of the call, and its bytes."""
+        if SCALARS.issuperset(map(type, call)):
+            return call, _CALL_BYTES + sum(map(sys.getsizeof, call))
+        body, needs = encode_pickle(call, {})
+        if needs:
+            self.needs.needs = {**self.needs.needs, **needs}  # another thread may read it
+        return body, _CALL_BYTES + len(body)
+
+    def task_for(self, inner: Task[..., Any], first: tuple[Any, ...]) -> Task[..., Any] | None:
+        """Return the task for chunks. ``None`` if the first call has futures or large values, which
+        only single tasks can wait for or share."""
+        fn: Any = inner._function
+        is_plain = (
+            (isinstance(fn, (FunctionType, type)) and is_named(fn))
+            or (
+                isinstance(fn, FunctionType)
+                and not (fn.__closure__ or fn.__defaults__ or fn.__kwdefaults__)
+            )
+            or (isinstance(fn, BuiltinFunctionType) and isinstance(fn.__self__, ModuleType))
+        )
+        try:
+            whole = first if is_plain else (fn, *first)
+            body, _ = encode_pickle(whole, {}, None, parts.set_aside, parts.forget)
+        except TypeError:
+            body = b""
+        if parts.take() or not 0 < len(body) < LARGE_BYTES:
+            return None
+        self.sample = tuple(type(x) for x in first if is_own(type(x).__module__))
+        return chunk_task(TimedChunk(fn, None if is_plain else self.freeze((fn,))[0]), inner)
+
+
+class AutoResults(Results[R]):
+    """Without ``buffersize`` all arguments are read at once, and all calls run, as in any map."""
+
+    def start(
+        self,
+        calls: Iterable[tuple[Any, ...]],
+        copier: Copier,
+        slots: tuple[Callable[[], int], int],
+        bar: CallsBar,
+    ) -> ChunkFeeder:
+        """Submit the first chunks. ``slots`` has a way to count them, and their present number."""
+        send, self._bar, self._copies = self._try_submit, bar, map(copier.freeze, calls)
+        self._feeder = feeder = ChunkFeeder(
+            lambda chunk: send((chunk, LIMIT_S, copier.needs, *copier.sample)), *slots, bar.advance
+        )
+        self._firsts: dict[Future[Any], int] = {}
+        try:
+            while self._ahead is None and not feeder.has_all:
+                self._read(None)
+                while feeder.bytes > MAX_UNSENT_BYTES // 2 and not feeder.has_all:
+                    time.sleep(self._top_up())
+                    for future in list(feeder.running)[:1]:
+                        CompletionQueue([future]).next(self._deadline.left())
+                        feeder.settle(future)
+            while pause := self._top_up():
+                time.sleep(pause)
+        except BaseException as error:
+            self._abandon(error)
+            raise
+        return feeder
+
+    def _read(self, count: int | None) -> None:
+        calls: deque[tuple[Frozen, int]] = deque()
+        room = MAX_UNSENT_BYTES - self._feeder.bytes
+        for call in islice(self._copies, count):
+            calls.append(call)
+            if (room := room - call[1]) <= 0:
+                break
+        self._feeder.add(calls)
+        self._feeder.has_all = room > 0 and len(calls) != count
+        self._bar.expect(len(calls))
+
+    def _top_up(self) -> float:
+        """Submit what is due. Return a pause if the reader has no chunk and the cluster no room."""
+        feeder = self._feeder
+        with feeder.lock:
+            try:
+                if self._ahead is None:
+                    feeder.fill()
+                while self._ahead is not None and len(feeder.unread) < self._ahead:
+                    if not (feeder.unsent or feeder.has_all):
+                        self._read(feeder.size())
+                    if not feeder.unsent:
+                        break
+                    feeder.submit_next()
+                if self._ordered and feeder.unsent and self._count not in feeder.unread:
+                    feeder.submit_next()
+            except QueueFullError as full:
+                if not feeder.running or (self._ordered and self._count not in feeder.unread):
+                    return pause_for(full, self._deadline)
+        return 0.0
+
+    def _fresh(self) -> list[Future[Any]]:
+        """Return the chunks that were submitted since the last call."""
+        with self._feeder.lock:
+            fresh = {future: first for first, future in self._feeder.fresh}
+            self._feeder.fresh.clear()
+        self._firsts |= fresh
+        return list(fresh)
+
+    def _take(self, future: Future[Any]) -> Iterator[R]:
+        self._feeder.settle(future)
+        first = self._firsts.pop(future)
+        try:
+            results, _ = future.result()
+        except Exception as error:
+            self._note_input(error, future, first)
+            raise
+        self._feeder.unread.pop(first, None)
+        self._count += len(results)
+        return (x[0] if type(x) is tuple else pickle.loads(x) for x in results)
+
+    def _iterate(self) -> Generator[R, None, None]:
+        finished = CompletionQueue(())
+        try:
+            with self._bar:
+                while True:
+                    while pause := self._top_up():
+                        time.sleep(pause)
+                    fresh = self._fresh()
+                    if not self._feeder.unread:
+                        return
+                    for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
+                        finished.add(one)
+                    future = finished.next(self._deadline.left())
+                    assert future is not None  # the queue has an unread chunk
+                    yield from self._take(future)
+        except BaseException as error:
+            self._abandon(error)
+            raise
+
+    async def _iterate_async(self) -> AsyncIterator[R]:
+        arrivals: Arrivals[Any] = Arrivals(())
+        try:
+            with self._bar:
+                while True:
+                    while pause := self._top_up():
+                        await asyncio.sleep(pause)
+                    fresh = self._fresh()
+                    if not self._feeder.unread:
+                        return
+                    for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
+                        arrivals.add(one)
+                    future = await arrivals.next(self._deadline)
+                    for result in await asyncio.to_thread(self._take, future):
+                        yield result
+        finally:
+            if futures := self._feeder.stop():
+                mark_refusals_seen(futures)
+                asyncio.get_running_loop().run_in_executor(None, self._cancel, futures)
+
+    def _abandon(self, error: BaseException | None = None) -> None:
+        self._pending.update(dict.fromkeys(self._feeder.stop(), 0))
+        super()._abandon(error)

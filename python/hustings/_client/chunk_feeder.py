@@ -1,0 +1,141 @@
+"""Cuts the calls of ``map(chunksize="auto")`` into chunks, and submits one whenever another ends.
+
+A chunk that takes much longer than expected returns the results that it has, and its other calls
+are cut again. So a wrong estimate costs one task, not the balance of the whole map.
+"""
+
+from __future__ import annotations
+
+import heapq
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from .._base.warning import say
+from .._core import Future
+from .._serialization.chunks import Frozen
+from .._serialization.names import INDEX_IN_CHUNK
+from ..errors import StoppedError
+
+CHUNK_S = 0.05
+"""The time of a chunk. A task costs about a hundredth of it."""
+LAST_CHUNK_S = 0.005
+"""Near the end chunks shrink, but not below this."""
+LIMIT_S = 4 * CHUNK_S
+"""A chunk begins no call after this time."""
+CHUNK_BYTES = 1 << 20
+MIN_RUNNING, RUNNING_PER_SLOT = 16, 3
+"""Unfinished chunks. There are more than slots, so that a cluster that scales sees a demand."""
+_DECAY = 0.9
+"""The weight of earlier chunks in the time of a call."""
+_COUNT_SLOTS_EVERY_S = 5.0
+
+
+class ChunkFeeder:
+    """Holds the calls without a result. Their reader and done callbacks both use it."""
+
+    def __init__(
+        self,
+        submit: Callable[[list[Frozen]], Future[Any]],
+        count_slots: Callable[[], int],
+        slots: int,
+        on_progress: Callable[[int], None],
+    ) -> None:
+        self._submit, self._count_slots, self._on_progress = submit, count_slots, on_progress
+        self._slots, self._counted_at = slots, time.monotonic()
+        self.lock = threading.RLock()
+        self._unsent: list[tuple[int, deque[tuple[Frozen, int]]]] = []
+        """A heap of consecutive calls with their sizes, by the index of the first."""
+        self.running: dict[Future[Any], tuple[int, list[tuple[Frozen, int]]]] = {}
+        self.unread: dict[int, Future[Any]] = {}
+        """All chunks that the reader has not taken, by their first index."""
+        self.fresh: deque[tuple[int, Future[Any]]] = deque()
+        self.added = self.unsent = self.ended = self.bytes = 0
+        self.has_all = False
+        self._calls = self._seconds = 0.0
+
+    def add(self, calls: deque[tuple[Frozen, int]]) -> None:
+        """Take further calls, each with its size."""
+        with self.lock:
+            self._put_back(self.added, calls)
+            self.added += len(calls)
+
+    def size(self) -> int:
+        """Return the number of calls for the next chunk."""
+        per_second = self._calls / max(self._seconds, 1e-9)
+        size = min(CHUNK_S * per_second, self.ended)
+        if self.has_all:
+            size = min(size, max(self.unsent / (2 * self._slots), LAST_CHUNK_S * per_second))
+        return max(1, int(size))
+
+    def fill(self) -> None:
+        """Submit chunks, and go on doing so as they end, even if nobody reads results."""
+        with self.lock:
+            if time.monotonic() - self._counted_at > _COUNT_SLOTS_EVERY_S:
+                self._slots, self._counted_at = self._count_slots() or self._slots, time.monotonic()
+            while self.unsent and len(self.running) < max(
+                MIN_RUNNING, RUNNING_PER_SLOT * self._slots
+            ):
+                self.submit_next()._on_done(self._go_on)
+
+    def submit_next(self) -> Future[Any]:
+        """Submit the first unsent calls. They stay unsent if that fails."""
+        with self.lock:
+            (first, calls), most, size = self._unsent[0], self.size(), 0
+            chunk = []
+            for call in calls:
+                chunk.append(call)
+                if (size := size + call[1]) >= CHUNK_BYTES or len(chunk) == most:
+                    break
+            future = self.unread[first] = self._submit([call for call, _ in chunk])
+            self.running[future] = first, chunk
+            self.fresh.append((first, future))
+            self.unsent, self.bytes = self.unsent - len(chunk), self.bytes - size
+            heapq.heappop(self._unsent)
+            for _ in chunk:
+                calls.popleft()
+            if calls:
+                heapq.heappush(self._unsent, (first + len(chunk), calls))
+            return future
+
+    def settle(self, future: Future[Any]) -> None:
+        """Learn from a chunk that has ended, once."""
+        with self.lock:
+            if future not in self.running:
+                return
+            first, chunk = self.running.pop(future)
+            if future.state == "succeeded":
+                results, seconds = future.result()
+                count = len(results)
+                self._calls = self._calls * _DECAY + count
+                self._seconds = self._seconds * _DECAY + seconds
+            else:
+                error = future.exception() if future.state == "failed" else None
+                count = getattr(error, INDEX_IN_CHUNK, len(chunk) - 1) + 1
+            self.ended += count
+            self._put_back(first + count, deque(chunk[count:]))
+        self._on_progress(count)
+
+    def stop(self) -> list[Future[Any]]:
+        """Drop the unsent calls, and return the unread chunks."""
+        with self.lock:
+            futures = list(self.unread.values())
+            self._unsent, self.running, self.unread, self.fresh = [], {}, {}, deque()
+            self.unsent, self.ended, self.has_all = 0, self.added, True
+            return futures
+
+    def _put_back(self, first: int, calls: deque[tuple[Frozen, int]]) -> None:
+        if calls:
+            heapq.heappush(self._unsent, (first, calls))
+            self.unsent += len(calls)
+            self.bytes += sum([size for _, size in calls])
+
+    def _go_on(self, future: Future[Any]) -> None:
+        try:
+            self.settle(future)
+            self.fill()
+        except Exception as error:  # a reader meets it again
+            if self.unsent and not self.running and not isinstance(error, StoppedError):
+                say(f"{self.unsent} calls of a map are sent only if its results are read: {error}")

@@ -1,0 +1,114 @@
+"""``map(chunksize="auto")`` gives the results of a plain map, with few tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import subprocess
+import sys
+import time
+
+import pytest
+
+import hustings as hs
+from harness import SUPPORT, eventually
+from hustings._client import auto_map, tiny_calls
+
+AUTO = {"chunksize": "auto", "timeout": 90}
+
+
+def counted(cluster, run):
+    before = cluster.metrics()["accepted"]
+    return list(run()), cluster.metrics()["accepted"] - before
+
+
+@pytest.mark.parametrize("how", [{}, {"ordered": False}, {"buffersize": 4}, {"progress": True}])
+def test_tiny_calls_take_few_tasks(cluster, how):
+    results, tasks = counted(cluster, lambda: cluster.map(abs, range(20_000), **AUTO, **how))
+    assert (sorted(results) if "ordered" in how else results) == list(range(20_000))
+    assert tasks < 400
+
+
+@pytest.mark.parametrize("count", [0, 1, 17, 3000])
+@pytest.mark.parametrize("ordered", [True, False])
+def test_a_coroutine_reads_the_results(cluster, count, ordered):
+    async def read():
+        return [x async for x in cluster.map(abs, range(count), ordered=ordered, **AUTO)]
+
+    assert (list if ordered else sorted)(asyncio.run(read())) == list(range(count))
+
+
+def test_calls_have_their_own_copies_as_of_the_map_and_run_unread(tmp_path):
+    command = [sys.executable, SUPPORT / "programs" / "auto_chunks.py", tmp_path]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+    assert (done.returncode, done.stderr, len(os.listdir(tmp_path))) == (0, "", 500)
+
+
+@pytest.mark.parametrize("buffersize", [None, 2])
+def test_a_chunk_gives_back_the_calls_after_a_slow_one(cluster, buffersize):
+    def call(x):
+        time.sleep(0.25 if 900 <= x < 904 else 0)
+        return x, hs.get_context().task_id
+
+    order, tasks = zip(*cluster.map(call, range(1000), buffersize=buffersize, **AUTO), strict=True)
+    assert (order, len(set(tasks[900:904]))) == (tuple(range(1000)), 4)
+
+
+def test_an_error_names_its_call(cluster):
+    with pytest.raises(ZeroDivisionError) as raised:
+        list(cluster.map(lambda x: 1 / x[0], [[x] for x in range(-700, 9)], **AUTO))
+    (note,) = [x for x in raised.value.__notes__ if x.startswith("map:")]
+    assert ("the call at index 700 failed" in note, "[0]" in note) == (True, True)
+
+
+def test_futures_large_values_and_options_of_each_call_keep_single_tasks(cluster):
+    for via, item in (
+        (cluster, cluster.submit(bytes, 70_000)),
+        (cluster, bytes(70_000)),
+        (cluster.options(retries=1), range(70_000)),
+    ):
+        cluster.flush()
+        found = counted(cluster, lambda via=via, item=item: via.map(len, [item] * 40, **AUTO))
+        assert found == ([70_000] * 40, 40)
+
+
+def test_arguments_are_read_ahead_within_bounds(cluster, monkeypatch):
+    endless = cluster.map(abs, itertools.count(), buffersize=2, **AUTO)
+    assert list(itertools.islice(endless, 3000)) == list(range(3000))
+    endless.close()
+    monkeypatch.setattr(auto_map, "MAX_UNSENT_BYTES", 10_000)
+    assert list(cluster.map(abs, range(2000), **AUTO)) == list(range(2000))
+
+
+def test_a_connection_finishes_an_unread_map_or_says_so(cluster, tmp_path, capsys):
+    with hs.Cluster.connect(cluster.nodes[0].address, allow_pickle=True) as other:
+        other.map(os.mkdir, [str(tmp_path / str(x)) for x in range(300)], **AUTO)
+    assert len(os.listdir(tmp_path)) == 300
+    with hs.Cluster.local(1, name="closed early", slots=1) as own:
+        own.map(time.sleep, [60] * 100, **AUTO)
+        own.close()
+    assert "100 unfinished calls" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_no_call_is_lost_with_the_leader(isolated):
+    results = isolated.map(lambda x: time.sleep(0.001) or x, range(5000), **AUTO)
+    eventually(lambda: isolated.metrics()["succeeded"] > 20)
+    isolated.kill(isolated.leader)
+    assert list(results) == list(range(5000))
+
+
+def test_a_long_map_of_tiny_calls_names_the_remedy_once(cluster, monkeypatch, caplog):
+    bounds = {
+        "MIN_CALLS": 50,
+        "MIN_S": 0,
+        "MIN_RATE": 0.1,
+        "MAX_SLOT_S": 99,
+        "_was_suggested": False,
+    }
+    for name, value in bounds.items():
+        monkeypatch.setattr(tiny_calls, name, value)
+    for calls, notices in ((49, 0), (50, 1), (50, 1)):
+        list(cluster.map(abs, range(calls)))
+        assert caplog.text.count('chunksize="auto"') == notices
