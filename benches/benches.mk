@@ -12,7 +12,7 @@ INSTALLED := $(PEERS)/installed/.built
 MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
-ALL := tasks kill failover leadership values workflows coroutines cache footprint
+ALL := tasks tiny kill failover leadership values machines workflows coroutines cache footprint
 .PHONY: all $(ALL) peers builds check memory election sim makespan runners ssh
 
 all: $(ALL)
@@ -22,12 +22,17 @@ tasks: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## empty tas
 	$(BESIDE) tasks --rounds 3
 	$(MEASURE) benches/peers/peer_chart.py $(OUT)/peers_tasks.json $(OUT)/peers.png
 
+tiny: $(INSTALLED) $(PEERS)/ray/.done  ## a map of tiny calls beside joblib; a stencil beside Ray
+	$(MEASURE) -m pip install --quiet joblib
+	$(MEASURE) benches/tiny_calls.py map skewed stencil --ray $(PEERS)/ray/bin/python
+
 kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the same systems lose when a process is killed
 	$(call debian,redis-server,redis-server)
 	$(BESIDE) kill --systems hustings,pool,ray,dask,celery
 
 failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
 	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
+	$(MEASURE) benches/full_failover.py
 
 leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its successor, beside etcd
 	$(call debian,etcd,etcd-server etcd-client)
@@ -35,6 +40,10 @@ leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its su
 
 values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
 	for section in chain distinct; do $(BESIDE) $$section --systems hustings-local,hustings-pickle,ray --rounds 3; done
+
+machines: $(INSTALLED) $(TOOLS)/.installed  ## a broadcast, and a pipeline with and without S3, on limited links; needs root
+	$(call debian,ip,iproute2)
+	$(MEASURE) benches/many_machines.py
 
 workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on PostgreSQL
 	$(call debian,pg_ctlcluster,postgresql)

@@ -144,6 +144,18 @@ class Hosts:
         self._processes.append(made)
         return made
 
+    def limit_links(self, rate: str) -> None:
+        """Limit both directions of each host's link, as in ``"80mbit"``."""
+        limit = ["root", "tbf", "rate", rate, "burst", "128k", "latency", "30ms"]
+        for i, name in enumerate(self.names):
+            subprocess.run(["tc", "qdisc", "add", "dev", self._cable(i), *limit], check=True)
+            subprocess.run(["tc", "-n", name, "qdisc", "add", "dev", "eth0", *limit], check=True)
+
+    def traffic(self, i: int) -> tuple[int, int]:
+        """Return the bytes that host ``i`` has sent and received."""
+        counters = Path("/sys/class/net", self._cable(i), "statistics")
+        return int((counters / "rx_bytes").read_text()), int((counters / "tx_bytes").read_text())
+
     def cut(self, i: int) -> None:
         """Pulls the cable of host ``i``."""
         _ip("link", "set", self._cable(i), "down")
