@@ -5,9 +5,9 @@ from __future__ import annotations
 import pickle
 import sys
 import time
+import uuid
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
-from itertools import islice
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, TypeVar
 
@@ -15,16 +15,17 @@ from .._base.imports import asyncio
 from .._core import CompletionQueue, Future
 from .._inspect.modules import is_own
 from .._serialization import parts
-from .._serialization.chunks import Frozen, TimedChunk
 from .._serialization.codec import encode_pickle
+from .._serialization.future_arguments import find_futures
 from .._serialization.names import SCALARS, is_named
 from .._serialization.repeated import LARGE_BYTES
 from ..errors import QueueFullError
 from ..tasks import Task, chunk_task
 from .bars import CallsBar
-from .chunk_feeder import LIMIT_S, ChunkFeeder
+from .chunk_feeder import CHUNK_S, LIMIT_S, ChunkFeeder
 from .map_results import Results
 from .room import pause_for
+from .timed_chunk import Frozen, TimedChunk
 from .waiting import Arrivals, mark_refusals_seen
 
 R = TypeVar("R")
@@ -47,7 +48,14 @@ class Copier:
         """Return a copy of the call, and its bytes."""
         if SCALARS.issuperset(map(type, call)):
             return call, _CALL_BYTES + sum(map(sys.getsizeof, call))
-        body, needs = encode_pickle(call, {})
+        try:
+            body, needs = encode_pickle(call, {})
+        except TypeError:
+            if find_futures((call, {})):
+                raise TypeError(
+                    'map: a chunk cannot wait for a future; leave out chunksize="auto"'
+                ) from None
+            raise
         if needs:
             self.needs.needs = {**self.needs.needs, **needs}  # another thread may read it
         return body, _CALL_BYTES + len(body)
@@ -87,9 +95,16 @@ class AutoResults(Results[R]):
     ) -> ChunkFeeder:
         """Submit the first chunks. ``slots`` has a way to count them, and their present number."""
         send, self._bar, self._copies = self._try_submit, bar, map(copier.freeze, calls)
+        name = str(uuid.uuid4())
         self._feeder = feeder = ChunkFeeder(
-            lambda chunk: send((chunk, LIMIT_S, copier.needs, *copier.sample)), *slots, bar.advance
+            lambda chunk, first: send(
+                (chunk, (name, first), LIMIT_S, copier.needs, *copier.sample)
+            ),
+            *slots,
+            bar.advance,
         )
+        self._source_error: Exception | None = None
+        """With ``buffersize``, it is raised after the results of the calls before it."""
         self._firsts: dict[Future[Any], int] = {}
         try:
             while self._ahead is None and not feeder.has_all:
@@ -109,12 +124,22 @@ class AutoResults(Results[R]):
     def _read(self, count: int | None) -> None:
         calls: deque[tuple[Frozen, int]] = deque()
         room = MAX_UNSENT_BYTES - self._feeder.bytes
-        for call in islice(self._copies, count):
-            calls.append(call)
-            if (room := room - call[1]) <= 0:
-                break
+        has_all, end = True, time.monotonic() + CHUNK_S
+        try:
+            for call in self._copies:
+                calls.append(call)
+                # A slow source must not hold back the calls that it has given.
+                if (room := room - call[1]) <= 0 or (
+                    count and (len(calls) == count or time.monotonic() > end)
+                ):
+                    has_all = False
+                    break
+        except Exception as error:
+            if count is None:
+                raise
+            self._source_error = error
         self._feeder.add(calls)
-        self._feeder.has_all = room > 0 and len(calls) != count
+        self._feeder.has_all = has_all
         self._bar.expect(len(calls))
 
     def _top_up(self) -> float:
@@ -145,6 +170,11 @@ class AutoResults(Results[R]):
         self._firsts |= fresh
         return list(fresh)
 
+    def _is_over(self) -> bool:
+        if self._source_error is not None and not self._feeder.unread:
+            raise self._source_error
+        return not self._feeder.unread
+
     def _take(self, future: Future[Any]) -> Iterator[R]:
         self._feeder.settle(future)
         first = self._firsts.pop(future)
@@ -165,7 +195,7 @@ class AutoResults(Results[R]):
                     while pause := self._top_up():
                         time.sleep(pause)
                     fresh = self._fresh()
-                    if not self._feeder.unread:
+                    if self._is_over():
                         return
                     for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
                         finished.add(one)
@@ -184,7 +214,7 @@ class AutoResults(Results[R]):
                     while pause := self._top_up():
                         await asyncio.sleep(pause)
                     fresh = self._fresh()
-                    if not self._feeder.unread:
+                    if self._is_over():
                         return
                     for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
                         arrivals.add(one)

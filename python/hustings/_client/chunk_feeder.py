@@ -15,9 +15,9 @@ from typing import Any
 
 from .._base.warning import say
 from .._core import Future
-from .._serialization.chunks import Frozen
 from .._serialization.names import INDEX_IN_CHUNK
 from ..errors import StoppedError
+from .timed_chunk import Frozen
 
 CHUNK_S = 0.05
 """The time of a chunk. A task costs about a hundredth of it."""
@@ -38,7 +38,7 @@ class ChunkFeeder:
 
     def __init__(
         self,
-        submit: Callable[[list[Frozen]], Future[Any]],
+        submit: Callable[[list[Frozen], int], Future[Any]],
         count_slots: Callable[[], int],
         slots: int,
         on_progress: Callable[[int], None],
@@ -89,7 +89,7 @@ class ChunkFeeder:
                 chunk.append(call)
                 if (size := size + call[1]) >= CHUNK_BYTES or len(chunk) == most:
                     break
-            future = self.unread[first] = self._submit([call for call, _ in chunk])
+            future = self.unread[first] = self._submit([call for call, _ in chunk], first)
             self.running[future] = first, chunk
             self.fresh.append((first, future))
             self.unsent, self.bytes = self.unsent - len(chunk), self.bytes - size

@@ -191,10 +191,14 @@ class Results(Generic[R]):
         which = "chunk from" if self._chunked and within is None else "call at"
         note = f"map: the {which} index {index + (within or 0)} failed"
         try:
-            from .._serialization.chunks import thaw
+            from .timed_chunk import thaw
 
             args, _ = self._read_input(future)
-            shown = show_call((args if within is None else thaw(args[0][within]), {}), _NOTED_INPUT)
+            if within is not None:
+                args = thaw(args[0][within])
+            elif self._chunked:
+                args = (list(map(thaw, args[0])),)
+            shown = show_call((args, {}), _NOTED_INPUT)
         except Exception as reason:
             shown = f"<{reason}>"
         add_note(error, f"{note}, as task {future._id}; its input: {shown}")

@@ -112,3 +112,19 @@ def test_a_long_map_of_tiny_calls_names_the_remedy_once(cluster, monkeypatch, ca
     for calls, notices in ((49, 0), (50, 1), (50, 1)):
         list(cluster.map(abs, range(calls)))
         assert caplog.text.count('chunksize="auto"') == notices
+
+
+def test_each_call_has_its_own_idempotency_key_and_may_return_a_coroutine(cluster):
+    assert (
+        len(set(cluster.map(lambda _: hs.get_context().idempotency_key, range(500), **AUTO))) == 500
+    )
+    assert list(cluster.map(lambda x: asyncio.sleep(0, x), range(60), **AUTO)) == list(range(60))
+
+
+def test_a_failing_source_loses_no_earlier_call(cluster):
+    results = cluster.map(abs, (x // (x != 500) for x in range(600)), buffersize=4, **AUTO)
+    assert list(itertools.islice(results, 500)) == list(range(500))
+    with pytest.raises(ZeroDivisionError):
+        next(results)
+    with pytest.raises(TypeError, match="leave out chunksize"):
+        cluster.map(abs, [1, cluster.submit(abs, 2)], **AUTO)

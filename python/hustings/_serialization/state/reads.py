@@ -109,7 +109,7 @@ def _held_by(value: Any) -> Iterable[Any]:
     if kind is functools.cached_property:
         return (value.func,)
     # Chunks and batches of calls.
-    if kind.__module__ in ("hustings.tasks", "hustings._serialization.chunks", "joblib.parallel"):
+    if kind.__module__ in ("hustings.tasks", "hustings._client.timed_chunk", "joblib.parallel"):
         return list(getattr(value, "__dict__", {}).values())
     attributes = attributes_of(value)
     if attributes is not None:
