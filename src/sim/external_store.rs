@@ -99,7 +99,7 @@ impl Objects for Access {
     fn write(&self, name: String, content: Bytes) -> Pending<()> {
         self.request(|bucket| {
             if bucket.condition == Condition::Full {
-                return failed("full");
+                return failed("no space left");
             }
             bucket.objects.insert(name, content);
             Ok(())

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import shlex
 import time
 from argparse import Namespace
@@ -201,10 +202,19 @@ def force_directory(arguments: Namespace) -> int:
 
 def backup(cluster: Cluster, arguments: Namespace) -> int:
     """Write a backup of a running cluster."""
-    summary = cluster._client.backup(arguments.file, arguments.timeout)
-    with contextlib.suppress(HustingsError):  # the backup is complete in any case
-        if lost := (cluster._client.status()["store"] or {}).get("lost"):
-            terminal.report(f"{lost} large values are lost, and so not in the backup", "yellow")
+    file, lost = arguments.file, 0
+    # An earlier backup may be the last copy of values that the cluster has lost.
+    written = f"{file}.{os.getpid()}.incomplete" if os.path.isfile(file) else file
+    summary = cluster._client.backup(written, arguments.timeout)
+    with contextlib.suppress(HustingsError):  # the file is valid in any case
+        lost = (cluster._client.status()["store"] or {}).get("lost", 0)
+    if lost:
+        terminal.report(f"{lost} large values are lost, and so not in the backup", "yellow")
+    if lost and written != file:
+        os.replace(written, f"{file}.incomplete")
+        terminal.report(f"{file} is unchanged; the new backup is {file}.incomplete", "yellow")
+        return 1
+    os.replace(written, file)
     return terminal.answer(
         arguments, {"file": arguments.file, **summary}, f"{arguments.file}: {_contents(summary)}"
     )

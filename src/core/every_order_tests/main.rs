@@ -117,6 +117,7 @@ fn in_every_order_a_successor_starts_only_after_its_predecessor() {
     check_successors(1, 3, (0, 1, 0, 0));
     check_successors(1, 3, (0, 0, 1, 0));
     check_successors(1, 3, (0, 0, 0, 1));
+    check_successors(1, 2, (0, 1, 1, 1));
 }
 
 #[test]

@@ -38,7 +38,9 @@ impl Batch {
             Command::PutSchedule { schedule, .. } => {
                 schedule.task.level().max(Feature::Schedules.level())
             }
-            Command::Value(ValueCommand::Store { object: Some(_), .. })
+            Command::Value(
+                ValueCommand::Store { object: Some(_), .. } | ValueCommand::MakeRoom(_),
+            )
             | Command::Adopt(Rules { is_external: true, .. }) => Feature::ExternalStore.level(),
             Command::Value(_) => Feature::ListedValues.level(),
             Command::Journal { change, .. } => change.level(),

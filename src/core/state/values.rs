@@ -87,6 +87,14 @@ impl ClusterState {
                     self.retention.deliver(*task, now_ms, rules, &mut self.blobs);
                 }
             }
+            ValueCommand::MakeRoom(bytes) => {
+                let kept = self.blobs.bytes().saturating_sub(*bytes);
+                for _ in 0..EVICT_PER_ENTRY {
+                    if self.blobs.bytes() <= kept || !self.evict_received() {
+                        return;
+                    }
+                }
+            }
             ValueCommand::Abandon { task, reason } => {
                 if self.live.contains_key(task) {
                     let failure = Failure::final_error("PayloadTooLargeError", reason.clone());
@@ -119,6 +127,11 @@ impl ClusterState {
         }
     }
 
+    /// Evicts one value that a client has read or uploaded. Returns false if there is none.
+    fn evict_received(&mut self) -> bool {
+        self.retention.evict_read(self.clock_ms, &mut self.blobs) || self.blobs.evict_idle()
+    }
+
     fn must_evict(&self) -> bool {
         let limit = self.rules.map_or(0, |rules| rules.blobs_bytes);
         limit > 0 && self.blobs.bytes() > limit && self.blobs.bytes_for(Use::Spare) > 0
@@ -130,8 +143,7 @@ impl ClusterState {
         self.blobs.expire(EVICT_PER_ENTRY);
         for _ in 0..EVICT_PER_ENTRY {
             let evicted = self.must_evict()
-                && (self.retention.evict_read(self.clock_ms, &mut self.blobs)
-                    || self.blobs.evict_idle()
+                && (self.evict_received()
                     || self.failures.evict_arguments(&mut self.blobs)
                     || self.cache.evict_large(&mut self.blobs)
                     || self.evict_journal_value());

@@ -99,13 +99,18 @@ impl ValueTable {
         self.get(blob.id).filter(|_| self.has(blob))?.object
     }
 
+    /// Objects that were missing or damaged. An operator may put them back.
+    pub fn lost_objects(&self) -> impl Iterator<Item = (BlobRef, Object)> {
+        self.iter()
+            .filter_map(|(blob, value)| Some((blob, value.object.filter(|_| value.is_lost)?)))
+    }
+
     /// Values that are on the voters, or in the part of the store that belongs to a former cluster.
     pub fn outside_of(&self, own: ClusterId) -> impl Iterator<Item = BlobRef> {
-        let count = self.len() - self.lost() as usize - self.objects().get(&own).unwrap_or(&0);
         let stored = self.iter().filter(|(_, value)| !value.is_lost);
         let outside =
             stored.filter(move |(_, value)| value.object.is_none_or(|it| it.cluster != own));
-        outside.map(|(blob, _)| blob).take(count)
+        outside.map(|(blob, _)| blob)
     }
 }
 

@@ -70,6 +70,8 @@ pub enum ValueCommand {
     Delivered(Vec<TaskId>),
     /// Fails a task whose values keep the store full while it waits for results that have no room.
     Abandon { task: TaskId, reason: String },
+    /// The external store is full below its limit. Evicts so many bytes of values that their clients have.
+    MakeRoom(u64),
 }
 
 /// A consequence of an entry for the voters' copies.
@@ -113,7 +115,7 @@ impl Stamp {
 
 oneof! {
     ValueCommand = Case
-    values { Sweep as Sweep.floor, Delivered as Delivered.0, }
+    values { Sweep as Sweep.floor, Delivered as Delivered.0, MakeRoom as MakeRoom.0, }
     records { Abandon { task_id as task, reason }, }
     write {
         &ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms }, ref object } => {
@@ -149,9 +151,10 @@ impl ValueCommand {
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
         match self {
-            ValueCommand::Store { .. } | ValueCommand::Lose { .. } | ValueCommand::Sweep { .. } => {
-                96
-            }
+            ValueCommand::Store { .. }
+            | ValueCommand::Lose { .. }
+            | ValueCommand::Sweep { .. }
+            | ValueCommand::MakeRoom(_) => 96,
             ValueCommand::Uncache(blobs) => blobs.len() * 48 + 8,
             ValueCommand::Delivered(tasks) => tasks.len() * 16 + 8,
             ValueCommand::Abandon { reason, .. } => reason.len() + 32,

@@ -33,7 +33,7 @@ impl Values {
         }
     }
 
-    async fn read_listed_object(&self, blob: BlobRef) -> Transfer<Bytes> {
+    pub(super) async fn read_listed_object(&self, blob: BlobRef) -> Transfer<Bytes> {
         let listed = self.local.with(|_, state| {
             Some((state.blobs().object_of(blob)?, state.blobs().get(blob.id)?.stamp))
         });

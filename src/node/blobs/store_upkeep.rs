@@ -5,16 +5,21 @@ use super::Values;
 use super::store_uploads::Target;
 use crate::external::DELETED_AT_ONCE;
 use crate::net::value_transport::Put;
+use crate::platform::background::aside;
 use crate::platform::lock;
 use futures::future::{join_all, join3};
 use hustings_core::ids::{BlobId, BlobRef, ClusterId};
 use hustings_core::values::Lease;
 use hustings_core::values::external::{Object, Verdict};
+use hustings_core::values::table::ValueTable;
 use hustings_core::values::uploads::Purpose;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 const ROUND: Duration = Duration::from_millis(500);
+/// A new leader lists the store within this time, before most of the first reads.
+const FOLLOWER_ROUND: Duration = Duration::from_millis(50);
 const WATCH_EVERY: Duration = Duration::from_secs(3);
 /// The time between two listings doubles from the first to the last of these. Most orphans appear just after the loss
 /// of a leader or of a writer.
@@ -60,11 +65,15 @@ impl Values {
 
     async fn delete_garbage(&self) {
         let (mut list_at, mut pause) = (self.clock.now(), FIRST_LISTING);
+        let mut lost = 0;
         loop {
-            self.clock.sleep(ROUND).await;
+            let may_lead_next = self.consensus.is_some() && !self.leads();
+            self.clock.sleep(if may_lead_next { FOLLOWER_ROUND } else { ROUND }).await;
+            let was_lost =
+                std::mem::replace(&mut lost, self.local.with(|_, state| state.blobs().lost()));
             let now = self.clock.now();
             let given_up = lock(&self.writing).extract_if(.., |_, it| it.until <= now).count();
-            if given_up > 0 || !self.leads() {
+            if given_up > 0 || lost > was_lost || !self.leads() {
                 (list_at, pause) = (now, FIRST_LISTING);
             }
             let Some((store, cluster)) =
@@ -77,8 +86,10 @@ impl Values {
                 continue;
             }
             if now >= list_at {
+                let before = self.table();
                 match store.objects.list(cluster.to_string()).await {
                     Ok(names) => {
+                        self.check_absent(&before, cluster, &names).await;
                         self.review((store, cluster), names).await;
                         (list_at, pause) = (now.after(pause), (pause * 2).min(LAST_LISTING));
                     }
@@ -87,6 +98,27 @@ impl Values {
             }
             let names = Vec::from_iter(lock(&self.to_review).iter().cloned());
             self.review((store, cluster), names).await;
+        }
+    }
+
+    fn table(&self) -> ValueTable {
+        self.local.with(|_, state| state.blobs().clone())
+    }
+
+    /// Finds lost values before their next use, so that cached calls are computed again instead of failing.
+    async fn check_absent(&self, table: &ValueTable, cluster: ClusterId, names: &[String]) {
+        let absent: Vec<BlobRef> = aside(|| {
+            let present = BTreeSet::from_iter(names.iter().filter_map(|name| Object::parse(name)));
+            let is_absent = |blob: &BlobRef| {
+                table
+                    .object_of(*blob)
+                    .is_some_and(|it| it.cluster == cluster && !present.contains(&(blob.id, it)))
+            };
+            table.iter().map(|(blob, _)| blob).filter(is_absent).collect()
+        });
+        for blob in absent {
+            // The read declares the loss.
+            let _ = self.read_listed_object(blob).await;
         }
     }
 
@@ -118,22 +150,41 @@ impl Values {
         })
     }
 
-    /// Uploads the values of a backup, of a former cluster, and those from before the store was set.
+    /// Uploads the values of a backup, of a former cluster, those from before the store was set, and lost ones whose
+    /// objects are back. After a failure the next round finds the value again.
     async fn move_in(self: &Arc<Self>) {
-        let put = Put::Upload(Purpose::Result(None), Lease { claim_ms: 0, cache_ms: 0 });
+        let put = (Put::Upload(Purpose::Result(None), Lease { claim_ms: 0, cache_ms: 0 }), false);
+        let (mut is_complete, mut next) = (false, self.clock.now());
         loop {
             self.clock.sleep(2 * ROUND).await;
-            let Some((store, cluster)) = self.target_as_leader() else { continue };
-            let outside: Vec<BlobRef> =
-                self.local.with(|_, state| state.blobs().outside_of(cluster).collect());
-            for blob in outside {
-                if !self.leads() || store.check(cluster).await.is_err() {
-                    break;
-                }
-                let content = async { self.fetch_uncached(blob).await.map(Some) };
-                // After a failure the next round finds the value again.
-                let _ = self.put(blob, (put, false), content).await;
+            let Some((store, cluster)) = self.target_as_leader() else {
+                is_complete = false;
+                continue;
+            };
+            let began = self.clock.now();
+            if began < next
+                || (is_complete && self.local.with(|_, state| state.blobs().lost()) == 0)
+            {
+                continue;
             }
+            let table = self.table();
+            let is_large = |blob: &BlobRef| self.target_for(*blob).is_some();
+            let outside = aside(|| Vec::from_iter(table.outside_of(cluster).filter(is_large)));
+            is_complete = outside.is_empty();
+            for blob in outside {
+                if self.leads() && store.check(cluster).await.is_ok() {
+                    let _ = self
+                        .put(blob, put, async { self.fetch_uncached(blob).await.map(Some) })
+                        .await;
+                }
+            }
+            for (blob, object) in aside(|| Vec::from_iter(table.lost_objects())) {
+                if let Ok(content) = store.read(blob, object).await {
+                    let _ = self.put(blob, put, std::future::ready(Ok(Some(content)))).await;
+                }
+            }
+            // Damaged objects are read in each round, which may take a tenth of the time.
+            next = began.after((10 * self.clock.now().since(began)).min(LAST_LISTING));
         }
     }
 }

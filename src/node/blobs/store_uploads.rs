@@ -2,7 +2,7 @@
 
 use super::Values;
 use super::uploading::{Ticket, ValueRequest, unavailable};
-use crate::external::{CONTINUE_EVERY, ExternalStore};
+use crate::external::{CONTINUE_EVERY, ExternalStore, says_full};
 use crate::net::value_transport::{Receipt, StoreAnswer, StoreRequest, Transfer, TransferError};
 use crate::platform::lock;
 use bytes::Bytes;
@@ -11,13 +11,16 @@ use futures::future::BoxFuture;
 use hustings_core::MonotonicTime;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{BlobRef, ClusterId};
-use hustings_core::values::Lease;
 use hustings_core::values::external::Object;
 use hustings_core::values::uploads::{Holders, Purpose};
+use hustings_core::values::{Lease, ValueCommand};
 use std::time::Duration;
 
 /// An upload whose writer is silent for this long is given up.
 const WRITER_SILENCE: Duration = CONTINUE_EVERY.saturating_mul(5);
+
+/// A full store is cleared for so many values like the refused one, since deleting takes seconds.
+const ROOM_FOR: u64 = 16;
 
 /// An upload that its sender is writing.
 pub(super) struct Writing {
@@ -34,6 +37,11 @@ impl Values {
     pub(super) fn target(&self) -> Option<Target<'_>> {
         let target = self.store.as_ref().zip(self.cluster())?;
         self.local.with(|_, state| state.supports(Feature::ExternalStore)).then_some(target)
+    }
+
+    /// Small values, such as the code of most scripts, stay on the voters, so that small tasks run during an outage.
+    pub(super) fn target_for(&self, blob: BlobRef) -> Option<Target<'_>> {
+        self.target().filter(|_| blob.size > self.config.limits.payload_bytes)
     }
 
     /// `may_forward`: the request goes on to the leader if this node does not lead.
@@ -53,7 +61,7 @@ impl Values {
     }
 
     async fn answer(&self, blob: BlobRef, request: StoreRequest) -> StoreAnswer {
-        let target = || self.target().ok_or(TransferError::NotHere);
+        let target = || self.target_for(blob).ok_or(TransferError::NotHere);
         let until = self.clock.now().after(WRITER_SILENCE);
         match request {
             StoreRequest::Locate => return Ok(self.object_of(blob)),
@@ -97,7 +105,12 @@ impl Values {
             return self.list(ticket, Holders::Store(object), terms).await;
         }
         let content = receive.await?.or_else(|| self.peek(blob));
-        target.0.write(blob, object, content.ok_or(TransferError::NeedsContent)?).await?;
+        let written =
+            target.0.write(blob, object, content.ok_or(TransferError::NeedsContent)?).await;
+        if matches!(&written, Err(TransferError::StoreDown(problem)) if says_full(problem)) {
+            self.propose(ValueCommand::MakeRoom(ROOM_FOR * blob.size));
+        }
+        written?;
         self.list_object(target.0, (blob, object), ticket, terms).await
     }
 

@@ -84,7 +84,7 @@ impl Values {
             Put::Copy(stamp) => self.keep_copy(blob, stamp, receive).await,
             Put::Upload(purpose, lease) if self.leads() => {
                 let ticket = self.admit(blob, purpose).await?;
-                if let Some(target) = self.target() {
+                if let Some(target) = self.target_for(blob) {
                     return self
                         .store_for_sender(target, (blob, receive), ticket, (purpose, lease))
                         .await;

@@ -86,6 +86,11 @@ impl ExternalStore {
                     format!("{error}; unless the machine has a role, {}", s3::HOW_TO_LOG_IN),
                 ));
             }
+            Err(StoreError::Failed(error)) if url.starts_with("s3:") => {
+                let advice =
+                    "check AWS_ENDPOINT_URL (https://HOST:PORT) and the other variables AWS_*";
+                return Err(unusable(url, format!("{error}; {advice}")));
+            }
             Err(error) => return Err(unusable(url, error)),
         }
         Ok(store)
@@ -240,7 +245,12 @@ impl ExternalStore {
     }
 
     fn sentence(&self, error: StoreError) -> String {
-        format!("the external store {} fails: {error}", self.url)
+        let remedy = if says_full(&error.to_string()) {
+            "; make room, or set limits.blobs_bytes below its size"
+        } else {
+            ""
+        };
+        format!("the external store {} fails: {error}{remedy}", self.url)
     }
 
     async fn briefly<T>(&self, request: Pending<T>) -> std::result::Result<T, StoreError> {
@@ -265,6 +275,13 @@ pub async fn erase(url: String, cluster: ClusterId) -> Result<()> {
         Ok(())
     };
     erased.await.map_err(|error: StoreError| unusable(&url, error))
+}
+
+/// File systems and servers have no common code for it.
+pub(crate) fn says_full(problem: &str) -> bool {
+    let words = ["no space", "not enough space", "quota", "insufficient storage"];
+    let cause = problem.rsplit(" fails: ").next().unwrap_or(problem).to_lowercase();
+    words.iter().any(|words| cause.contains(words))
 }
 
 fn marker(cluster: ClusterId) -> String {

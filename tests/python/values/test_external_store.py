@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import subprocess
 
 import psutil
 import pytest
@@ -244,3 +245,35 @@ def test_wrong_credentials_end_the_start_and_are_not_repeated(s3, wrong):
     )
     assert (told.returncode, "the credentials are wrong" in told.stderr) == (2, True), told
     assert not any(x in told.stdout + told.stderr for x in ("hidden", KEY, SECRET))
+
+
+@pytest.mark.slow
+def test_a_lost_object_is_found_by_itself_spares_the_last_backup_and_may_come_back(tmp_path, store):
+    options, backup = {"data_dir": tmp_path / "data", "external_store": store}, tmp_path / "backup"
+    backup.write_text("earlier")
+    with local(**options) as cluster:
+        future = cluster.options(keep="1h", cache="v1").submit(bytes, MB)
+        future.result(60)
+    (path,) = objects(store)
+    away = path.rename(tmp_path / "away")
+    with local(**options) as cluster:
+        eventually(lambda: cluster._client.status()["store"]["lost"])
+        assert cluster.options(cache="v1").submit(bytes, MB).result(60) == bytes(MB)
+        command = "backup", str(backup), "--connect", cluster.nodes[0].address
+        assert (run_command(*command).returncode, backup.read_text()) == (1, "earlier")
+        away.rename(path)
+        eventually(lambda: not cluster._client.status()["store"]["lost"])
+        assert cluster.future(future.task_id).result(60) == bytes(MB)
+        assert (run_command(*command).returncode, backup.stat().st_size > MB) == (0, True)
+
+
+@pytest.mark.slow
+def test_a_full_folder_makes_room_by_the_results_that_were_read(store):
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m", "none", store]).returncode:
+        pytest.skip("privileges: a small file system needs root")
+    try:
+        with local(external_store=store) as cluster:
+            for _ in range(5):
+                assert cluster.submit(bytes, MB).result(60) == bytes(MB)
+    finally:
+        subprocess.run(["umount", "--lazy", store], check=True)
