@@ -19,7 +19,7 @@ from .._serialization.codec import encode_pickle
 from .._serialization.future_arguments import find_futures
 from .._serialization.names import SCALARS, is_named
 from .._serialization.repeated import LARGE_BYTES
-from ..errors import QueueFullError
+from ..errors import QueueFullError, WaitTimeoutError
 from ..tasks import Task, chunk_task
 from .bars import CallsBar
 from .chunk_feeder import CHUNK_S, LIMIT_S, ChunkFeeder
@@ -199,7 +199,11 @@ class AutoResults(Results[R]):
                         return
                     for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
                         finished.add(one)
-                    future = finished.next(self._deadline.left())
+                    try:
+                        future = finished.next(self._deadline.left())
+                    except WaitTimeoutError:
+                        late = f"map: only {self._count} results came in {self._deadline.timeout} s"
+                        raise WaitTimeoutError(late) from None
                     assert future is not None  # the queue has an unread chunk
                     yield from self._take(future)
         except BaseException as error:

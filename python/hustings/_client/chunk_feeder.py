@@ -53,7 +53,7 @@ class ChunkFeeder:
         """All chunks that the reader has not taken, by their first index."""
         self.fresh: deque[tuple[int, Future[Any]]] = deque()
         self.added = self.unsent = self.ended = self.bytes = 0
-        self.has_all = False
+        self.has_all = self.is_cancelled = False
         self._calls = self._seconds = 0.0
 
     def add(self, calls: deque[tuple[Frozen, int]]) -> None:
@@ -75,8 +75,10 @@ class ChunkFeeder:
         with self.lock:
             if time.monotonic() - self._counted_at > _COUNT_SLOTS_EVERY_S:
                 self._slots, self._counted_at = self._count_slots() or self._slots, time.monotonic()
-            while self.unsent and len(self.running) < max(
-                MIN_RUNNING, RUNNING_PER_SLOT * self._slots
+            while (
+                not self.is_cancelled
+                and self.unsent
+                and len(self.running) < max(MIN_RUNNING, RUNNING_PER_SLOT * self._slots)
             ):
                 self.submit_next()._on_done(self._go_on)
 
@@ -112,6 +114,8 @@ class ChunkFeeder:
                 self._calls = self._calls * _DECAY + count
                 self._seconds = self._seconds * _DECAY + seconds
             else:
+                # Whoever cancels a chunk cannot reach the calls that were not sent.
+                self.is_cancelled |= future.cancelled()
                 error = future.exception() if future.state == "failed" else None
                 count = getattr(error, INDEX_IN_CHUNK, len(chunk) - 1) + 1
             self.ended += count

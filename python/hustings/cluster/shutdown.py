@@ -123,7 +123,7 @@ class Shutdown:
     def _finish_maps(self, timeout: float) -> None:
         """Wait for the maps that submit in chunks as they go, and report unfinished calls."""
         end = time.monotonic() + (0.0 if self._deployment.owns_nodes else timeout)
-        feeders = list(self._cluster._feeders)
+        feeders = [x for x in self._cluster._feeders if not x.is_cancelled]
         with contextlib.suppress(KeyboardInterrupt):  # the cluster must still be closed
             while any(x.ended < x.added for x in feeders) and time.monotonic() < end:
                 time.sleep(_POLL_S)

@@ -245,7 +245,7 @@ impl Question<'_> {
                 }
             }
             Some(Place::Paused | Place::Queued(_) | Place::Limited(_))
-                if self.state.paused().contains(&live.spec.function.name) =>
+                if self.leader.pending.paused(&live.spec.function.name).is_some() =>
             {
                 let name = &live.spec.function.name;
                 let sentence =

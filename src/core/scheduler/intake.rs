@@ -15,6 +15,7 @@ use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
 use crate::task::Declaration;
+use crate::task::mapped_function;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub(super) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
     let is_registered = || {
         let name = &spec.function.name;
-        state.meaning(name.strip_suffix("[chunk]").unwrap_or(name)) == Some(FunctionHash(0))
+        state.meaning(mapped_function(name)) == Some(FunctionHash(0))
     };
     if spec.bundle.is_some() && is_registered() {
         Arc::make_mut(&mut spec).bundle = None;

@@ -11,7 +11,7 @@ use crate::messages::NodeStatus;
 use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
-use crate::task::TaskSpec;
+use crate::task::{TaskSpec, mapped_function};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,13 @@ impl PendingTasks {
 
     /// The waiting tasks of a function, if it is paused.
     pub(super) fn paused(&self, function: &str) -> Option<&SharedMap<TaskId, ()>> {
-        self.paused.get(function)
+        self.paused.get(self.pause_of(function))
+    }
+
+    /// The pause of a function also holds the chunks of its maps.
+    fn pause_of<'a>(&self, function: &'a str) -> &'a str {
+        let is_own = self.paused.is_empty() || self.paused.contains_key(function);
+        if is_own { function } else { mapped_function(function) }
     }
 
     /// True if no queued task can use a node now.
@@ -213,7 +219,7 @@ impl PendingTasks {
 
     /// Keeps the task and returns true if its function is paused.
     pub(super) fn hold(&mut self, function: &str, task: TaskId) -> bool {
-        let Some(tasks) = self.paused.get_mut(function) else { return false };
+        let Some(tasks) = self.paused.get_mut(self.pause_of(function)) else { return false };
         tasks.insert(task, ());
         self.places.insert(task, Place::Paused);
         true

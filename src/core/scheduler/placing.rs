@@ -16,6 +16,7 @@ use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{Member, OnDuplicate, TaskSpec};
 use crate::state::journal::entry::NEVER_MS;
+use crate::task::mapped_function;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -115,7 +116,8 @@ impl Scheduler {
         self.pending.pause(function);
         self.scan.restart();
         for live in state.assigned() {
-            if live.spec.function.name == function && live.copy.is_none() {
+            let name = live.spec.function.name.as_str();
+            if [name, mapped_function(name)].contains(&function) && live.copy.is_none() {
                 self.to_workers.ask_back(&mut self.workers, state, live.spec.id);
             }
         }

@@ -26,7 +26,7 @@ pub use options::{DedupKey, Limit, OnDuplicate, Timing};
 pub use outcome::{Failure, Outcome, is_library_file};
 pub use payload::{Codec, Marks, Payload, Reads};
 pub use retries::{Retry, RetryRules, TOO_LARGE_CLASSES};
-pub use spec::DEFAULT_PRIORITY;
 pub use spec::{
     CachedCall, FunctionRef, GivenId, Input, KeyParts, Lineage, Parent, SharedPart, TaskSpec,
 };
+pub use spec::{DEFAULT_PRIORITY, mapped_function};

@@ -168,6 +168,11 @@ pub struct Parent {
     pub has_stable_key: bool,
 }
 
+/// The function whose calls a chunk of a `map` runs. Other names stay as they are.
+pub fn mapped_function(name: &str) -> &str {
+    name.strip_suffix("[chunk]").unwrap_or(name)
+}
+
 impl TaskSpec {
     /// A task without arguments and with default options: one attempt, one slot.
     pub fn new(id: TaskId, session: SessionId, function: FunctionRef) -> Self {

@@ -2,6 +2,7 @@
 
 use crate::proto as pb;
 use hustings_core::ids::TaskId;
+use hustings_core::task::mapped_function;
 
 /// Empty fields select all tasks.
 #[derive(Clone, Debug, Default)]
@@ -32,9 +33,11 @@ impl TaskFilter {
     }
 }
 
-/// True if `given` is the function's name, with or without its modules.
+/// True if `given` is the function's name, with or without its modules. It also names the chunks of its maps.
 pub(crate) fn is_named(function: &str, given: &str) -> bool {
-    function.strip_suffix(given).is_some_and(|front| front.is_empty() || front.ends_with('.'))
+    let mut fronts =
+        [function, mapped_function(function)].into_iter().filter_map(|it| it.strip_suffix(given));
+    fronts.any(|front| front.is_empty() || front.ends_with('.'))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 import time
+from concurrent.futures import CancelledError
 
 import pytest
 
@@ -128,3 +129,17 @@ def test_a_failing_source_loses_no_earlier_call(cluster):
         next(results)
     with pytest.raises(TypeError, match="leave out chunksize"):
         cluster.map(abs, [1, cluster.submit(abs, 2)], **AUTO)
+
+
+def test_the_name_of_the_function_pauses_and_cancels_its_chunks(cluster):
+    cluster.submit(hex, 0).result(60)
+    cluster.pause_function("builtins.hex")
+    results = cluster.map(hex, range(500), **AUTO)
+    eventually(lambda: cluster._client.status()["paused_functions"] == {"builtins.hex": 16})
+    assert len(cluster.cancel_all(name="hex")) == 16
+    with pytest.raises(CancelledError):
+        next(results)
+    assert len(cluster.tasks(name="hex")) == 17
+    with pytest.raises(hs.WaitTimeoutError, match="only 0 results"):
+        list(cluster.map(hex, range(500), chunksize="auto", timeout=0.1))
+    cluster.resume_function("builtins.hex")
