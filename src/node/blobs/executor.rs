@@ -151,6 +151,10 @@ impl BlobExecutor {
                 Err(TransferError::NotHere) if is_late => return Err(lost(blob)),
                 // The task has ended meanwhile.
                 Err(TransferError::Unlisted) => return Err(Report::Stopped),
+                // No voter reaches the store either, so another attempt would gain nothing.
+                Err(TransferError::StoreDown(_)) if !values.is_stopped() => {
+                    clock.sleep(RETRY).await
+                }
                 Err(_) if is_late || values.is_stopped() => return Err(Report::Stopped),
                 Err(_) => clock.sleep(RETRY).await,
             }

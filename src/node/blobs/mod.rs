@@ -131,6 +131,7 @@ impl Values {
         let mut status = self.local.status();
         if let Some(store) = &self.store {
             (status.has_store, status.store_problem) = (true, store.problem());
+            self.note_inherited(&mut status.store_problem);
             status.needs_sweep |= self.leads() && !lock(&self.to_review).is_empty();
         }
         status

@@ -42,6 +42,16 @@ impl Values {
         lock(&self.to_review).insert(object.name(id));
     }
 
+    /// Tells an operator not to delete the objects of a former cluster too early.
+    pub(super) fn note_inherited(&self, problem: &mut String) {
+        let Some((_, own)) = self.target_as_leader() else { return };
+        let objects = self.local.with(|_, state| state.blobs().objects().clone());
+        for (former, count) in objects.into_iter().filter(|(cluster, _)| *cluster != own) {
+            *problem += if problem.is_empty() { "" } else { "; " };
+            *problem += &format!("{count} values are yet to be copied from {former}/, so keep it");
+        }
+    }
+
     fn target_as_leader(&self) -> Option<Target<'_>> {
         self.target().filter(|_| self.leads())
     }

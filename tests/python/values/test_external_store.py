@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 import hustings as hs
-from harness import eventually, run_command, whole
+from harness import eventually, run_command
 from processes import Group, Spec, free_ports
 from s3_server import BUCKET, KEY, SECRET, S3Server
 from skips import program
@@ -64,6 +64,12 @@ def local(n=1, **options):
     return hs.Cluster.local(n, slots=1, **{"config": hs.Config.ci()} | options)
 
 
+def await_leader(cluster):
+    """An argument that is submitted without a leader stays in the store for a minute."""
+    cluster.submit(abs, 0).result(60)
+    cluster.wait_leader(60)
+
+
 def problems(cluster):
     return " ".join(x["store_problem"] or "" for x in cluster._client.status()["members"])
 
@@ -112,7 +118,8 @@ def test_the_limits_of_the_voters_do_not_count_large_values(store):
 @pytest.mark.slow
 def test_no_byte_passes_a_voter_and_values_outlast_the_leader(tmp_path, store):
     with group_with(tmp_path, store) as group, connect(group) as cluster:
-        eventually(lambda: whole(cluster))
+        eventually(lambda: sum(x.alive for x in cluster.members()) == 4)
+        await_leader(cluster)
 
         def moved():
             """Bytes that the voters have read and written, which includes the store."""
@@ -198,10 +205,15 @@ def test_restored_and_forced_clusters_have_all_values_and_leave_those_of_the_ori
         run_command("force-new-cluster", str(forced), "--cluster", original.parent.name).returncode
         == 0
     )
+    away = original.parent.rename(tmp_path / "away")
+    with local(data_dir=forced.parent, external_store=store) as cluster:
+        eventually(lambda: f"copied from {original.parent.name}/, so keep it" in problems(cluster))
+    away.rename(original.parent)
     for name, url in (("plain", None), ("restored", store), ("forced", store), ("first", store)):
         with local(data_dir=tmp_path / name, external_store=url) as cluster:
             assert cluster.future(future.task_id).result(60) == bytes(MB)
             if url:
+                await_leader(cluster)
                 own = store / cluster._client.status()["cluster_id"]
                 assert cluster.submit(len, os.urandom(MB // 2)).result(60) == MB // 2
                 eventually(lambda at=own: [x.stat().st_size > MB for x in at.glob("*-*")] == [True])
@@ -217,6 +229,7 @@ def test_s3_keeps_values_whether_the_script_reaches_it_or_not(tmp_path, s3, monk
         monkeypatch.setenv(name, value)
     group = group_with(tmp_path, f"s3://{BUCKET}/a/b/", voters=1, environment=s3.environment)
     with group, connect(group) as cluster:
+        await_leader(cluster)
         # On both sides of the size of one request.
         for data in (os.urandom(8 * MB - 1000), os.urandom(41 * MB)):
             assert cluster.submit(bytes.upper, data).result(90) == data.upper()

@@ -90,16 +90,18 @@ pub(super) fn find(
     found
 }
 
-fn external_store(members: &[&Value]) -> Option<Problem> {
-    let living = || members.iter().filter(|it| it["alive"] == true);
-    let problem = living().map(|it| &it["store_problem"]).find(|it| !it.is_null())?;
-    let who = names(living().filter(|it| it["store_problem"] == *problem).map(|it| name(it)));
+fn external_store(members: &[&Value]) -> Vec<Problem> {
+    let mut nodes = std::collections::BTreeMap::<_, Vec<_>>::new();
+    for member in members.iter().filter(|it| it["alive"] == true && !it["store_problem"].is_null())
+    {
+        nodes.entry(text(&member["store_problem"])).or_default().push(name(member));
+    }
     let advice = "Their large values pass the leader. While that cannot use the store, tasks wait.";
-    Some(Problem::new(
-        Kind::ExternalStore,
-        json!(["On ", who, ", ", { "quote": problem }, "."]),
-        advice,
-    ))
+    let problem = |(problem, who): (&str, Vec<&str>)| {
+        let parts = json!(["On ", names(who), ", ", { "quote": problem }, "."]);
+        Problem::new(Kind::ExternalStore, parts, advice)
+    };
+    nodes.into_iter().map(problem).collect()
 }
 
 fn since_part(at: Option<f64>) -> Value {
