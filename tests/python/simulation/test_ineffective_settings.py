@@ -33,6 +33,7 @@ VALUES = {
     "assign_reach": [0.5],
     "placement": ["window"],
     "out_of_reach": ["relay"],
+    "external_store": ["/shared/values"],
     "distances": [{("n1", "n2"): 9.0, ("n1", "n3"): 9.0, ("w1", "w2"): 9.0}],
     "limits.message_bytes": [2**21],
     "limits.max_tasks_per_runner": [1],
