@@ -215,6 +215,12 @@ def backup(cluster: Cluster, arguments: Namespace) -> int:
         terminal.report(f"{file} is unchanged; the new backup is {file}.incomplete", "yellow")
         return 1
     os.replace(written, file)
+    with contextlib.suppress(PermissionError):  # Windows opens no folder
+        folder = os.open(os.path.dirname(file) or ".", os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
     return terminal.answer(
         arguments, {"file": arguments.file, **summary}, f"{arguments.file}: {_contents(summary)}"
     )
