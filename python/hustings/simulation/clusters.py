@@ -188,7 +188,7 @@ class Simulation:
             "seconds": 0.0,
             "loads": given,
             "score_fn": score_fn,
-            "config": config.resolved(),
+            "config": config.resolved() | {"external_store": ""},
             "latency_s": NEIGHBOURS if isinstance(latency_s, Mapping) else _way(latency_s),
             "ways_s": _ways(latency_s, names) if isinstance(latency_s, Mapping) else [],
             "loss": number("loss", loss, 0.0, 0.5),
