@@ -125,6 +125,9 @@ impl HoursSim {
     /// A leader has proposed `count` entries in one step.
     pub(super) fn on_proposed(&mut self, at: usize, count: usize) {
         let mut proposals = std::mem::take(self.cluster.proposals(id_of(at)));
+        if let Some((term, last)) = self.term_of(at).zip(proposals.back()) {
+            self.schedules.note_proposal(term, last.batch.at_ms, proposals.len());
+        }
         let mut is_delicate = false;
         for proposal in proposals.iter_mut().rev().take(count) {
             if let Some(bug) = self.bug {

@@ -2,7 +2,7 @@
 //! computed here again, by plain arithmetic: neither the schedule's stored next time nor the cron library is trusted.
 
 use super::{Fact, LogEntry, Promise};
-use hustings_core::ids::{LogIndex, SessionId, TaskId};
+use hustings_core::ids::{LogIndex, SessionId, TaskId, Term};
 use hustings_core::messages::Change;
 use hustings_core::state::command::Command;
 use hustings_core::state::schedules::{CatchUp, Fire, Overlap, Pace, Schedule};
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// How much earlier than its entry the leader may have decided about a run: the entry may wait for a quorum.
 const LAG_MS: u64 = 5_000;
+/// With fewer uncommitted entries, a leader must propose a run at once.
+const ENTRIES_IN_FLIGHT: usize = 8;
 /// How far a wall clock that was just read may be beside the one in the entry.
 const SKEW_MS: u64 = 50;
 /// `catch_up="never"` drops runs that are later than this.
@@ -64,6 +66,9 @@ pub(crate) struct Schedules {
     lines: BTreeMap<String, Line>,
     /// Runs that have not ended.
     busy: BTreeSet<TaskId>,
+    /// How long the commands of an entry may have waited in the leader, by the time of that entry.
+    long_waits: BTreeMap<u64, u64>,
+    queueing_since: BTreeMap<Term, u64>,
     pub runs: Runs,
 }
 
@@ -107,7 +112,7 @@ impl Line {
     }
 
     /// Checks the decision about one due time. `now_ms`: the clock of the schedule.
-    fn check(&self, fire: &Fire, now_ms: u64) -> Option<(Flaw, String)> {
+    fn check(&self, fire: &Fire, now_ms: u64, lag_ms: u64) -> Option<(Flaw, String)> {
         let (due, next, step) = (fire.due_ms, fire.next_ms, self.step?);
         let told = |text: &str| format!("{text}: due {due}, next {next}, now {now_ms}");
         if due > now_ms + SKEW_MS {
@@ -124,11 +129,11 @@ impl Line {
         if catch_up == CatchUp::All && next != due + step {
             return Some((Flaw::Forgotten, told("leaves out a missed run")));
         }
-        if catch_up != CatchUp::All && next + LAG_MS < now_ms {
+        if catch_up != CatchUp::All && next + lag_ms < now_ms {
             return Some((Flaw::Rule, told("makes up for missed runs one by one")));
         }
         match (catch_up, fire.run) {
-            (CatchUp::Never, true) if late > GRACE_MS + LAG_MS => {
+            (CatchUp::Never, true) if late > GRACE_MS + lag_ms => {
                 Some((Flaw::Rule, told("makes up for a run that nobody wants")))
             }
             (CatchUp::Never, false) if late + SKEW_MS > GRACE_MS => None,
@@ -183,6 +188,18 @@ impl Schedules {
             }
         }
         flaws
+    }
+
+    /// A leader has proposed at `at_ms`. While it has the most entries in flight, its commands wait in a queue, even
+    /// through a freeze. So the runs of this entry were decided at some time since that began.
+    pub(crate) fn note_proposal(&mut self, term: Term, at_ms: u64, in_flight: usize) {
+        let since_ms = self.queueing_since.remove(&term).unwrap_or(at_ms);
+        if since_ms + LAG_MS < at_ms {
+            self.long_waits.insert(at_ms, at_ms - since_ms);
+        }
+        if in_flight >= ENTRIES_IN_FLIGHT {
+            self.queueing_since.insert(term, since_ms);
+        }
     }
 
     /// A leader has been there for a while: nothing may be due for long.
@@ -268,7 +285,8 @@ impl Schedules {
         if !by_hand && (line.paused || line.due_ms != fire.due_ms) {
             return None;
         }
-        let flaw = if by_hand { None } else { line.check(fire, now_ms) };
+        let lag_ms = self.long_waits.get(&self.log_ms).copied().unwrap_or(LAG_MS);
+        let flaw = if by_hand { None } else { line.check(fire, now_ms, lag_ms) };
         let last = line.last.filter(|task| self.busy.contains(task));
         let ends = last.is_some_and(|task| news.ended.contains(&task));
         let skips = last.is_some() && line.schedule.overlap == Overlap::Skip && !by_hand;
