@@ -114,7 +114,7 @@ class ChunkFeeder:
                 self._calls = self._calls * _DECAY + count
                 self._seconds = self._seconds * _DECAY + seconds
             else:
-                # Whoever cancels a chunk cannot reach the calls that were not sent.
+                # A client that cancels a chunk cannot reach the calls that were not sent.
                 self.is_cancelled |= future.cancelled()
                 error = future.exception() if future.state == "failed" else None
                 count = getattr(error, INDEX_IN_CHUNK, len(chunk) - 1) + 1

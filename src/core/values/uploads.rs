@@ -29,7 +29,7 @@ pub enum Denial {
     Busy,
 }
 
-/// Who has confirmed the value of an upload.
+/// The voters or the store that confirmed the value of an upload.
 #[derive(Debug)]
 pub enum Holders {
     Voters(BTreeSet<NodeId>),

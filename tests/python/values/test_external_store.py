@@ -22,7 +22,7 @@ DATA = bytes(range(256)) * 1024
 
 @pytest.fixture(autouse=True)
 def _own_environment(monkeypatch):
-    """The tests count objects, and must never reach the cloud of whoever runs them."""
+    """The tests count objects, and must never reach the developer's own cloud account."""
     for name in [x for x in os.environ if x.startswith("AWS_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
