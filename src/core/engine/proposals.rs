@@ -49,11 +49,9 @@ impl InFlight {
 
     fn may_propose(&self, queue: &VecDeque<Command>) -> bool {
         let can_wait = |command: &Command| matches!(command, Command::Acknowledge { .. });
-        // A run is decided by the present time, which its entry must have too.
-        let is_urgent = |command: &Command| matches!(command, Command::FireSchedule(_));
         (queue.len() > WAITING_ACKNOWLEDGEMENTS || !queue.iter().all(can_wait))
             && self.entries < ENTRIES_IN_FLIGHT
-            && (is_enough(queue.len(), self.commands) || queue.iter().any(is_urgent))
+            && is_enough(queue.len(), self.commands)
     }
 }
 
@@ -61,7 +59,6 @@ impl InFlight {
 mod tests {
     use super::*;
     use crate::ids::{SessionId, TaskId};
-    use crate::state::schedules::Fire;
 
     #[test]
     fn a_few_acknowledgements_wait_for_the_next_entry() {
@@ -76,23 +73,6 @@ mod tests {
         assert_eq!(propose(vec![other.clone()]), [read.clone(), other]);
         let many = vec![read; WAITING_ACKNOWLEDGEMENTS + 1];
         assert_eq!(propose(many.clone()), many);
-    }
-
-    #[test]
-    fn the_run_of_a_schedule_waits_for_no_other_commands() {
-        let mut in_flight = InFlight { entries: 1, commands: 100 };
-        let mut queue = VecDeque::from([Command::Cancel { task: TaskId(1) }]);
-        assert_eq!(in_flight.next_entry(&mut queue), None);
-        let fire = Fire {
-            name: "s".into(),
-            due_ms: 1,
-            next_ms: 2,
-            run: true,
-            by_hand: None,
-            scheduled_for_ms: 1,
-        };
-        queue.push_back(Command::FireSchedule(fire));
-        assert_eq!(in_flight.next_entry(&mut queue).map(|entry| entry.len()), Some(2));
     }
 
     #[test]
