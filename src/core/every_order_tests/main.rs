@@ -119,10 +119,7 @@ fn in_every_order_a_successor_starts_only_after_its_predecessor() {
     check_successors(1, 3, (0, 0, 0, 1));
 }
 
-/// `Settle` names no attempt. The answer to a late report therefore also drops the report of the node's next attempt,
-/// which begins again if the leader changes before that report is committed.
 #[test]
-#[ignore = "fails by a known defect of `Settle`: `make suite NAME=exhaustive`"]
 fn in_every_order_no_attempt_begins_twice_after_a_late_report() {
     check_successors(1, 2, (0, 1, 1, 1));
 }

@@ -96,11 +96,11 @@ impl Scheduler {
                     .extend(requeue_record(&spec, from, attempt, reason).map(Effect::Record));
             }
             Change::LateCompletion { task, node, token: _ } => {
-                self.to_workers.settle(node, task);
+                self.to_workers.settle_outdated(node, task);
                 let record = Record::new(RecordKind::LateCompletion).subject(node).task(task, 0);
                 out.push(Effect::Record(record));
             }
-            Change::Repeated { task, node } => self.to_workers.settle(node, task),
+            Change::Repeated { task, node } => self.to_workers.settle_outdated(node, task),
             Change::AssignmentVoid { task, to } => {
                 self.unburden(to, task);
                 self.copies.void(task, to);

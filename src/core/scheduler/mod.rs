@@ -363,7 +363,7 @@ impl Scheduler {
         self.serve_bids(now, state);
         self.copy_stragglers(now, state, out);
         self.diagnose(now, state, out);
-        self.to_workers.flush(out);
+        self.to_workers.flush(state, out);
     }
 
     /// When the leader needs the next `TimerFired`.

@@ -5,13 +5,14 @@ use crate::ids::{NodeId, TaskId};
 use crate::messages::{Assignment, ToWorker};
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct WorkerOutbox {
     dispatch: BTreeMap<NodeId, Vec<Assignment>>,
     asked_back: BTreeMap<NodeId, Vec<TaskId>>,
     settle: BTreeMap<NodeId, Vec<TaskId>>,
+    outdated: BTreeSet<(NodeId, TaskId)>,
 }
 
 impl WorkerOutbox {
@@ -49,7 +50,23 @@ impl WorkerOutbox {
         self.settle.entry(node).or_default().push(task);
     }
 
-    pub(super) fn flush(&mut self, out: &mut Outbox) {
+    /// Settles the report of an earlier attempt once the log has no later one on `node`. `Settle` names no attempt, so
+    /// the node would also drop the later report, and a new leader would start that attempt again.
+    pub(super) fn settle_outdated(&mut self, node: NodeId, task: TaskId) {
+        self.outdated.insert((node, task));
+    }
+
+    pub(super) fn flush(&mut self, state: &ClusterState, out: &mut Outbox) {
+        if !self.outdated.is_empty() {
+            let is_free = |(node, task): &(NodeId, TaskId)| {
+                let live = state.live().get(task).into_iter();
+                live.flat_map(|live| live.holder.iter().chain(&live.copy))
+                    .all(|at| at.node != *node)
+            };
+            for (node, task) in self.outdated.extract_if(.., is_free) {
+                self.settle.entry(node).or_default().push(task);
+            }
+        }
         while let Some((node, assignments)) = self.dispatch.pop_first() {
             out.tell_worker(node, ToWorker::Assign(assignments));
         }
