@@ -13,6 +13,8 @@
 mod announcements;
 mod proposals;
 
+pub use proposals::ENTRIES_IN_FLIGHT;
+
 use crate::MonotonicTime;
 use crate::config::Config;
 use crate::ids::{BlobRef, FencingToken, NodeId, TaskId, Term};

@@ -9,7 +9,7 @@ const PER_ENTRY: usize = 256;
 /// Maximum number of bytes in one entry.
 const ENTRY_BYTES: usize = 1 << 20;
 /// Maximum number of entries in flight. At the limit, the queue grows and the next entry is larger.
-const ENTRIES_IN_FLIGHT: usize = 8;
+pub const ENTRIES_IN_FLIGHT: usize = 8;
 /// So many acknowledgements wait for the next entry instead of causing one. They only say which outcomes to drop first,
 /// and only an entry drops any.
 const WAITING_ACKNOWLEDGEMENTS: usize = 16;

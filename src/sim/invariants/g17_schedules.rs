@@ -2,6 +2,7 @@
 //! computed here again, by plain arithmetic: neither the schedule's stored next time nor the cron library is trusted.
 
 use super::{Fact, LogEntry, Promise};
+use hustings_core::engine::ENTRIES_IN_FLIGHT;
 use hustings_core::ids::{LogIndex, SessionId, TaskId, Term};
 use hustings_core::messages::Change;
 use hustings_core::state::command::Command;
@@ -12,8 +13,6 @@ use std::time::Duration;
 
 /// How much earlier than its entry the leader may have decided about a run: the entry may wait for a quorum.
 const LAG_MS: u64 = 5_000;
-/// With fewer uncommitted entries, a leader must propose a run at once.
-const ENTRIES_IN_FLIGHT: usize = 8;
 /// How far a wall clock that was just read may be beside the one in the entry.
 const SKEW_MS: u64 = 50;
 /// `catch_up="never"` drops runs that are later than this.
