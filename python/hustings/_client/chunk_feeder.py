@@ -19,15 +19,17 @@ from .._serialization.names import INDEX_IN_CHUNK
 from ..errors import StoppedError
 from .timed_chunk import Frozen
 
-CHUNK_S = 0.05
+CHUNK_S = 0.25
 """The time of a chunk. A task costs about a hundredth of it."""
-LAST_CHUNK_S = 0.005
+LAST_CHUNK_S = 0.025
 """Near the end chunks shrink, but not below this."""
-LIMIT_S = 4 * CHUNK_S
+LIMIT_S = 2 * CHUNK_S
 """A chunk begins no call after this time."""
 CHUNK_BYTES = 1 << 20
 MIN_RUNNING, RUNNING_PER_SLOT = 16, 3
 """Unfinished chunks. There are more than slots, so that a cluster that scales sees a demand."""
+_GROWTH = 8
+"""A chunk has at most so many calls for each one that has ended."""
 _DECAY = 0.9
 """The weight of earlier chunks in the time of a call."""
 _COUNT_SLOTS_EVERY_S = 5.0
@@ -65,7 +67,7 @@ class ChunkFeeder:
     def size(self) -> int:
         """Return the number of calls for the next chunk."""
         per_second = self._calls / max(self._seconds, 1e-9)
-        size = min(CHUNK_S * per_second, self.ended)
+        size = min(CHUNK_S * per_second, _GROWTH * self.ended)
         if self.has_all:
             size = min(size, max(self.unsent / (2 * self._slots), LAST_CHUNK_S * per_second))
         return max(1, int(size))

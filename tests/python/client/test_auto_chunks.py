@@ -15,6 +15,7 @@ import pytest
 import hustings as hs
 from harness import SUPPORT, eventually
 from hustings._client import auto_map, tiny_calls
+from hustings._client.chunk_feeder import LIMIT_S
 
 AUTO = {"chunksize": "auto", "timeout": 90}
 
@@ -28,7 +29,7 @@ def counted(cluster, run):
 def test_tiny_calls_take_few_tasks(cluster, how):
     results, tasks = counted(cluster, lambda: cluster.map(abs, range(20_000), **AUTO, **how))
     assert (sorted(results) if "ordered" in how else results) == list(range(20_000))
-    assert tasks < 400
+    assert tasks < 200
 
 
 @pytest.mark.parametrize("count", [0, 1, 17, 3000])
@@ -49,7 +50,7 @@ def test_calls_have_their_own_copies_as_of_the_map_and_run_unread(tmp_path):
 @pytest.mark.parametrize("buffersize", [None, 2])
 def test_a_chunk_gives_back_the_calls_after_a_slow_one(cluster, buffersize):
     def call(x):
-        time.sleep(0.25 if 900 <= x < 904 else 0)
+        time.sleep(LIMIT_S if 900 <= x < 904 else 0)
         return x, hs.get_context().task_id
 
     order, tasks = zip(*cluster.map(call, range(1000), buffersize=buffersize, **AUTO), strict=True)
