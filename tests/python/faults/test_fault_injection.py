@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
 from collections.abc import Iterator
@@ -141,27 +140,19 @@ def test_a_frozen_node_is_told_of_faults_when_it_goes_on() -> None:
 
 def test_a_clock_that_runs_wrong_costs_at_most_an_election() -> None:
     """A follower whose clock races suspects early; one that hears the leader does not agree."""
-
-    def has_suspected():
-        with hs.Cluster.local(3, config=hs.Config.ci()) as cluster:
-            leader = settle(cluster)
-            hasty = other_names(cluster, leader.name)[0]
-            before = len(cluster.events.filter("poll_lost", node=hasty))
-
-            def has_polled():
-                return len(cluster.events.filter("poll_lost", node=hasty)) > before
-
-            cluster.clock_rate(hasty, 20.0)
-            with contextlib.suppress(AssertionError):
-                eventually(has_polled, 3)
-            assert cluster.submit(sample_tasks.square, 3).result(60) == 9
-            assert leaders(cluster) == {leader.name}
-            cluster.heal()
-            assert settle(cluster).term == leader.term
-            return has_polled()
-
-    # On a busy machine, the follower may adapt to the longer gaps before it has suspected anybody.
-    eventually(has_suspected, 90)
+    # A node that is a heartbeat late by its own clock suspects nobody, so heartbeats are rare here.
+    # The bound is fixed, so that the follower cannot adapt to the gaps that it sees.
+    election = hs.ElectionConfig(heartbeat_s=0.25, suspicion_min_s=1, suspicion_max_s=1)
+    with hs.Cluster.local(3, config=hs.Config.ci(election=election)) as cluster:
+        leader = settle(cluster)
+        hasty = other_names(cluster, leader.name)[0]
+        before = len(cluster.events.filter("poll_lost", node=hasty))
+        cluster.clock_rate(hasty, 10.0)
+        eventually(lambda: len(cluster.events.filter("poll_lost", node=hasty)) > before, 60)
+        assert cluster.submit(sample_tasks.square, 3).result(60) == 9
+        assert leaders(cluster) == {leader.name}
+        cluster.heal()
+        assert settle(cluster).term == leader.term
 
 
 @pytest.mark.parametrize(

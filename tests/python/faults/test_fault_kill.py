@@ -54,8 +54,11 @@ def test_a_worker_is_killed_while_it_runs(judged: Judge, record_property: Any) -
     record_property("begun_again_ms", result["begun_again_ms"])
 
 
-def test_all_voters_are_killed_at_once(judged: Judge) -> None:
-    result = judged(plan("disk", "kill all voters", strikes=2))
+# On a busy machine, the build of `make test` cannot keep up with the usual rate.
+@pytest.mark.matrix
+@pytest.mark.parametrize("rate", [20, Plan.rate])
+def test_all_voters_are_killed_at_once(judged: Judge, rate: float) -> None:
+    result = judged(plan("disk", "kill all voters", strikes=2, rate=rate, drain_s=60))
     assert result["processes_killed"] == 6
 
 
