@@ -56,7 +56,7 @@ fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of 
 PYTHON_NAME = $(shell $(PYTHON) -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
 
 programs: $(TOOLS)/.installed  ## install the programs that some tests need, from Debian and conda-forge
-	$(call debian,chromium,chromium)
+	command -v chromium >/dev/null || $(call debian,chromium-headless-shell,chromium-headless-shell)
 	$(call debian,valgrind,valgrind)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)

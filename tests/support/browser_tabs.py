@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -17,7 +16,8 @@ from hustings._client.insight.problems import Problems
 from rows import IDS, START_US, Rows
 from skips import program
 
-NAMES = ("chromium", "chromium-browser", "google-chrome")
+NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""The first one opens a page with much less processor time."""
 MARKUP = "<img src=x onerror=alert(1)>"
 PATIENCE_MS = 40_000
 NETWORK_CHANGED = "net::ERR_NETWORK_CHANGED"
@@ -27,7 +27,7 @@ LOAD_ATTEMPTS = 5
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
-    chromium = os.environ.get("HUSTINGS_CHROMIUM") or program(*NAMES, package="chromium")
+    chromium = program(*NAMES, package="chromium")
     with sync_api.sync_playwright() as playwright:
         # An emulated GPU takes much more processor time than plain drawing.
         made = playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"])
