@@ -33,7 +33,7 @@ restarts: $(OPTIMISED_BUILD)  ## all 90 orders of stopping and starting three vo
 	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where || exit; done
 
 limits: $(OPTIMISED_BUILD)  ## each limit on a count at 90 %, with a failover and a restart; hours; LIMITS=keys
-	$(CARGO) test --profile dev --locked --package hustings-sim a_thousand_simulated_workers
+	$(MAKE) test-rust ONLY=a_thousand_workers
 	$(BIN)/python tests/limits.py $(LIMITS)
 
 cloudpickle: $(OPTIMISED_BUILD)  ## functions by value with the oldest and the newest cloudpickle; we edit its tuples

@@ -1,11 +1,11 @@
 # The tests that CI runs: part of the Makefile. Each test belongs either to `make test` or to `make test-slow`.
 
-.PHONY: test test-slow test-versions test-rust test-core compile-slow-tests
+.PHONY: test test-slow test-versions test-rust test-core compile-slow-tests version-environments version-builds
 
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
-# Parts of the names of slow tests of the simulator and in tests/rust.
-SLOW_IN_VIRTUAL_TIME := instructions:: hours:: simulated_ simulation:: storage::power:: storage::rot:: \
+# Parts of the names of slow tests in tests/rust.
+SLOW_IN_VIRTUAL_TIME := instructions:: simulated_ simulation:: storage::power:: storage::rot:: \
 	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
 SLOW_IN_REAL_TIME := storage::bounds:: storage::suite::
 SLOW_RUST_TESTS := $(SLOW_IN_VIRTUAL_TIME) $(SLOW_IN_REAL_TIME)
@@ -14,14 +14,12 @@ NEEDS_VALGRIND := $(if $(CI)$(shell command -v valgrind),,tasks_cost_no_more_ins
 
 # The test programs link the libraries that the extension was built from. A second package beside the core keeps the
 # features of all dependencies as they are in the extension.
-UNIT_TESTS := --package hustings-core --package hustings-node --lib
-SIMULATOR_TESTS := --package hustings-sim
+UNIT_TESTS := --package hustings-core --package hustings-node --package hustings-sim --lib
 INTEGRATION_TESTS := --package hustings --test integration
 SEARCH := --package hustings-core --package hustings --test every_order --profile optimised
-# $(call optimised_except,PACKAGE): a test program itself needs no optimisation, which saves four fifths of its compilation.
-optimised_except = --profile optimised $(patsubst %,--config profile.optimised.package.$(1).%,opt-level=0 debug-assertions=true)
-SLOW_SIMULATOR_TESTS := $(SIMULATOR_TESTS) $(call optimised_except,hustings-sim)
-SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) $(call optimised_except,hustings)
+# The test program itself needs no optimisation, which saves four fifths of its compilation.
+SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) --profile optimised \
+	$(patsubst %,--config profile.optimised.package.hustings.%,opt-level=0 debug-assertions=true)
 COMPILE := $(CARGO) test --locked --no-run
 
 # Rust's tests have no time limit of their own, so a program that hangs is ended. The summary names its open tests.
@@ -45,8 +43,7 @@ test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least on
 	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
 	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
 	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
-	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS)))
-	@$(call part,Rust simulator,$(call rust,--profile dev $(SIMULATOR_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
+	@$(call part,Rust units,$(call rust,--profile dev $(UNIT_TESTS)))
 	@$(call part,Rust integration,$(call rust,--profile dev $(INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
 	@$(SUMMARY)
 
@@ -58,7 +55,6 @@ SLOW_PYTHON_PARTS = \
 idle_part = nice -n 19 $(call part,$(1),$(call rust,$(2),$(3) $(call skip,$(NEEDS_VALGRIND))))
 SLOW_RUST_PARTS = \
 	$(call idle_part,Rust search,$(SEARCH)); \
-	$(call idle_part,Rust simulator,$(SLOW_SIMULATOR_TESTS),$(SLOW_RUST_TESTS)); \
 	$(call idle_part,Rust integration,$(SLOW_INTEGRATION_TESTS),$(SLOW_IN_VIRTUAL_TIME))
 
 # A program of low priority may last as long as all Python tests.
@@ -75,7 +71,6 @@ test-slow: $(OPTIMISED_BUILD)  ## all other tests, on an optimised build: faults
 # Most of the compilation for `test-slow`. It leaves $(VENV) alone, so .ci/run does it beside `make test`.
 compile-slow-tests:
 	$(COMPILE) $(SLOW_INTEGRATION_TESTS)
-	$(COMPILE) $(SLOW_SIMULATOR_TESTS)
 	$(COMPILE) $(SEARCH)
 
 # The oldest and the newest Python, for the code that depends on the version.
@@ -96,7 +91,13 @@ target/python/%/.built: target/python/%/bin/pytest $(VENV)/.maturin $(SOURCES) $
 	$(@D)/bin/python -m pip install --quiet --root-user-action ignore $(@D)/wheels/*.whl
 	touch $@
 
-test-versions: $(OUTER_VERSIONS:%=target/python/%/.built)  ## capture, cache, stacks, runners and workflows on the oldest and the newest Python; needs micromamba
+version-environments: $(OUTER_VERSIONS:%=target/python/%/bin/pytest)
+version-builds: $(OUTER_VERSIONS:%=target/python/%/.built)
+
+target/python/ci/bin/python:
+	$(call conda_forge,$(abspath target/python/ci),python=3.11)
+
+test-versions: version-builds  ## capture, cache, stacks, runners and workflows on the oldest and the newest Python; needs micromamba
 	@rm -rf $(REPORTS)
 	@$(foreach version,$(OUTER_VERSIONS),PATH="$(abspath target/python/$(version)/bin):$$PATH" \
 	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) -m "not slow" $(VERSION_TESTS));)
@@ -104,9 +105,8 @@ test-versions: $(OUTER_VERSIONS:%=target/python/%/.built)  ## capture, cache, st
 
 test-rust:  ## the Rust tests of both targets; ONLY=storage chooses by name
 	@rm -rf $(REPORTS)
-	@$(call part,Rust core and node,$(call rust,--profile dev $(UNIT_TESTS),$(ONLY)))
+	@$(call part,Rust units,$(call rust,--profile dev $(UNIT_TESTS),$(ONLY)))
 	@$(call part,Rust search,$(call rust,$(SEARCH),$(ONLY)))
-	@$(call part,Rust simulator,$(call rust,$(SLOW_SIMULATOR_TESTS),$(ONLY)))
 	@$(call part,Rust integration,$(call rust,$(SLOW_INTEGRATION_TESTS),$(ONLY)))
 	@$(SUMMARY)
 

@@ -15,6 +15,7 @@ mod places;
 mod scenarios;
 mod security;
 mod simulated_faults;
+mod simulated_hours;
 mod simulated_leadership;
 mod simulated_paper;
 mod simulated_recovery;

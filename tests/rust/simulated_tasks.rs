@@ -4,6 +4,8 @@ use crate::simulation::{self, distinct, secs};
 use hustings_core::config::Placement;
 use hustings_sim::bugs::{Bug, TASK_BUGS};
 use hustings_sim::failures::FailureKind;
+use hustings_sim::scheduler::workload::Workload;
+use hustings_sim::scheduler::{self, SchedulerSpec};
 use hustings_sim::work::Work;
 use hustings_sim::{Run, Spec, simulate};
 use strum::VariantArray;
@@ -46,6 +48,23 @@ fn said_to(workers: usize) -> f64 {
 fn what_a_leader_and_its_workers_say_grows_no_faster_than_the_cluster() {
     let (some, many) = (said_to(80), said_to(320));
     assert!(many < 5.0 * some, "four times the workers, {:.1} times the bytes", many / some);
+}
+
+#[test]
+fn a_thousand_workers_lose_nothing_when_their_leaders_die() {
+    let mut spec = SchedulerSpec {
+        machines: 1_000,
+        seed: 1,
+        workload: Workload { tasks: 10_000, ..Workload::default() },
+        elections: vec![secs(0.1), secs(0.4)],
+        ..SchedulerSpec::default()
+    };
+    spec.config.steal.reach = f64::INFINITY;
+    let run = scheduler::run(&spec).unwrap();
+    let figures = &run.figures;
+    assert_eq!((figures.finished, figures.failed), (figures.tasks, 0), "{figures:?}");
+    assert!(run.verdict.findings.is_empty(), "{:?}", run.verdict.findings);
+    assert!(figures.makespan.unwrap() >= figures.bound, "{figures:?}");
 }
 
 #[test]

@@ -64,7 +64,9 @@ fn every_bug_planted_among_large_values_is_seen() {
     };
     for bug in VALUE_BUGS.iter().chain(STORE_BUGS) {
         let name = bug.into_str();
-        let found = (0..50).find_map(|seed| hunt(*bug, seed));
+        // Few seeds show this bug, so its search begins with one that is known to.
+        let first = if *bug == Bug::MarkerIgnored { 28 } else { 0 };
+        let found = (first..50).chain(0..first).find_map(|seed| hunt(*bug, seed));
         let (seed, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));
         eprintln!("{name}: seed {seed}: {}", violation.problem);
     }

@@ -297,6 +297,3 @@ impl HoursSim {
         Duration::from_micros(200 + self.rng.below(most_us) as u64)
     }
 }
-
-#[cfg(test)]
-mod tests;

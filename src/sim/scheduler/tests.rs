@@ -115,17 +115,6 @@ fn nothing_is_lost_when_machines_and_leaders_die() {
 }
 
 #[test]
-fn a_thousand_simulated_workers_lose_nothing_when_their_leaders_die() {
-    let workload = Workload { tasks: 10_000, ..Workload::default() };
-    check(&SchedulerSpec {
-        machines: 1_000,
-        workload,
-        elections: vec![ms(100), ms(400)],
-        ..spec(1)
-    });
-}
-
-#[test]
 fn impossible_shops_are_refused_by_name() {
     let refused = |change: fn(&mut SchedulerSpec)| {
         let mut spec = spec(1);

@@ -1,6 +1,8 @@
 //! The hours find each planted bug, and nothing without one.
 
-use super::*;
+use hustings_sim::bugs::Bug;
+use hustings_sim::hours::{Broken, HoursRun, HoursSpec, run};
+use std::collections::BTreeMap;
 
 fn ran(seed: u64, hours: f64, bug: Option<Bug>) -> HoursRun {
     run(&HoursSpec { hours, seed, bug }).unwrap()
