@@ -30,7 +30,9 @@ def read_crashes(
     for row in rows:
         kind, at_us = row["kind"], row["at_us"]
         if kind in ("peer_stopping", "node_stopped"):
-            stopping.add(name_of(row.get("subject") or row["node"]))
+            name = name_of(row.get("subject") or row["node"])
+            stopping.add(name)
+            end(name, at_us)  # the node was back, perhaps too briefly for a `peer_up`
         elif kind in ("peer_up", "member_joined", "node_started"):
             name = name_of(row.get("subject") or row["node"])
             back_us[name] = at_us

@@ -69,6 +69,10 @@ def test_a_late_client_reports_what_was_done_to_the_servers(addresses, monkeypat
         leaders.append(early.wait_leader(60))
         return node.name, before, time.time()
 
+    def witnesses(kind):
+        rows = early.events.filter(kind)
+        return {row["node_name"] for row in rows if row["subject_name"] == crashes[0][0]}
+
     def follower():
         return next(x for x in living().values() if x.name not in {x.name for x in leaders})
 
@@ -81,6 +85,8 @@ def test_a_late_client_reports_what_was_done_to_the_servers(addresses, monkeypat
         crashes = [end(follower(), signal.SIGKILL)]
         run("./start.sh")
         eventually(lambda: len(living()) == 5)
+        # The voters look for a returning node only a few times a second.
+        eventually(lambda: witnesses("peer_up") >= witnesses("peer_down"))
         recorder = early.events.filter("stolen")[0]["node_name"]
         end(next(x for x in living().values() if x.name != recorder), signal.SIGTERM)
         crashes.append(end(living()[recorder], signal.SIGKILL))

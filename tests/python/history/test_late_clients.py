@@ -20,6 +20,12 @@ def spans(events):
 B_WINS = ("c", "voted", "b", 6, ""), ("b", "became_leader", "b", 6, "")
 
 
+def test_a_crash_is_over_when_its_node_announces_a_stop():
+    down = ("a", "peer_down", "w", 0, "refused")
+    events = log(down, ("a", "peer_stopping", "w", 0, ""), down)
+    assert spans(events) == [("crashed", "w", 1, 2)]
+
+
 def test_a_silent_member_is_unreachable_until_it_is_heard_or_another_one_leads():
     silent = ("a", "member_silent", "w", 0, "")
     events = log(silent, ("a", "peer_up", "w", 0, ""), silent, *B_WINS)
