@@ -55,27 +55,27 @@ impl Answer<'_> {
         line: &Line,
         (seq, spec): (u64, &TaskSpec),
         loaded: bool,
-        is_stored: impl FnOnce(RunResult<'_>) -> bool,
+        is_stored: impl FnOnce(Option<&Frame<'_>>, RunResult<'_>) -> bool,
     ) -> PyResult<()> {
         let (marks, reads) = self.marks();
         let is_plain = marks == Marks::NONE && reads.is_empty();
-        if !is_plain {
-            line.queue(&Frame::Marked { seq, marks, reads })?;
-        }
+        let marked = (!is_plain).then_some(Frame::Marked { seq, marks, reads });
+        let send_marks = || marked.as_ref().map_or(Ok(()), |frame| line.queue(frame));
         if let Answer::Returned { body, .. } = self
             && !body.cast::<PyBytes>().is_ok_and(|body| body.as_bytes().len() <= LEAST)
         {
             let (py, pieces) = (body.py(), runner_values::pieces_of(body)?);
             if pieces.iter().map(|piece| piece.len_bytes()).sum::<usize>() <= line.payload_limit {
+                send_marks()?;
                 let run = (seq, spec.codec);
                 return runner_values::deliver(py, line, run, &pieces, spec.checksummed_result);
             }
         }
         self.read(spec, line.payload_limit, loaded, |result| {
-            // The result must follow its marks, and the notice that the runner is spent, through the socket.
-            match is_plain && !line.is_spent.load(Ordering::Relaxed) && is_stored(result) {
+            // The result must follow the notice that the runner is spent through the socket.
+            match !line.is_spent.load(Ordering::Relaxed) && is_stored(marked.as_ref(), result) {
                 true => Ok(()),
-                false => line.queue(&Frame::Done { seq, result }),
+                false => send_marks().and_then(|()| line.queue(&Frame::Done { seq, result })),
             }
         })?
     }

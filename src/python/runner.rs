@@ -347,8 +347,8 @@ impl<'py> RunnerLoop<'py> {
         spec: &TaskSpec,
         loaded: bool,
     ) -> PyResult<()> {
-        answer.send(&self.line, (seq, spec), loaded, |result| {
-            self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, result));
+        answer.send(&self.line, (seq, spec), loaded, |marked, result| {
+            self.next = self.batch.as_mut().and_then(|batch| batch.advance(seq, marked, result));
             self.next.is_some()
         })?;
         if self.next.is_some() { Ok(()) } else { self.line.flush(py) }

@@ -76,7 +76,7 @@ impl SharedRun {
 
     fn end(&self, answer: Answer<'_>) -> PyResult<()> {
         self.line.end_copy();
-        answer.send(&self.line, (self.seq, &self.spec), true, |_| false)
+        answer.send(&self.line, (self.seq, &self.spec), true, |_, _| false)
     }
 }
 

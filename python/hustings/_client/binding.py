@@ -172,7 +172,8 @@ class Bound:
     ) -> tuple[Send, bytes]:
         """Serialize a call, and return its send function and payload."""
         cluster = self.cluster
-        if (script := cluster._script) is not None:
+        # A series has a pickler from its second call on, if the script cannot run in between.
+        if (script := cluster._script) is not None and not (series and series.pickler):
             # Compared here, since a call for each task would cost more than the comparison.
             try:
                 has_changed = sys.path != script.path or os.getcwd() != script.folder

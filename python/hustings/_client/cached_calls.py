@@ -15,6 +15,7 @@ from .._serialization.caching.keys import (
     CallDigests,
     CallKeys,
     Modules,
+    digest_after,
     is_pickled_whole,
     of_module_state,
     short_hash,
@@ -68,7 +69,7 @@ class CachedCalls:
         """A hash of the code and the options of the first call."""
         self._described: tuple[object, Description, KeyParts] | None = None
         self._count = 0
-        self._of_series: tuple[tuple[object, ...], bytes, bytes, str] = (), b"", b"", ""
+        self._of_series: tuple[tuple[object, ...], bytes, bytes, bytes, str] = (), b"", b"", b"", ""
         """The series, snapshot and state of the last call, and all that further ones share."""
         self._of_state: tuple[object, object, tuple[bytes, Parts]] = self, self, (b"", {})
         """The state that the last call expected, the places that it writes, and their digest."""
@@ -86,10 +87,12 @@ class CachedCalls:
     ) -> tuple[tuple[bytes, bytes, bytes], int, list[KeyParts], str]:
         """Return the fields of ``CachedCall``. The cluster adds the values of futures."""
         shared = series and series.identity, snapshot and snapshot.identity, expected
-        last, around, listed, named_files = self._of_series
+        last, head, around, listed, named_files = self._of_series
         is_due = self._count < SENT_EVERY or not (self._count + 1) % SENT_EVERY
         if series and last and not (is_due or has_inputs) and all(map(is_, shared, last)):
             self._count += 1
+            if head and not call[1] and (digest := digest_after(head, call[0])):
+                return (short_hash(digest + around), b"", listed), self._code or 0, [], named_files
             digests = self._calls.of(*call, snapshot, series.digests)
             return _key(b"", digests, around, listed), self._code or 0, [], named_files
         key, listed, files = b"", b"", self._files_of(call, series)
@@ -127,7 +130,7 @@ class CachedCalls:
         around += files.digest
         named_files = json.dumps(files.parts) if files.parts else ""
         if series and series.identity and not is_per_call:
-            self._of_series = shared, around, listed, named_files
+            self._of_series = shared, digests.head(), around, listed, named_files
         return _key(key, digests, around, listed), self._code, parts, named_files
 
     def _files_of(self, call: future_arguments.Call, series: Series | None) -> Files:

@@ -4,7 +4,7 @@
 //! ```text
 //!   present   the number of the run that the runner works on; 0: the batch is closed
 //!   runs      Run frames that follow the run which came over the socket       written by the node
-//!   results   Done frames of all runs before the present one                  written by the runner
+//!   results   Marked and Done frames of all runs before the present one       written by the runner
 //! ```
 //!
 //! The runner stores its result and then moves `present` on. The node may close the batch at any time. Both are one
@@ -12,8 +12,10 @@
 //! the runner is frozen or dead. The result of the run that goes on comes over the socket, as without a batch.
 
 use super::frame::{self, Frame, RunResult};
+use super::reader::report;
 use crate::platform::runners::has_unread;
 use crate::platform::shared_memory;
+use hustings_core::task::{Reads, Report};
 use memmap2::{MmapOptions, MmapRaw};
 use std::fs::File;
 use std::io;
@@ -53,14 +55,27 @@ impl NodeEnd {
         self.0.present().swap(CLOSED, Ordering::AcqRel)
     }
 
-    /// Reads the result that begins at `offset`, and moves `offset` behind it.
-    pub(super) fn result<'b>(
+    /// Reads the result of the run `seq`, which begins at `offset`, and moves `offset` behind it.
+    pub(super) fn result(
         &self,
+        seq: u64,
         offset: &mut usize,
-        body: &'b mut Vec<u8>,
-    ) -> Option<Frame<'b>> {
-        *offset += self.0.read_frame(RESULTS + *offset, body)?;
-        frame::decode(body).ok()
+        body: &mut Vec<u8>,
+    ) -> Option<Report> {
+        let mut marked = None;
+        loop {
+            *offset += self.0.read_frame(RESULTS + *offset, body)?;
+            match (frame::decode(body).ok()?, marked) {
+                (Frame::Marked { marks, reads, .. }, None) => {
+                    marked = Some((marks, Reads::copy_of(reads)));
+                }
+                (Frame::Done { seq: of, result }, marked) if of == seq => {
+                    let (marks, reads) = marked.unwrap_or_default();
+                    return Some(report(&result).marked(marks).with_reads(reads));
+                }
+                _ => return None,
+            }
+        }
     }
 }
 
@@ -91,7 +106,12 @@ impl RunnerEnd {
 
     /// Stores the result of the run `seq` and takes the next run: the body of its frame. `None`: there is no next run,
     /// and the result must be sent over the socket.
-    pub fn advance(&mut self, seq: u64, result: RunResult<'_>) -> Option<Vec<u8>> {
+    pub fn advance(
+        &mut self,
+        seq: u64,
+        marked: Option<&Frame<'_>>,
+        result: RunResult<'_>,
+    ) -> Option<Vec<u8>> {
         let present = self.memory.present();
         if present.load(Ordering::Acquire) != seq {
             return None;
@@ -106,10 +126,12 @@ impl RunnerEnd {
             return None;
         }
         self.result.clear();
-        let room = (CAPACITY - results).checked_sub(LENGTH)?;
-        if frame::encode(&Frame::Done { seq, result }, room, &mut self.result).is_err() {
-            self.result = Vec::new();
-            return None;
+        for part in marked.into_iter().chain([&Frame::Done { seq, result }]) {
+            let room = (CAPACITY - results).checked_sub(self.result.len() + LENGTH)?;
+            if frame::encode(part, room, &mut self.result).is_err() {
+                self.result = Vec::new();
+                return None;
+            }
         }
         self.memory.write(RESULTS + results, &self.result);
         present.compare_exchange(seq, next.seq, Ordering::AcqRel, Ordering::Acquire).ok()?;

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::io;
 
 /// The protocol version. A runner with another version is refused.
-pub const PROTOCOL: u16 = 18;
+pub const PROTOCOL: u16 = 19;
 /// Maximum number and bytes of functions in a runner's cache. At either limit, node and runner both clear the whole
 /// cache.
 pub(crate) const CACHED_FUNCTIONS: usize = 1024;

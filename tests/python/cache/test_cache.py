@@ -11,6 +11,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually, run_command
+from hustings._client.cached_calls import SENT_EVERY
 from sample_tasks import fail_first, pass_gate, square
 from stream_tasks import count_up
 
@@ -36,6 +37,15 @@ def test_an_equal_call_has_its_own_id_and_the_stored_result(cached):
     assert list(cached.map(token, [0, 1, 2], chunksize=3))[1] == value
     others = [cached.submit(token, 1.0), cached.submit(token, True), cached.submit(token, x=1)]
     assert len({value, *hs.gather(others)}) == 4
+
+
+@pytest.mark.parametrize("function", [token, functools.partial(token, {"a": [1]})])
+def test_the_late_calls_of_a_map_have_the_keys_of_single_calls(cached, function):
+    late = [-1, -1.0, True, None, "a", b"a", "a" * 2_000, [1], -2]
+    values = [*range(SENT_EVERY), *late]
+    results = list(cached.map(function, values, values, timeout=60))
+    assert len(set(results)) == len(values)
+    assert hs.gather([cached.submit(function, x, x) for x in late]) == results[SENT_EVERY:]
 
 
 @pytest.mark.slow

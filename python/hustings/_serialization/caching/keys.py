@@ -133,6 +133,26 @@ class CallDigests(NamedTuple):
     callable: list[bytes | Digests]
     arguments: list[bytes | Digests]
 
+    def head(self) -> bytes:
+        """Return what both digests begin with; empty if they differ in it."""
+        released, stable = _joined(self.callable)
+        return released if released == stable else b""
+
+
+def _joined(parts: list[bytes | Digests]) -> Digests:
+    released = b"".join([x if isinstance(x, bytes) else x[0] for x in parts])
+    return released, b"".join([x if isinstance(x, bytes) else x[1] for x in parts])
+
+
+def digest_after(head: bytes, args: tuple[Any, ...]) -> bytes:
+    """Return the digest of a further call of one callable, given ``CallDigests.head``. Empty
+    unless all arguments are pickled whole."""
+    for value in args:
+        if not is_pickled_whole(value):
+            return b""
+        head += pickle.dumps(value, 3)
+    return short_hash(head)
+
 
 class CallKeys:
     """Digests the calls of one callable, with the globals of the script that they use."""
@@ -179,8 +199,7 @@ class CallKeys:
                 # A task can tell one list in two places from two equal lists.
                 if isinstance(value, (list, dict, set)):
                     parts.append(b"%d" % places.setdefault(id(value), at))
-        joined = b"".join([x if isinstance(x, bytes) else x[0] for x in parts])
-        other = b"".join([x if isinstance(x, bytes) else x[1] for x in parts])
+        joined, other = _joined(parts)
         released = short_hash(joined)
         stable = released if other == joined else short_hash(other)
         return CallDigests(released, stable, parts[:callable_parts], parts[callable_parts:])

@@ -18,6 +18,7 @@ from .parts import brief
 
 MAX_BYTES = 100 << 10
 """Of an encoded record. It must fit the ``SLACK`` of a runner's frames."""
+_ENCODER = json.JSONEncoder(separators=(",", ":"))
 
 
 class File(NamedTuple):
@@ -54,13 +55,19 @@ class Record(NamedTuple):
 
     def encode(self) -> bytes:
         """Return compressed JSON."""
-        return zlib.compress(json.dumps(self, separators=(",", ":")).encode(), 1)
+        return _compressed(_ENCODER.encode(self))
 
     @classmethod
     def decode(cls, encoded: bytes) -> Record:
         """A later release may add fields."""
         function, files, *rest = json.loads(zlib.decompress(encoded))[: len(cls._fields)]
         return cls(function, {k: File(Stamp(*x[0]), *x[1:4]) for k, x in files.items()}, *rest)
+
+
+@functools.lru_cache(maxsize=1)
+def _compressed(text: str) -> bytes:
+    """Most calls have the record of the call before."""
+    return zlib.compress(text.encode(), 1)
 
 
 def variable_digest(name: str, value: str | None) -> str:

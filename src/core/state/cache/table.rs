@@ -85,11 +85,15 @@ impl CacheTable {
 
     /// Returns a stored result and notes its use. One that no voter has any more does not count.
     pub(super) fn hit(&mut self, key: u128, now_ms: u64, blobs: &ValueTable) -> Option<Payload> {
-        self.get(key).filter(|entry| entry.value.blob.is_none_or(|blob| blobs.has(blob)))?;
-        let entry = CacheEntry { used_ms: now_ms, ..Arc::unwrap_or_clone(self.remove(key)?) };
-        let value = entry.value.clone();
-        self.insert(key, entry);
-        Some(value)
+        let is_there = |entry: &&mut CacheEntry| entry.value.blob.is_none_or(|it| blobs.has(it));
+        let entry = self.entries.get_mut(&key).filter(is_there)?;
+        let before = (std::mem::replace(&mut entry.used_ms, now_ms), key);
+        self.by_use.remove(&before);
+        self.by_use.insert((now_ms, key), ());
+        if self.large_by_use.remove(&before) {
+            self.large_by_use.insert((now_ms, key));
+        }
+        Some(entry.value.clone())
     }
 
     /// A result that exceeds the bound alone is not stored, so that it evicts no others.

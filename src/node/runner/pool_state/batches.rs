@@ -6,8 +6,6 @@
 use super::{PoolState, RunnerId};
 use crate::runner::Act;
 use crate::runner::batch::{CAPACITY, NodeEnd};
-use crate::runner::frame::Frame;
-use crate::runner::reader::report;
 use crate::runner::slot::{Job, Slot};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
@@ -118,10 +116,7 @@ impl PoolState {
         let took = now.since(busy.started) / (ended as u32 + 1);
         let (mut offset, mut body) = (0, Vec::new());
         for _ in 0..ended {
-            let report = match memory.result(&mut offset, &mut body) {
-                Some(Frame::Done { seq, result }) if seq == busy.seq => report(&result),
-                _ => break,
-            };
+            let Some(report) = memory.result(busy.seq, &mut offset, &mut body) else { break };
             let Some(next) = following.pop_front() else { break };
             self.timeline.add(id, &busy.job, &report, (busy.started, now));
             acts.push(busy.job.end(report, Bytes::new(), took));

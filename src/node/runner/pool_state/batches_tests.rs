@@ -3,14 +3,14 @@
 use super::*;
 use crate::runner::PoolOptions;
 use crate::runner::batch::RunnerEnd;
-use crate::runner::frame::{self, PROTOCOL, RunResult};
+use crate::runner::frame::{self, Frame, PROTOCOL, RunResult};
 use crate::runner::streams::StreamLimits;
 use crate::runner::subprocess::Runner;
 use crate::runner::turns::Turn;
 use hustings_core::ids::SessionId;
 use hustings_core::messages::Assignment;
 use hustings_core::state::command::{Function, FunctionSource};
-use hustings_core::task::{Codec, Payload, Report, TaskSpec};
+use hustings_core::task::{Codec, Marks, Payload, Report, TaskSpec};
 use std::io::{PipeReader, PipeWriter, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -100,8 +100,12 @@ impl Bench {
 
     /// The runner has this result. Returns the task that it goes on to.
     fn advance(&mut self, result: &str) -> Option<u128> {
+        self.advance_marked(None, result)
+    }
+
+    fn advance_marked(&mut self, marked: Option<&Frame<'_>>, result: &str) -> Option<u128> {
         let result = RunResult::Value { codec: Codec::Json, body: result.as_bytes() };
-        let body = self.runner.advance(self.seq, result)?;
+        let body = self.runner.advance(self.seq, marked, result)?;
         let Ok(Frame::Run(run)) = frame::decode(&body) else { panic!("no run") };
         self.seq = run.seq;
         Some(run.assignment().unwrap().spec.id.0)
@@ -128,6 +132,22 @@ impl Bench {
     fn waiting(&self) -> Vec<u128> {
         self.roster.waiting.iter().map(|job| job.assignment.spec.id.0).collect()
     }
+}
+
+#[test]
+fn a_result_keeps_its_own_marks_and_record_while_there_is_room_for_them() {
+    let (mut bench, reads) = (Bench::new(), &vec![7; CAPACITY / 2][..]);
+    let marked = |seq| Frame::Marked { seq, marks: Marks(2), reads };
+    assert_eq!(bench.advance_marked(Some(&marked(bench.seq)), "one"), Some(2));
+    assert_eq!(bench.advance("two"), Some(3));
+    assert_eq!(bench.advance_marked(Some(&marked(bench.seq)), "three"), None);
+    bench.send_result(NOW);
+    let found = bench.acts.iter().filter_map(|act| {
+        let Act::End(ended) = act else { return None };
+        let Report::Value(value) = &ended.report else { return None };
+        Some((value.marks, value.reads.as_ref().map(|reads| &reads.encoded[..])))
+    });
+    assert!(found.eq([(Marks(2), Some(reads)), (Marks::NONE, None), (Marks::NONE, None)]));
 }
 
 #[test]

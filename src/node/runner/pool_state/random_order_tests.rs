@@ -143,7 +143,7 @@ impl Scenario {
         let Some((seq, task)) = process.run.take() else { return };
         let body = task.to_bytes();
         let result = || RunResult::Value { codec: Codec::Json, body: &body };
-        if let Some(next) = memory.advance(seq, result()) {
+        if let Some(next) = memory.advance(seq, None, result()) {
             self.seen.insert("batch");
             return self.receive(id, &next);
         }
