@@ -15,6 +15,7 @@ pub(crate) mod listing;
 pub(crate) mod own_worker;
 mod requests;
 pub mod sessions;
+mod short_steps;
 mod task_loop;
 pub mod upstream;
 mod values;

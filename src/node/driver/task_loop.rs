@@ -7,6 +7,7 @@ use super::handle::{DriverHandle, Input};
 use super::journal_writes::JournalWrites;
 use super::leadership::LeaderTracker;
 use super::sessions::Sessions;
+use super::short_steps;
 use super::upstream::{Instructions, Upstream};
 use super::worker_links::{Links, Speaker};
 use crate::blobs::Values;
@@ -44,20 +45,6 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of inputs in one step.
 const STEP: usize = 512;
-/// Changes of one entry that a follower reads without delaying anything.
-const FEW_CHANGES: usize = 4_096;
-
-/// True for the inputs with which a follower runs tasks. Their work does not grow with the cluster's state, and takes
-/// less time than passing the other async tasks to another thread.
-fn is_short_on_follower(input: &Input) -> bool {
-    if let Input::Core(Event::Applied { changes, .. }) = input {
-        return changes.len() <= FEW_CHANGES;
-    }
-    matches!(
-        input,
-        Input::FromUpstream(..) | Input::Core(Event::AttemptEnded(_) | Event::TimerFired)
-    )
-}
 
 /// Watches the events of a node, for metrics or spans.
 pub trait Observer: Send {
@@ -220,8 +207,7 @@ impl TaskLoop {
                 }
             }
             self.host.clock.notice_suspend();
-            let may_delay_raft = self.engine.voters().len() > 1
-                && (self.engine.scheduler().leads() || !batch.iter().all(is_short_on_follower));
+            let may_delay_raft = self.engine.voters().len() > 1 && !self.is_short(&batch, engine);
             let mut step = || {
                 batch.drain(..).for_each(|input| self.take(input));
                 self.end_step();
@@ -229,6 +215,14 @@ impl TaskLoop {
             // Heartbeats and votes go on in another thread meanwhile, also if the runtime has only one.
             if may_delay_raft { aside(step) } else { step() }
         }
+    }
+
+    /// `due` is the engine's deadline. From then on, any step of a leader also does the work of its timers.
+    fn is_short(&self, batch: &[Input], due: MonotonicTime) -> bool {
+        if !self.engine.scheduler().leads() {
+            return short_steps::on_follower(batch);
+        }
+        self.host.clock.now() < due && short_steps::on_leader(batch, &self.host.state())
     }
 
     fn end_step(&mut self) {
