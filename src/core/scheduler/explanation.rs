@@ -172,6 +172,7 @@ impl Question<'_> {
         if let Some(worker) = worker.filter(|worker| worker.status.running.contains(&task)) {
             let mut sentence =
                 format!("it runs on {name}, attempt {attempt}, given there {since:.1} s ago");
+            let problem = self.state.store_problem(&worker.status.values, worker.open);
             if worker.is_silent {
                 let silence = self.now.since(worker.heard).as_secs_f64();
                 sentence += &format!(
@@ -179,8 +180,7 @@ impl Question<'_> {
                 );
             } else if worker.status.starting.contains(&task) {
                 sentence += "; its runner still imports its code, which a timeout does not count";
-            } else if !worker.status.values.store_problem.is_empty() {
-                let problem = &worker.status.values.store_problem;
+            } else if !problem.is_empty() {
                 sentence += &format!("; large inputs and results may wait there, since {problem}");
             }
             return Explanation { kind: "running", sentence, facts, ..Explanation::default() };

@@ -21,6 +21,7 @@ use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
+use crate::values::ValueStatus;
 use crate::values::table::{Use, ValueTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -88,6 +89,15 @@ pub struct ClusterState {
 impl ClusterState {
     pub fn applied(&self) -> LogIndex {
         self.applied
+    }
+
+    /// Why a node cannot use the external store; empty if it can, or if there is none.
+    pub fn store_problem<'a>(&self, values: &'a ValueStatus, has_reported: bool) -> &'a str {
+        let is_needed = self.uses_store() || !self.blobs.objects().is_empty();
+        match has_reported && is_needed && !values.has_store {
+            true => "external_store is not set, although the cluster has one",
+            false => &values.store_problem,
+        }
     }
 
     /// The latest time in any entry, in milliseconds since 1970.

@@ -187,6 +187,20 @@ def test_a_worker_without_the_store_goes_through_a_voter_and_says_so(
 
 
 @pytest.mark.slow
+def test_a_task_says_that_it_waits_because_the_option_was_removed(tmp_path, store):
+    options = {"data_dir": tmp_path / "data", "labels": [{"late": "yes"}]}
+    with local(external_store=store, data_dir=options["data_dir"]) as cluster:
+        task = cluster.options(labels={"late": "yes"}, keep="1h").submit(len, DATA).task_id
+        cluster.flush()
+        cluster.close()
+    with local(**options) as cluster:
+        eventually(lambda: "external_store is not set" in str(cluster.why(task)))
+        cluster.close()
+    with local(external_store=store, **options) as cluster:
+        assert cluster.future(task).result(60) == len(DATA)
+
+
+@pytest.mark.slow
 def test_restored_and_forced_clusters_have_all_values_and_leave_those_of_the_original(
     tmp_path, store
 ):

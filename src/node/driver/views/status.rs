@@ -10,7 +10,6 @@ use hustings_core::scheduler::pending_steals::PendingSteals;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Member;
 use hustings_core::state::limits::LimitedKey;
-use hustings_core::values::ValueStatus;
 use std::time::Duration;
 
 /// Limits in one status: those with most unfinished tasks.
@@ -80,7 +79,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             draining: worker.status.draining,
             missing_copies: worker.status.values.missing,
             is_disk_full: worker.status.values.room.is_some_and(|room| room.is_full),
-            store_problem: store_problem(&state, &worker.status.values, worker.open),
+            store_problem: state.store_problem(&worker.status.values, worker.open).to_owned(),
             synthetic: worker.status.load.synthetic,
             assignments: worker.assignments,
             certificate_expires_s: worker.status.certificate_expires_s,
@@ -128,14 +127,6 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
         },
         leader: heard_leader(task_loop),
         draining: task_loop.engine.worker().is_draining(),
-    }
-}
-
-fn store_problem(state: &ClusterState, values: &ValueStatus, has_reported: bool) -> String {
-    let is_needed = state.uses_store() || !state.blobs().objects().is_empty();
-    match has_reported && is_needed && !values.has_store {
-        true => "external_store is not set, although the cluster has one".to_owned(),
-        false => values.store_problem.clone(),
     }
 }
 
