@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import pickle
-import sys
 import time
 import uuid
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, TypeVar
@@ -46,8 +44,13 @@ class Copier:
 
     def freeze(self, call: tuple[Any, ...]) -> tuple[Frozen, int]:
         """Return a copy of the call, and its bytes."""
-        if SCALARS.issuperset(map(type, call)):
-            return call, _CALL_BYTES + sum(map(sys.getsizeof, call))
+        size = _CALL_BYTES
+        for value in call:
+            if type(value) not in SCALARS:
+                break
+            size += value.__sizeof__()
+        else:
+            return call, size
         try:
             body, needs = encode_pickle(call, {})
         except TypeError:
@@ -122,14 +125,16 @@ class AutoResults(Results[R]):
         return feeder
 
     def _read(self, count: int | None) -> None:
-        calls: deque[tuple[Frozen, int]] = deque()
+        calls: list[Frozen] = []
+        sizes: list[int] = []
         room = MAX_UNSENT_BYTES - self._feeder.bytes
         has_all, end = True, time.monotonic() + CHUNK_S
         try:
-            for call in self._copies:
+            for call, size in self._copies:
                 calls.append(call)
+                sizes.append(size)
                 # A slow source must not hold back the calls that it has given.
-                if (room := room - call[1]) <= 0 or (
+                if (room := room - size) <= 0 or (
                     count and (len(calls) == count or time.monotonic() > end)
                 ):
                     has_all = False
@@ -138,7 +143,7 @@ class AutoResults(Results[R]):
             if count is None:
                 raise
             self._source_error = error
-        self._feeder.add(calls)
+        self._feeder.add(calls, sizes)
         self._feeder.has_all = has_all
         self._bar.expect(len(calls))
 

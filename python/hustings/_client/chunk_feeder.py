@@ -6,12 +6,14 @@ are cut again. So a wrong estimate costs one task, not the balance of the whole 
 
 from __future__ import annotations
 
+import bisect
 import heapq
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any
+from itertools import accumulate
+from typing import Any, NamedTuple
 
 from .._base.warning import say
 from .._core import Future
@@ -21,18 +23,26 @@ from .timed_chunk import Frozen
 
 CHUNK_S = 0.25
 """The time of a chunk. A task costs about a hundredth of it."""
-LAST_CHUNK_S = 0.025
+LAST_CHUNK_S = 0.05
 """Near the end chunks shrink, but not below this."""
 LIMIT_S = 2 * CHUNK_S
 """A chunk begins no call after this time."""
 CHUNK_BYTES = 1 << 20
 MIN_RUNNING, RUNNING_PER_SLOT = 16, 3
 """Unfinished chunks. There are more than slots, so that a cluster that scales sees a demand."""
-_GROWTH = 8
+_GROWTH = 64
 """A chunk has at most so many calls for each one that has ended."""
 _DECAY = 0.9
 """The weight of earlier chunks in the time of a call."""
 _COUNT_SLOTS_EVERY_S = 5.0
+
+
+class Calls(NamedTuple):
+    """Consecutive calls, the last one first, so that a chunk is cut off without moving the rest."""
+
+    first: int
+    copies: list[Frozen]
+    sizes: list[int]
 
 
 class ChunkFeeder:
@@ -48,9 +58,9 @@ class ChunkFeeder:
         self._submit, self._count_slots, self._on_progress = submit, count_slots, on_progress
         self._slots, self._counted_at = slots, time.monotonic()
         self.lock = threading.RLock()
-        self._unsent: list[tuple[int, deque[tuple[Frozen, int]]]] = []
-        """A heap of consecutive calls with their sizes, by the index of the first."""
-        self.running: dict[Future[Any], tuple[int, list[tuple[Frozen, int]]]] = {}
+        self._unsent: list[Calls] = []
+        """A heap."""
+        self.running: dict[Future[Any], Calls] = {}
         self.unread: dict[int, Future[Any]] = {}
         """All chunks that the reader has not taken, by their first index."""
         self.fresh: deque[tuple[int, Future[Any]]] = deque()
@@ -58,11 +68,11 @@ class ChunkFeeder:
         self.has_all = self.is_cancelled = False
         self._calls = self._seconds = 0.0
 
-    def add(self, calls: deque[tuple[Frozen, int]]) -> None:
-        """Take further calls, each with its size."""
+    def add(self, copies: list[Frozen], sizes: list[int]) -> None:
+        """Take further calls, and their sizes."""
         with self.lock:
-            self._put_back(self.added, calls)
-            self.added += len(calls)
+            self._put_back(Calls(self.added, copies[::-1], sizes[::-1]))
+            self.added += len(copies)
 
     def size(self) -> int:
         """Return the number of calls for the next chunk."""
@@ -87,21 +97,18 @@ class ChunkFeeder:
     def submit_next(self) -> Future[Any]:
         """Submit the first unsent calls. They stay unsent if that fails."""
         with self.lock:
-            (first, calls), most, size = self._unsent[0], self.size(), 0
-            chunk = []
-            for call in calls:
-                chunk.append(call)
-                if (size := size + call[1]) >= CHUNK_BYTES or len(chunk) == most:
-                    break
-            future = self.unread[first] = self._submit([call for call, _ in chunk], first)
-            self.running[future] = first, chunk
+            first, copies, sizes = self._unsent[0]
+            totals = list(accumulate(reversed(sizes[-self.size() :])))
+            count = min(bisect.bisect_left(totals, CHUNK_BYTES) + 1, len(totals))
+            chunk = Calls(first, copies[-count:], sizes[-count:])
+            future = self.unread[first] = self._submit(chunk.copies[::-1], first)
+            self.running[future] = chunk
             self.fresh.append((first, future))
-            self.unsent, self.bytes = self.unsent - len(chunk), self.bytes - size
+            self.unsent, self.bytes = self.unsent - count, self.bytes - totals[count - 1]
             heapq.heappop(self._unsent)
-            for _ in chunk:
-                calls.popleft()
-            if calls:
-                heapq.heappush(self._unsent, (first + len(chunk), calls))
+            del copies[-count:], sizes[-count:]
+            if copies:
+                heapq.heappush(self._unsent, Calls(first + count, copies, sizes))
             return future
 
     def settle(self, future: Future[Any]) -> None:
@@ -109,7 +116,7 @@ class ChunkFeeder:
         with self.lock:
             if future not in self.running:
                 return
-            first, chunk = self.running.pop(future)
+            first, copies, sizes = self.running.pop(future)
             if future.state == "succeeded":
                 results, seconds = future.result()
                 count = len(results)
@@ -119,9 +126,9 @@ class ChunkFeeder:
                 # A client that cancels a chunk cannot reach the calls that were not sent.
                 self.is_cancelled |= future.cancelled()
                 error = future.exception() if future.state == "failed" else None
-                count = getattr(error, INDEX_IN_CHUNK, len(chunk) - 1) + 1
+                count = getattr(error, INDEX_IN_CHUNK, len(copies) - 1) + 1
             self.ended += count
-            self._put_back(first + count, deque(chunk[count:]))
+            self._put_back(Calls(first + count, copies[:-count], sizes[:-count]))
         self._on_progress(count)
 
     def stop(self) -> list[Future[Any]]:
@@ -132,11 +139,11 @@ class ChunkFeeder:
             self.unsent, self.ended, self.has_all = 0, self.added, True
             return futures
 
-    def _put_back(self, first: int, calls: deque[tuple[Frozen, int]]) -> None:
-        if calls:
-            heapq.heappush(self._unsent, (first, calls))
-            self.unsent += len(calls)
-            self.bytes += sum([size for _, size in calls])
+    def _put_back(self, calls: Calls) -> None:
+        if calls.copies:
+            heapq.heappush(self._unsent, calls)
+            self.unsent += len(calls.copies)
+            self.bytes += sum(calls.sizes)
 
     def _go_on(self, future: Future[Any]) -> None:
         try:
