@@ -266,3 +266,12 @@ def test_each_run_on_a_kept_cluster_imports_its_modules_anew(slurm):
         Path("config").write_text(text)
         assert subprocess.check_output(command, text=True) == f"{text}\n"
     assert run_command("down").returncode == 0
+
+
+def test_values_are_in_a_shared_folder_until_the_cluster_ends(slurm):
+    (store := slurm.login / "values").mkdir()
+    with hs.Cluster.slurm(3, external_store=store, ship_code=False) as cluster:
+        value = cluster.put(data := os.urandom(3 << 20))
+        assert cluster.submit(bytes.upper, value).result(60) == data.upper()
+        assert any(x.stat().st_size >= len(data) for x in store.glob("*/*"))
+    assert not list(store.iterdir())

@@ -414,3 +414,16 @@ def test_a_fetch_names_runs_that_were_never_fetched_and_files_that_a_later_one_c
     with pytest.warns(hs.HustingsWarning, match="as by a later run: out"):
         runs[0].fetch()
     assert "other run(s)" not in capfd.readouterr().err
+
+
+def test_values_in_a_shared_folder_outlast_the_leader_s_host_and_end_with_the_cluster(hosts):
+    (store := hosts.folder / "values").mkdir()
+    with hs.Cluster.ssh("a,b,c", external_store=store, ship_code=False) as cluster:
+        value = cluster.put(data := os.urandom(3 << 20))
+        upper = cluster.submit(bytes.upper, value)
+        assert upper.result(60) == data.upper()
+        assert any(x.stat().st_size >= len(data) for x in store.glob("*/*"))
+        hosts.kill(leader := cluster.wait_leader().name)
+        assert cluster.submit(bytes.lower, value).result(60) == data.lower()
+        hosts.boot(leader)
+    assert not list(store.iterdir())
