@@ -22,6 +22,12 @@ def require_optimised() -> None:
         )
 
 
+def check_goals(goals: dict[str, bool]) -> None:
+    """Exit with an error that names the goals that were missed."""
+    if missed := [goal for goal, is_met in goals.items() if not is_met]:
+        sys.exit(f"missed: {'; '.join(missed)}")
+
+
 def save(folder: str | Path, name: str, figures: object) -> None:
     """Write ``NAME.json``."""
     Path(folder).mkdir(parents=True, exist_ok=True)

@@ -31,8 +31,8 @@ kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the s
 	$(BESIDE) kill --systems hustings,pool,ray,dask,celery
 
 failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
-	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
 	$(MEASURE) benches/full_failover.py
+	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
 
 leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its successor, beside etcd
 	$(call debian,etcd,etcd-server etcd-client)

@@ -10,7 +10,7 @@ import sys
 import tempfile
 import time
 
-from bench_run import require_optimised
+from bench_run import check_goals, require_optimised
 
 
 def square(x: int) -> int:
@@ -51,7 +51,7 @@ def main() -> None:
     """Print the medians of alternating rounds."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--calls", type=int, default=10_000)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--run", nargs=2, help=argparse.SUPPRESS)
     given = parser.parse_args()
     if given.run:
@@ -67,6 +67,8 @@ def main() -> None:
             f"{name}: {given.calls / calls_s:,.0f} a second, {statistics.median(ratios):.1f}x "
             f"({min(ratios):.1f} to {max(ratios):.1f}); {whole_s:.2f} s with start and end"
         )
+    gain = statistics.median(x["joblib"][0] / x["1"][0] for x in rounds)
+    check_goals({"one node is five times as fast as joblib": gain >= 5})
 
 
 if __name__ == "__main__":

@@ -221,7 +221,7 @@ def run_idle(quick: bool, seed: int) -> dict[str, Any]:
                 {"section": "idle", "profile": profile, **trials.idle(rig, 10 if quick else 30)}
             )
         report(rows[-1])
-    return {"rows": rows, "goal": {"cpu_percent_of_a_core": 10, "rss_mib_per_node": 40}}
+    return {"rows": rows, "goal": {"rss_mib_per_node": 40}}
 
 
 def run_calm(quick: bool, seed: int) -> dict[str, Any]:

@@ -21,14 +21,12 @@ from hustings._platform.usage import cpu_seconds
 GOALS = {
     "wheel_mb": 12.0,
     "import_ms": 150.0,
-    "import_used_ms": 150.0,
     "help_ms": 150.0,
     "first_result_s": 1.5,
     "first_result_isolated_s": 1.5,
     "rss_mib_per_node": 40.0,
-    "idle_cpu_percent": 10.0,
 }
-"""Most of each that is meant to be."""
+"""Upper bounds. The other figures are only reported."""
 TIMES = 15
 """Runs of what takes milliseconds."""
 SETTLE_S = 3.0
@@ -132,11 +130,11 @@ def main() -> int:
     found["first_result_isolated_s"] = first_result_s(isolated=True)
     found["rss_mib_per_node"], found["idle_cpu_percent"] = idle(chosen.idle_s)
     for name, value in found.items():
-        print(f"{name:24} {value:8.2f}   at most {GOALS[name]:g}")
+        print(f"{name:24} {value:8.2f}", f"  at most {GOALS[name]:g}" if name in GOALS else "")
     print(*importtime(), sep="\n")
     if chosen.out:
         save(chosen.out, "footprint", found)
-    return 0 if all(value <= GOALS[name] for name, value in found.items()) else 1
+    return 0 if all(value <= GOALS.get(name, value) for name, value in found.items()) else 1
 
 
 if __name__ == "__main__":

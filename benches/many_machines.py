@@ -17,7 +17,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
-from bench_run import require_optimised
+from bench_run import check_goals, require_optimised
 
 import hustings as hs
 from hustings import certs
@@ -85,18 +85,22 @@ def pipeline(
     return produced / took / 2**20, (sum(hosts.traffic(leader)) - before) / produced
 
 
-def compare(name: str, cluster: hs.Cluster, hosts: Hosts, rounds: int, chains: int) -> None:
-    """Print the medians of rounds that alternate between two workers and all."""
+def compare(
+    name: str, cluster: hs.Cluster, hosts: Hosts, rounds: int, chains: int
+) -> tuple[float, float]:
+    """Print the medians of rounds that alternate between two workers and all. Return the gain, and
+    the share of bytes through the leader."""
     runs = [
         [pipeline(cluster, hosts, x, chains) for x in ({"few": "True"}, {})] for _ in range(rounds)
     ]
     few, many = (statistics.median(run[at][0] for run in runs) for at in (0, 1))
     ratios = sorted(run[1][0] / run[0][0] for run in runs)
+    gain, passed = statistics.median(ratios), statistics.median(run[1][1] for run in runs)
     print(
         f"{name}: {few:.1f} MiB/s on 2 workers, {many:.1f} on {WORKERS}: "
-        f"{statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}); "
-        f"through the leader: {statistics.median(run[1][1] for run in runs):.4f}"
+        f"{gain:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}); through the leader: {passed:.4f}"
     )
+    return gain, passed
 
 
 def main() -> None:
@@ -110,12 +114,20 @@ def main() -> None:
     with Hosts(VOTERS + WORKERS) as hosts, tempfile.TemporaryDirectory() as folder:
         hosts.limit_links(LINK)
         with cluster_on(hosts, {}) as cluster:
-            print(f"broadcast: the busiest voter sends {busiest_share(cluster, hosts):.1%}")
+            share = busiest_share(cluster, hosts)
+            print(f"broadcast: the busiest voter sends {share:.1%}")
             compare("voters", cluster, hosts, rounds, CHAINS // 4)
         with S3Server("weed", Path(folder), hosts.here) as server:
             environment = {**server.environment, "HUSTINGS_EXTERNAL_STORE": f"s3://{BUCKET}"}
             with cluster_on(hosts, environment) as cluster:
-                compare("S3", cluster, hosts, rounds, CHAINS)
+                gain, passed = compare("S3", cluster, hosts, rounds, CHAINS)
+    check_goals(
+        {
+            "no voter sends over 55 % of a broadcast": share <= 0.55,
+            "with a store, under 1 % of the bytes pass the leader": passed < 0.01,
+            "with a store, six workers are 2.5 times as fast as two": gain >= 2.5,
+        }
+    )
 
 
 if __name__ == "__main__":
