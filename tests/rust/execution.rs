@@ -229,7 +229,7 @@ fn child() {
             _ => {}
         }
         let result = RunResult::Value { codec: Codec::Json, body: answer.as_bytes() };
-        next = batch.as_mut().and_then(|batch| batch.advance(seq, result));
+        next = batch.as_mut().and_then(|batch| batch.advance(seq, None, result));
         if next.is_none() {
             send(Frame::Done { seq, result });
         }
