@@ -87,3 +87,12 @@ def reads_all(folder):
 
 def variable(name):
     return os.environ[name.upper()], len(dict(os.environ))
+
+
+@functools.cache
+def _memoized(stem):
+    return opened(stem)
+
+
+def by_functools(stem, _number):
+    return _memoized(stem)

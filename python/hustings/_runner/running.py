@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -11,6 +12,8 @@ from .limits import here
 
 R = TypeVar("R")
 
+STARTED_NS = time.time_ns()
+"""No task of this process is older."""
 in_process: Attempt | None = None
 """The attempt that has this runner to itself."""
 

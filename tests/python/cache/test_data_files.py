@@ -207,3 +207,24 @@ def test_bad_dependencies_are_refused(cluster):
     for missing in "modle.bin", "*.nothing", "a\0b":
         with pytest.raises(hs.ConfigError, match="depends_on: there is no"):
             cluster.options(cache=True, depends_on=missing).submit(abs, 1)
+
+
+def test_a_call_that_uses_a_functools_cache_has_its_file(one, tmp_path, data):
+    cached, call = one.options(cache=True), (reader_tasks.by_functools, str(tmp_path / "a"))
+    assert [cached.submit(*call, x).result(30) for x in (0, 1, 1)] == ["old"] * 3
+    data.write_text("new")
+    for number, words in (1, "may be stale: .*a-data"), (2, "may be of the old file"):
+        with pytest.warns(hs.HustingsWarning, match=words):
+            cached.submit(*call, number).result(30)
+
+
+@pytest.mark.parametrize("was_cached", [False, True])
+def test_an_old_value_of_a_functools_cache_gets_no_new_key(one, tmp_path, data, was_cached):
+    call = reader_tasks.by_functools, str(tmp_path / "a"), 0
+    one.options(cache=was_cached).submit(*call).result(30)
+    data.write_text("new")
+    keyed = one.options(cache=True, depends_on=[data])
+    with pytest.warns(hs.HustingsWarning, match="restart_runners|not cached"):
+        keyed.submit(*call).result(30)
+    one.restart_runners()
+    assert keyed.submit(*call).result(30) == "new"

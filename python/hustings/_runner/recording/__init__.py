@@ -17,6 +17,7 @@ from ..interpreter import environment
 from ..script_process import ScriptFollower
 from . import keyed
 from .inputs import Inputs as Inputs
+from .memos import MemoUse
 from .named import named_paths
 
 _nested: ContextVar[Inputs | None] = ContextVar("hustings_inputs", default=None)
@@ -71,7 +72,8 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
 def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any]) -> Inputs:
     inputs = Inputs(_install())
     with contextlib.suppress(Exception):  # such as a library's path that has no local form
-        paths, inputs.folders = named_paths(fn, args, kwargs)
+        paths, inputs.folders, caches = named_paths(fn, args, kwargs)
+        inputs.memos = list(map(MemoUse, caches))
         for path in paths:
             inputs.note_file(path, is_opened=False)
     return inputs

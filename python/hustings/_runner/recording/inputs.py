@@ -23,7 +23,9 @@ from ..._serialization.caching.files import (
     stamp_of,
 )
 from ..._serialization.caching.record import File, Record
+from ..running import STARTED_NS
 from . import keyed
+from .memos import MemoUse
 
 MAX_FILES = 2_000
 """Files that one record has."""
@@ -51,6 +53,7 @@ class Inputs:
         self.variables: dict[str, list[str]] = {}
         self.folders: list[str] = []
         """Native code may read any file in them."""
+        self.memos: list[MemoUse] = []
         self.is_closed = False
         self.is_doubtful = False
         """The call may have used another version of a file than its key has."""
@@ -70,6 +73,8 @@ class Inputs:
         whole = self._path_of(name := self._name_of(path))
         if whole.startswith(OS_FOLDERS) or is_installed_path(whole) or "__pycache__" in name:
             return
+        for memo in self.memos if is_opened else ():
+            memo.note_open(name)
         if is_opened and self._began_ns <= stamp.changed_ns <= time.time_ns():
             self._written.add(name)  # by native code or by a program
         elif name not in self._files or is_opened > self._files[name].is_opened:
@@ -161,6 +166,23 @@ class Inputs:
                 _last_opened[path] = file
             files[name] = file
         self._files = files
+        for memo in self.memos:
+            memo.end(files)
+
+    def _inherit_from_memos(self, function: str, keyed_files: str) -> None:
+        paths = {os.path.normpath(self._path_of(x)): x for x in json.loads(keyed_files or "{}")}
+        for memo in self.memos:
+            files, unrecorded_ns = memo.taken([*paths, *paths.values()])
+            self._inherited |= files
+            for path, name in paths.items() if unrecorded_ns else ():
+                now, own = stamp_of(path), self._files.get(name) or self._files.get(path)
+                was_opened = path in _last_opened or (own is not None and own.is_opened)
+                if now and not was_opened and STARTED_NS < now.changed_ns < unrecorded_ns:
+                    self.doubt(
+                        f"{function} uses a value of functools.cache that may be older than "
+                        f"{name}. Call restart_runners(), or use @hs.per_runner instead"
+                    )
+                    return
 
     def _has_below(self, folder: str, paths: list[str]) -> bool:
         above = os.path.join(os.path.normpath(self._path_of(folder)), "")
@@ -176,8 +198,11 @@ class Inputs:
             return now != self._files[name].stamp
         return now != file.stamp and (now is None or not is_settled(now, self._began_ns))
 
-    def finish(self, function: str, *, has_keyed_files: bool) -> bytes:
+    def finish(self, function: str, keyed_files: str) -> bytes:
         """Return the record of a cached call."""
+        has_keyed_files = bool(keyed_files)
+        if self.memos:
+            self._inherit_from_memos(function, keyed_files)
         # A task that is seen to pick its files from a folder does not depend on the others.
         seen = [*self._files, *self._inherited]
         self.folders = [x for x in self.folders if not self._has_below(x, seen)]

@@ -11,7 +11,7 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from ..._inspect.code import cell_value
-from ..._serialization.state.reads import Reads, entries_in
+from ..._serialization.state.reads import CACHED, Reads, entries_in
 from ..._serialization.state.values import attributes_of, look_up
 
 MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS = 1_000, 200
@@ -22,9 +22,12 @@ _MAX_PATH, _MAX_ANALYSED = 1024, 256
 _analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
 
 
-def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> tuple[list[str], list[str]]:
-    """Return texts that may be paths, and the folders that are an argument or a global. One inside
-    of a larger value, such as the settings of a run, is more often an output."""
+def named_paths(
+    fn: Any, args: Any, kwargs: dict[str, Any]
+) -> tuple[list[str], list[str], list[Any]]:
+    """Return texts that may be paths, the folders that are an argument or a global, and the globals
+    with ``functools.cache``. A folder inside of a larger value, such as the settings of a run, is
+    more often an output."""
     given = [fn, *args, *kwargs.values()]
     entries = entries_in(given, 1, 12)
     if (known := _analysed.get(key := tuple(entries))) is None or not known[0].is_current():
@@ -33,17 +36,19 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> tuple[list[str], 
         reads = Reads(entries)
         constants = sorted(x for x in reads.words if "." in x and " " not in x)
         known = _analysed[key] = reads, sorted(reads.places, key=repr), constants
+    values = list(map(look_up, known[1]))
     groups = [
         list(_texts_in(given, MAX_ARGUMENT_VISITS)),
-        list(_texts_in(map(look_up, known[1]), MAX_GLOBAL_VISITS)),
+        list(_texts_in(values, MAX_GLOBAL_VISITS)),
         list(_texts_in(known[2], MAX_GLOBAL_VISITS)),
     ]
     first = [text for texts in groups for text in texts[:MAX_JOINED]]
     folders = list(filter(os.path.isdir, first))
     joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
-    direct = [x for x in (*given, *map(look_up, known[1])) if issubclass(type(x), (str, PurePath))]
+    direct = [x for x in (*given, *values) if issubclass(type(x), (str, PurePath))]
     whole = [x for x in map(os.fspath, direct) if x in folders]
-    return list(dict.fromkeys(itertools.chain(*groups, joined))), whole
+    caches = [x for x in values if type(x) is CACHED]
+    return list(dict.fromkeys(itertools.chain(*groups, joined))), whole, caches
 
 
 def _texts_in(values: Iterable[Any], visits: int) -> Iterator[str]:
