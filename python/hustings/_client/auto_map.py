@@ -21,6 +21,7 @@ from ..errors import QueueFullError, WaitTimeoutError
 from ..tasks import Task, chunk_task
 from .bars import CallsBar
 from .chunk_feeder import CHUNK_S, LIMIT_S, ChunkFeeder
+from .lazy_source import SourceWatch
 from .map_results import Results
 from .room import pause_for
 from .timed_chunk import Frozen, TimedChunk
@@ -95,10 +96,11 @@ class AutoResults(Results[R]):
         copier: Copier,
         slots: tuple[Callable[[], int], int],
         bar: CallsBar,
+        source: SourceWatch | None,
     ) -> ChunkFeeder:
         """Submit the first chunks. ``slots`` has a way to count them, and their present number."""
         send, self._bar, self._copies = self._try_submit, bar, map(copier.freeze, calls)
-        name = str(uuid.uuid4())
+        name, self._source = str(uuid.uuid4()), source
         self._feeder = feeder = ChunkFeeder(
             lambda chunk, first: send(
                 (chunk, (name, first), LIMIT_S, copier.needs, *copier.sample)
@@ -125,6 +127,13 @@ class AutoResults(Results[R]):
         return feeder
 
     def _read(self, count: int | None) -> None:
+        if self._source is None or count == 1:
+            self._copy(count)
+        else:
+            with self._source.reading(has_unread=bool(count and self._feeder.unread)):
+                self._copy(count)
+
+    def _copy(self, count: int | None) -> None:
         calls: list[Frozen] = []
         sizes: list[int] = []
         room = MAX_UNSENT_BYTES - self._feeder.bytes

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.tracing import current
-from .._serialization.calls import Series, digest_of
+from .._serialization.calls import Series, are_passive, digest_of
 from .._serialization.codec import encode_value
 from .._serialization.parts import Ref
 from ..errors import (
@@ -202,7 +202,10 @@ class BaseCluster:
                 calls = itertools.chain(first, calls)
                 bar = CallsBar(progress, total=0 if buffersize is None else total)
                 how = {"deadline": deadline, "buffersize": buffersize, "ordered": ordered}
-                if results := self._map_in_chunks(called, first[0], calls, bar, how):
+                is_lazy = not are_passive(iterables)
+                if results := self._map_in_chunks(
+                    called, first[0], calls, bar, how, is_lazy=is_lazy
+                ):
                     return results
         # All calls belong to where they were asked for, however late they are sent.
         trace = current() or ""
@@ -240,9 +243,12 @@ class BaseCluster:
         calls: Iterable[tuple[Any, ...]],
         bar: CallsBar,
         how: dict[str, Any],
+        *,
+        is_lazy: bool,
     ) -> Results[Any] | None:
         """Return ``None``, before any call is read, if they must be single tasks."""
         from .auto_map import AutoResults, Copier
+        from .lazy_source import SourceWatch
         from .tiny_calls import count_slots
 
         self._check_open()
@@ -267,7 +273,8 @@ class BaseCluster:
             read_input=self._read_input,
             **how,
         )
-        feeder = results.start(calls, copier, (count, slots), bar)
+        source = SourceWatch(inner) if is_lazy else None
+        feeder = results.start(calls, copier, (count, slots), bar, source)
         if how["buffersize"] is None:
             self._feeders.add(feeder)
         return results

@@ -32,7 +32,7 @@ class Series:
     run in between; a generator or the reader of the results may change it."""
 
     def __init__(self, iterables: Iterable[Iterable[Any]], buffersize: int | None) -> None:
-        is_fixed = buffersize is None and all(map(_is_passive, iterables))
+        is_fixed = buffersize is None and are_passive(iterables)
         self.checked: Checked | None = set() if is_fixed else None
         self.seen: set[tuple[int, int]] | None = set() if is_fixed else None
         self.identity = object() if is_fixed else None
@@ -41,8 +41,12 @@ class Series:
         begin_loop()
 
 
+def are_passive(iterables: Iterable[Iterable[Any]]) -> bool:
+    """Return True if iterating over them runs no code of the script."""
+    return all(map(_is_passive, iterables))
+
+
 def _is_passive(iterable: Iterable[Any]) -> bool:
-    """Return True if iterating over it runs no code of the script."""
     package = type(iterable).__module__.partition(".")[0]
     is_container = package in ("builtins", "numpy", "pandas") and isinstance(iterable, Sized)
     return is_container or type(iterable) is itertools.repeat

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
+import queue
 import subprocess
 import sys
 import time
@@ -13,8 +14,8 @@ from concurrent.futures import CancelledError
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually
-from hustings._client import auto_map, tiny_calls
+from harness import SUPPORT, eventually, run_script
+from hustings._client import auto_map, lazy_source, tiny_calls
 from hustings._client.chunk_feeder import LIMIT_S
 
 AUTO = {"chunksize": "auto", "timeout": 90}
@@ -144,3 +145,36 @@ def test_the_name_of_the_function_pauses_and_cancels_its_chunks(cluster):
     with pytest.raises(hs.WaitTimeoutError, match="only 0 results"):
         list(cluster.map(hex, range(500), chunksize="auto", timeout=0.1))
     cluster.resume_function("builtins.hex")
+
+
+def test_a_source_that_waits_for_results_is_reported(cluster, monkeypatch):
+    said, pending = queue.Queue(), list(range(20))
+    monkeypatch.setattr(lazy_source, "BLOCKED_S", 0.1)
+    monkeypatch.setattr(lazy_source, "say", said.put)
+
+    def source():
+        while pending:
+            yield pending.pop()
+        assert "leave out chunksize" in said.get(timeout=60)
+
+    for result in cluster.map(abs, source(), buffersize=4, **AUTO):
+        pending.append(result)
+    assert pending
+
+
+CHANGING_SOURCE = """
+import hustings as hs
+SCALE = OTHER = 0
+def scaled(x): return x * SCALE
+def rows(name):
+    for globals()[name] in range(50): yield 1
+with hs.Cluster.local(1, slots=1) as cluster:
+    list(cluster.map(lambda x: scaled(x), rows("OTHER"), chunksize="auto"))
+    list(cluster.map(scaled, rows("SCALE"), chunksize="auto"))
+"""
+
+
+def test_a_source_that_changes_a_global_of_the_function_is_reported():
+    ran = run_script(CHANGING_SOURCE)
+    assert ran.stderr.count("map: a global of") == 1, ran.stderr
+    assert "HustingsWarning: map: a global of __main__.scaled changed" in ran.stderr
