@@ -59,6 +59,7 @@ class CallEncoder:
         "_client",
         "_codec",
         "_function",
+        "_had_futures",
         "_has_id",
         "_is_cached",
         "_packer",
@@ -80,7 +81,7 @@ class CallEncoder:
         sent. ``has_id``: the user has chosen the task's id."""
         self._client, self._codec, self._pickles = client, codec, codec == "pickle"
         self._function, self._packer, self._has_id = function, packer, has_id
-        self._is_cached = is_cached
+        self._is_cached, self._had_futures = is_cached, False
         self._pickle: Callable[..., Pickled] = pickle_whole
         # The executor searches the payloads of dask, which therefore stay in one piece.
         if getattr(function, "__module__", None) != "dask.local":
@@ -104,13 +105,18 @@ class CallEncoder:
                 series.pickler = series.pickler or ArgumentPickler(self._client, is_fixed=True)
                 pickle_call = series.pickler.pickle
         try:
+            # No codec takes a future, so most calls need no search. After a call with futures the
+            # search comes first, since a failed encoding costs several times as much.
+            if self._had_futures:
+                futures = future_arguments.find_futures((args, kwargs))
             try:
-                payload, snapshot = self.encode_payload(args, kwargs, checked, pickle_call)
+                if not futures:
+                    payload, snapshot = self.encode_payload(args, kwargs, checked, pickle_call)
             except TypeError:
-                # No codec takes a future, so other calls need not be searched for one.
                 futures = future_arguments.find_futures((args, kwargs))
                 if not futures:
                     raise
+            self._had_futures = bool(futures)
             if futures:
                 # Stored digests of children and of calls with an id lack these classes.
                 with_classes = self._is_cached or not (self._has_id or (is_child and not version))

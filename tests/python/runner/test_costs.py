@@ -15,6 +15,7 @@ import hustings as hs
 from harness import eventually, run_script
 from hustings._platform import IS_LINUX
 from hustings._serialization import attempts, mapped_pickle
+from hustings._serialization.calls import CallEncoder
 
 pytestmark = pytest.mark.skipif(not IS_LINUX, reason="platform: the counts are in /proc")
 
@@ -56,6 +57,17 @@ def test_an_empty_task_makes_few_python_calls(function, most):
     in_script, in_runner = (int(calls) / 2000 for calls in ran.stdout.split())
     assert 5 < in_script < most[0]
     assert 5 < in_runner < most[1]
+
+
+def test_only_the_first_call_with_futures_is_encoded_twice(cluster, monkeypatch):
+    encoded, encode = [], CallEncoder.encode_payload
+    monkeypatch.setattr(CallEncoder, "encode_payload", lambda *x: encoded.append(1) or encode(*x))
+    link = cluster.submit(abs, -1)
+    for _ in range(20):
+        link = cluster.submit(sum, [link, 1])
+    assert len(encoded) == 22
+    assert cluster.submit(sum, [2, 1]).result(60) == 3
+    assert cluster.submit(sum, [link, 1]).result(60) == 22
 
 
 @pytest.mark.slow
