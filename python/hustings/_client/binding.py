@@ -221,7 +221,10 @@ class Bound:
             send = sent[3]
         if inputs is None and key is None:
             return send, payload
-        return functools.partial(send, inputs=inputs, cache=key), payload
+        send = functools.partial(send, inputs=inputs, cache=key)
+        if self._cached is not None and key and key[3] and (inputs or call._options.after):
+            send = self._cached.watching_files(send, (args, kwargs), key[3])
+        return send, payload
 
     def _describe_id(
         self,

@@ -13,7 +13,7 @@ from .. import _core
 from .._base.warning import say, warn
 from .._serialization.caching import record
 from .._serialization.caching.files import CLOCK_TICK_NS, MAX_REMEMBERED, Stamp, stamp_of
-from .._serialization.caching.parts import CODE, GLOBAL, HELD, VERSION, Description, changed
+from .._serialization.caching.parts import CODE, GLOBAL, HELD, VERSION, Description, Parts, changed
 from .._serialization.caching.record import File, Record
 from .._serialization.capture.script import reloads
 from ..errors import HustingsError
@@ -60,6 +60,18 @@ class CacheReports:
             lines = [Description.decode(x) for text in misses for x in text.splitlines()]
             self._report_misses(list(zip(lines[::2], lines[1::2], strict=True)))
             self._report_hits(list(map(Record.decode, hits)))
+
+    def report_outdated_key(self, function: str, keyed: Parts, now: Parts) -> None:
+        """Warn of a hit whose files of ``depends_on`` have changed since its submission."""
+        names = {name for name, _ in keyed.items() ^ now.items()}
+        with self._lock:
+            text = self._news(("key", function), {(x, now.get(x)): x for x in names})
+        if text:
+            warn(
+                f"a cached result of `{_short(function)}` may be stale: {text} changed while the "
+                "call waited for other tasks, and depends_on= reads files at the submit. Wait for "
+                "the task that writes them before you submit"
+            )
 
     def _report_misses(self, pairs: list[tuple[Description, Description]]) -> None:
         found: dict[tuple[str, str], dict[Hashable, str]] = defaultdict(dict)

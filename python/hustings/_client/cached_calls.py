@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from collections.abc import Callable
@@ -134,12 +135,34 @@ class CachedCalls:
         return _key(key, digests, around, listed), self._code, parts, named_files
 
     def _files_of(self, call: future_arguments.Call, series: Series | None) -> Files:
-        if (given := self._options.depends_on) is None:
+        if self._options.depends_on is None:
             return _NO_FILES
-        if callable(given):
+        return self._project.scanner.scan(self._paths_of(call), series and series.identity)
+
+    def _paths_of(self, call: future_arguments.Call) -> tuple[str, ...]:
+        if callable(given := self._options.depends_on):
             args, kwargs = call
             given = given(*args, **{k: x for k, x in kwargs.items() if k != initializers.ARGUMENT})
-        return self._project.scanner.scan(check_paths(given), series and series.identity)
+        return check_paths(given)
+
+    def watching_files(
+        self, send: Callable[..., _core.Future[Any]], call: future_arguments.Call, keyed: str
+    ) -> Callable[..., _core.Future[Any]]:
+        """Return ``send`` for a call that waits for other tasks. They may write the files that are
+        ``keyed`` already, and no runner sees that if the call hits."""
+        paths = self._paths_of(call)
+
+        def check(future: _core.Future[Any]) -> None:
+            if future.state == "succeeded" and not future.attempt:
+                with contextlib.suppress(ConfigError):  # the files were temporary
+                    now = self._project.scanner.scan(paths, None).parts
+                    self._project.reports.report_outdated_key(self._name, json.loads(keyed), now)
+
+        def send_and_watch(*args: Any, **kwargs: Any) -> _core.Future[Any]:
+            (future := send(*args, **kwargs))._on_done(check)
+            return future
+
+        return send_and_watch
 
     def _describe(
         self, identity: object, parts: Parts, files: Files

@@ -2,6 +2,7 @@
 
 import os
 import time
+from pathlib import Path
 
 import pytest
 
@@ -62,6 +63,21 @@ def test_a_named_file_counts_also_if_only_another_task_gets_the_hit(cluster, tmp
     model.write_text("newer")
     with pytest.warns(hs.HustingsWarning, match=r"model\.bin changed"):
         cluster.submit(len, cluster.options(cache=True).submit(*call)).result(30)
+
+
+@pytest.mark.parametrize("text", ["old", "new"])
+def test_a_hit_warns_if_its_files_were_written_while_it_waited(data, gate, recwarn, text):
+    with hs.Cluster.local(1, slots=1) as cluster:
+        cached = hs.task(reader_tasks.opened, cache=True, depends_on=lambda _: data)
+        stem = str(data.parent / "a")
+        assert cached.submit(stem).result(30) == "old"
+        writer = cluster.options(after=[cluster.submit(pass_gate, gate.path)])
+        written = writer.submit(Path.write_text, data, text)
+        hit = cached.options(after=[written]).submit(stem)
+        gate.open()
+        assert (hit.result(30), hit.attempt) == ("old", 0)
+    told = [x for x in recwarn if "a-data changed while the call waited" in str(x.message)]
+    assert len(told) == (text == "new")
 
 
 def test_outputs_cause_no_warning(one, tmp_path):
