@@ -126,7 +126,8 @@ impl ExternalStore {
         let found = self.briefly(self.objects.size(name.clone())).await;
         let problem = found.err().map(|error| match error {
             StoreError::Missing(_) => format!(
-                "the external store {} lacks {name}: it is not mounted, was emptied, or is not that of the other nodes",
+                "the external store {} lacks {name}: it is not mounted, was emptied, or is not that of the other \
+                 nodes. If its values are gone for good, create that file, empty",
                 self.url
             ),
             error => self.sentence(error),

@@ -163,6 +163,7 @@ def test_tasks_wait_while_the_store_is_gone_and_fail_if_a_value_is_damaged(tmp_p
         eventually(lambda: any("external store" in str(x.why()) for x in (reader, writer)))
         told = run_command("status", "--connect", group.places[0]).stdout
         assert "it is not mounted" in " ".join(told.split())
+        assert "create that file" in " ".join(told.split())
         assert not any(x.done() for x in (reader, damaged, writer))
         away.rename(store)
         assert hs.gather([reader, writer], timeout=60) == [len(DATA), bytes(MB)]
