@@ -30,6 +30,7 @@ from typing import (
 
 from ._base.durations import Duration
 from ._base.imports import asyncio
+from ._base.warning import warn
 from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, MapOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
@@ -468,6 +469,11 @@ async def _run_all(fn: Callable[..., Any], calls: list[tuple[Any, ...]]) -> list
 
 def chunked(inner: Task[..., R], chunksize: int) -> Task[..., list[R]]:
     """A task that runs up to ``chunksize`` calls of ``inner``; its timeout grows with the chunk."""
+    if (limit := inner._options.limit) is not None and limit.per_second:
+        warn(
+            f"map: the limit {limit.key!r} counts a chunk as one start, so {chunksize} times as "
+            "many calls start in a second. Leave out chunksize="
+        )
     made, timeout = chunk_task(ChunkCall(inner), inner), inner._options.timeout
     return (
         made if timeout is None else made.options(timeout=min(timeout * chunksize, MAX_TIMEOUT_S))

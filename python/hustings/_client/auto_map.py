@@ -24,7 +24,7 @@ from .chunk_feeder import CHUNK_S, LIMIT_S, ChunkFeeder
 from .lazy_source import SourceWatch
 from .map_results import Results
 from .room import pause_for
-from .timed_chunk import Frozen, TimedChunk
+from .timed_chunk import Frozen, TimedChunk, thaw
 from .waiting import Arrivals, mark_refusals_seen
 
 R = TypeVar("R")
@@ -44,7 +44,8 @@ class Copier:
         """The user's classes in the first call, whose methods may read state of the script."""
 
     def freeze(self, call: tuple[Any, ...]) -> tuple[Frozen, int]:
-        """Return a copy of the call, and its bytes."""
+        """Return a copy of the call, and its bytes. With ``LARGE_BYTES`` or more it is no copy: the
+        call has futures or large values, which only a single task can wait for or share."""
         size = _CALL_BYTES
         for value in call:
             if type(value) not in SCALARS:
@@ -53,20 +54,20 @@ class Copier:
         else:
             return call, size
         try:
-            body, needs = encode_pickle(call, {})
+            body, needs = encode_pickle(call, {}, None, parts.set_aside, parts.forget)
         except TypeError:
+            parts.forget()
             if find_futures((call, {})):
-                raise TypeError(
-                    'map: a chunk cannot wait for a future; leave out chunksize="auto"'
-                ) from None
+                return call, LARGE_BYTES
             raise
+        if parts.take() or _CALL_BYTES + len(body) >= LARGE_BYTES:
+            return call, LARGE_BYTES
         if needs:
             self.needs.needs = {**self.needs.needs, **needs}  # another thread may read it
         return body, _CALL_BYTES + len(body)
 
     def task_for(self, inner: Task[..., Any], first: tuple[Any, ...]) -> Task[..., Any] | None:
-        """Return the task for chunks. ``None`` if the first call has futures or large values, which
-        only single tasks can wait for or share."""
+        """Return the task for chunks. ``None`` if the first call must be a single task."""
         fn: Any = inner._function
         is_plain = (
             (isinstance(fn, (FunctionType, type)) and is_named(fn))
@@ -81,7 +82,7 @@ class Copier:
             body, _ = encode_pickle(whole, {}, None, parts.set_aside, parts.forget)
         except TypeError:
             body = b""
-        if parts.take() or not 0 < len(body) < LARGE_BYTES:
+        if parts.take() or not 0 < len(body) < LARGE_BYTES - _CALL_BYTES:
             return None
         self.sample = tuple(type(x) for x in first if is_own(type(x).__module__))
         return chunk_task(TimedChunk(fn, None if is_plain else self.freeze((fn,))[0]), inner)
@@ -97,6 +98,7 @@ class AutoResults(Results[R]):
         slots: tuple[Callable[[], int], int],
         bar: CallsBar,
         source: SourceWatch | None,
+        submit_single: Callable[[tuple[Any, ...]], Future[Any]],
     ) -> ChunkFeeder:
         """Submit the first chunks. ``slots`` has a way to count them, and their present number."""
         send, self._bar, self._copies = self._try_submit, bar, map(copier.freeze, calls)
@@ -111,6 +113,8 @@ class AutoResults(Results[R]):
         self._source_error: Exception | None = None
         """With ``buffersize``, it is raised after the results of the calls before it."""
         self._firsts: dict[Future[Any], int] = {}
+        self._submit_single = submit_single
+        self._singles: set[Future[Any]] = set()
         try:
             while self._ahead is None and not feeder.has_all:
                 self._read(None)
@@ -140,6 +144,11 @@ class AutoResults(Results[R]):
         has_all, end = True, time.monotonic() + CHUNK_S
         try:
             for call, size in self._copies:
+                if size >= LARGE_BYTES:
+                    self._add(calls, sizes)
+                    self._add_single(thaw(call))
+                    has_all = False
+                    break
                 calls.append(call)
                 sizes.append(size)
                 # A slow source must not hold back the calls that it has given.
@@ -152,9 +161,29 @@ class AutoResults(Results[R]):
             if count is None:
                 raise
             self._source_error = error
-        self._feeder.add(calls, sizes)
+        self._add(calls, sizes)
         self._feeder.has_all = has_all
+
+    def _add(self, calls: list[Frozen], sizes: list[int]) -> None:
+        """Move these calls to the feeder."""
+        self._feeder.add(calls, sizes)
         self._bar.expect(len(calls))
+        del calls[:], sizes[:]
+
+    def _add_single(self, call: tuple[Any, ...]) -> None:
+        """Submit a call at once, since it has no copy."""
+        while True:
+            try:
+                future = self._submit_single(call)
+                break
+            except QueueFullError as full:
+                time.sleep(pause_for(full, self._deadline))
+        self._singles.add(future)
+        self._feeder.add_single(future)
+        self._bar.add(future)
+
+    def _is_chunk(self, future: Future[Any]) -> bool:
+        return future not in self._singles
 
     def _top_up(self) -> float:
         """Submit what is due. Return a pause if the reader has no chunk and the cluster no room."""
@@ -166,9 +195,10 @@ class AutoResults(Results[R]):
                 while self._ahead is not None and len(feeder.unread) < self._ahead:
                     if not (feeder.unsent or feeder.has_all):
                         self._read(feeder.size())
-                    if not feeder.unsent:
+                    if feeder.unsent:
+                        feeder.submit_next()
+                    elif feeder.has_all:
                         break
-                    feeder.submit_next()
                 if self._ordered and feeder.unsent and self._count not in feeder.unread:
                     feeder.submit_next()
             except QueueFullError as full:
@@ -193,11 +223,13 @@ class AutoResults(Results[R]):
         self._feeder.settle(future)
         first = self._firsts.pop(future)
         try:
-            results, _ = future.result()
+            value = future.result()
         except Exception as error:
             self._note_input(error, future, first)
             raise
         self._feeder.unread.pop(first, None)
+        results: list[Any] = value[0] if self._is_chunk(future) else [(value,)]
+        self._singles.discard(future)
         self._count += len(results)
         return (x[0] if type(x) is tuple else pickle.loads(x) for x in results)
 

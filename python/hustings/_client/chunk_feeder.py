@@ -74,6 +74,13 @@ class ChunkFeeder:
             self._put_back(Calls(self.added, copies[::-1], sizes[::-1]))
             self.added += len(copies)
 
+    def add_single(self, future: Future[Any]) -> None:
+        """Give the next index to a call that is a task of its own."""
+        with self.lock:
+            self.unread[self.added] = future
+            self.fresh.append((self.added, future))
+            self.added, self.ended = self.added + 1, self.ended + 1
+
     def size(self) -> int:
         """Return the number of calls for the next chunk."""
         per_second = self._calls / max(self._seconds, 1e-9)

@@ -182,13 +182,16 @@ class Results(Generic[R]):
             self._abandon(error)
             raise
 
+    def _is_chunk(self, future: Future[Any]) -> bool:
+        return self._chunked
+
     def _note_input(self, error: Exception, future: Future[Any], index: int) -> None:
         """Say in the error of a task which call it was."""
         if self._read_input is None or not future._is_done() or future.cancelled():
             return
         # Only an exception of the function knows its place in a chunk.
         within = vars(error).pop(INDEX_IN_CHUNK, None)
-        which = "chunk from" if self._chunked and within is None else "call at"
+        which = "chunk from" if self._is_chunk(future) and within is None else "call at"
         note = f"map: the {which} index {index + (within or 0)} failed"
         try:
             from .timed_chunk import thaw
@@ -196,7 +199,7 @@ class Results(Generic[R]):
             args, _ = self._read_input(future)
             if within is not None:
                 args = thaw(args[0][within])
-            elif self._chunked:
+            elif self._is_chunk(future):
                 args = (list(map(thaw, args[0])),)
             shown = show_call((args, {}), _NOTED_INPUT)
         except Exception as reason:

@@ -263,6 +263,11 @@ class BaseCluster:
             send, payload = self._bind(task).pack(task, chunk, {}, series)
             return send(payload, traceparent=trace)
 
+        def submit_single(call: tuple[Any, ...]) -> _core.Future[Any]:
+            self._has_submitted = True
+            send, payload = self._bind(inner).pack(inner, call, {})
+            return send(payload, traceparent=trace)
+
         interrupt = functools.partial(self._cancel_many, kill=self._is_local)
         results: AutoResults[Any] = AutoResults(
             submit,
@@ -274,7 +279,7 @@ class BaseCluster:
             **how,
         )
         source = SourceWatch(inner) if is_lazy else None
-        feeder = results.start(calls, copier, (count, slots), bar, source)
+        feeder = results.start(calls, copier, (count, slots), bar, source, submit_single)
         if how["buffersize"] is None:
             self._feeders.add(feeder)
         return results

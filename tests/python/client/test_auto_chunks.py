@@ -11,6 +11,7 @@ import sys
 import time
 from concurrent.futures import CancelledError
 
+import numpy as np
 import pytest
 
 import hustings as hs
@@ -63,6 +64,33 @@ def test_an_error_names_its_call(cluster):
         list(cluster.map(lambda x: 1 / x[0], [[x] for x in range(-700, 9)], **AUTO))
     (note,) = [x for x in raised.value.__notes__ if x.startswith("map:")]
     assert ("the call at index 700 failed" in note, "[0]" in note) == (True, True)
+
+
+@pytest.mark.parametrize("how", [{}, {"ordered": False}, {"buffersize": 1}, {"progress": True}])
+def test_later_calls_with_futures_or_large_values_are_tasks_of_their_own(cluster, how):
+    special = [cluster.submit(bytes, 7), bytes(1 << 16), np.zeros(1 << 18), [0] * 60_000]
+    values = [*["ab"] * 1000, *special, *["abc"] * 1000, special[0]]
+    sizes = [*[2] * 1000, 7, 1 << 16, 1 << 18, 60_000, *[3] * 1000, 7]
+    special[0].result(60)
+    before = len(cluster.tasks(name="builtins.len", limit=100_000))
+    results, tasks = counted(cluster, lambda: cluster.map(len, values, **AUTO, **how))
+    assert sorted(results) == sorted(sizes) if "ordered" in how else results == sizes
+    assert tasks < 100
+    listed = cluster.tasks(name="builtins.len", limit=100_000)
+    assert len(listed) - before == tasks
+    assert sum(x["function"] == "builtins.len" for x in listed) >= 5
+
+
+def test_the_error_of_a_single_call_names_its_index(cluster):
+    with pytest.raises(TypeError) as raised:
+        list(cluster.map(len, ["a", "b", cluster.submit(abs, 5)], **AUTO))
+    assert "the call at index 2 failed" in "".join(getattr(raised.value, "__notes__", ()))
+
+
+def test_chunks_of_a_given_size_warn_that_they_exceed_a_rate(cluster):
+    limited = cluster.options(limit=hs.Limit("chunked rate", per_second=100))
+    with pytest.warns(hs.HustingsWarning, match="20 times as many calls"):
+        assert list(limited.map(abs, range(40), chunksize=20)) == list(range(40))
 
 
 def test_futures_large_values_and_options_of_each_call_keep_single_tasks(cluster):
@@ -129,8 +157,7 @@ def test_a_failing_source_loses_no_earlier_call(cluster):
     assert list(itertools.islice(results, 500)) == list(range(500))
     with pytest.raises(ZeroDivisionError):
         next(results)
-    with pytest.raises(TypeError, match="leave out chunksize"):
-        cluster.map(abs, [1, cluster.submit(abs, 2)], **AUTO)
+    assert list(cluster.map(abs, [1, cluster.submit(abs, 2)], **AUTO)) == [1, 2]
 
 
 def test_the_name_of_the_function_pauses_and_cancels_its_chunks(cluster):
