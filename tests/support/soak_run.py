@@ -112,8 +112,8 @@ class Load:
     def kill(self) -> None:
         """Ends them, whatever they do."""
         for process in self.processes:
-            process.kill()
-            process.wait()
+            with process:  # closes its pipes
+                process.kill()
 
 
 def soak(plan: Plan, folder: Path) -> dict[str, Any]:

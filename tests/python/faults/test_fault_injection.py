@@ -140,14 +140,14 @@ def test_a_frozen_node_is_told_of_faults_when_it_goes_on() -> None:
 
 def test_a_clock_that_runs_wrong_costs_at_most_an_election() -> None:
     """A follower whose clock races suspects early; one that hears the leader does not agree."""
-    # A node that is a heartbeat late by its own clock suspects nobody, so heartbeats are rare here.
-    # The bound is fixed, so that the follower cannot adapt to the gaps that it sees.
-    election = hs.ElectionConfig(heartbeat_s=0.25, suspicion_min_s=1, suspicion_max_s=1)
+    # The follower adapts to the round trips that it measures, which its clock also makes longer.
+    # So its gap between heartbeats, 20 s, is above the 16 s that it can come to tolerate.
+    election = hs.ElectionConfig(heartbeat_s=0.5, suspicion_min_s=1.9, suspicion_max_s=1.9)
     with hs.Cluster.local(3, config=hs.Config.ci(election=election)) as cluster:
         leader = settle(cluster)
         hasty = other_names(cluster, leader.name)[0]
         before = len(cluster.events.filter("poll_lost", node=hasty))
-        cluster.clock_rate(hasty, 10.0)
+        cluster.clock_rate(hasty, 40.0)
         eventually(lambda: len(cluster.events.filter("poll_lost", node=hasty)) > before, 60)
         assert cluster.submit(sample_tasks.square, 3).result(60) == 9
         assert leaders(cluster) == {leader.name}
