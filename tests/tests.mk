@@ -1,6 +1,6 @@
 # The tests that CI runs: part of the Makefile. Each test belongs either to `make test` or to `make test-slow`.
 
-.PHONY: test test-slow test-versions test-rust test-core compile-slow-tests version-environments version-builds
+.PHONY: test test-slow test-versions test-rust test-core compile-tests compile-slow-tests version-environments version-builds
 
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
 
@@ -17,10 +17,12 @@ NEEDS_VALGRIND := $(if $(CI)$(shell command -v valgrind),,tasks_cost_no_more_ins
 UNIT_TESTS := --package hustings-core --package hustings-node --package hustings-sim --lib
 INTEGRATION_TESTS := --package hustings --test integration
 SEARCH := --package hustings-core --package hustings --test every_order --profile optimised
-# The test program itself needs no optimisation, which saves four fifths of its compilation.
-SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) --profile optimised \
+# A test program or the bindings need no optimisation themselves, which saves four fifths of their compilation.
+ON_OPTIMISED_LIBRARIES := --profile optimised \
 	$(patsubst %,--config profile.optimised.package.hustings.%,opt-level=0 debug-assertions=true)
+SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) $(ON_OPTIMISED_LIBRARIES)
 COMPILE := $(CARGO) test --locked --no-run
+COMPILE_SHORT_TESTS := $(COMPILE) --profile dev --workspace --lib --test integration
 
 # Rust's tests have no time limit of their own, so a program that hangs is ended. The summary names its open tests.
 RUST_TESTS_S ?= 1200
@@ -39,7 +41,7 @@ SUMMARY = $(PYTHON) tests/report.py summary $(REPORTS)
 test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least one of each promise and feature
 	@rm -rf $(REPORTS)
 	@# An error of the compiler shows again below. One collection writes the bytecode that all test processes need.
-	@$(COMPILE) --profile dev --workspace --lib --test integration & \
+	@$(COMPILE_SHORT_TESTS) & \
 	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
 	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
 	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
@@ -68,7 +70,10 @@ test-slow: $(OPTIMISED_BUILD)  ## all other tests, on an optimised build: faults
 	@$(if $(NEEDS_VALGRIND),echo "SKIPPED $(NEEDS_VALGRIND): valgrind is missing; install the package valgrind")
 	@$(SUMMARY)
 
-# Most of the compilation for `test-slow`. It leaves $(VENV) alone, so .ci/run does it beside `make test`.
+# The Rust programs of `test` and of `test-slow`. These targets leave $(VENV) alone, so .ci/run makes them beside others.
+compile-tests:
+	$(COMPILE_SHORT_TESTS)
+
 compile-slow-tests:
 	$(COMPILE) $(SLOW_INTEGRATION_TESTS)
 	$(COMPILE) $(SEARCH)
@@ -87,7 +92,7 @@ target/python/%/bin/pytest: tests/tests.mk
 
 target/python/%/.built: target/python/%/bin/pytest $(VENV)/.maturin $(SOURCES) $(shell find python -name '*.py')
 	rm -rf $(@D)/wheels $(@D)/lib/python$*/site-packages/hustings*
-	$(BIN)/maturin build --profile dev --locked --auditwheel skip --interpreter $(@D)/bin/python --out $(@D)/wheels
+	$(BIN)/maturin build $(ON_OPTIMISED_LIBRARIES) --locked --auditwheel skip --interpreter $(@D)/bin/python --out $(@D)/wheels
 	$(@D)/bin/python -m pip install --quiet --root-user-action ignore $(@D)/wheels/*.whl
 	touch $@
 

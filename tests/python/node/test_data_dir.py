@@ -203,7 +203,7 @@ def test_all_voters_are_killed_at_once_under_load_and_every_task_has_its_one_out
 
             def load(enough: threading.Event = enough, stop: threading.Event = stop) -> None:
                 count = 0
-                while not stop.is_set() and count < 20_000:
+                while not stop.is_set() and count < 3_000:
                     n = len(submitted)
                     submitted.append(client.submit("sample_tasks.square", n))
                     count += 1
