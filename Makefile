@@ -4,7 +4,7 @@
 include tests/environment.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help demo optimised verify fix programs suite bench notebooks site wheels clean
+.PHONY: help demo optimised verify fix programs suite bench notebooks figures site wheels clean
 
 # Chosen on the command line; a variable of the environment with such a common name must not count.
 NAME :=
@@ -75,6 +75,9 @@ bench:  ## the benchmarks of docs/performance.md; NAME=tasks runs one, NAME=list
 
 notebooks: $(OPTIMISED_BUILD)  ## run the notebooks and keep what they show
 	$(RUN_NOTEBOOKS) --overwrite
+
+figures: $(OPTIMISED_BUILD)  ## draw the pictures of the manual from its examples; needs chromium
+	$(IN_VENV) $(BIN)/python tests/figures.py
 
 # The pages link to files beside docs/, so all are copied to one folder.
 site: | $(BIN)/python  ## the manual as a site with search, in target/site/html; a broken link is an error

@@ -2,7 +2,7 @@
 
     python tests/limits.py [--share 0.9] [NAME ...]
 
-Prints the rows of the table in docs/operations.md. Fails if anything is missing afterwards, or if
+Prints the rows of the table in docs/performance.md. Fails if anything is missing afterwards, or if
 there is an election without a cause.
 """
 

@@ -11,11 +11,9 @@ import hustings as hs
 
 ROOT = Path(__file__).parent.parent
 PAGE = ROOT / "docs" / "reference.md"
-HEAD = """# API reference
-
-Generated from the docstrings by `make fix`. [Python API](api.md) is the overview, and
-[Errors](errors.md) has the exceptions.
-"""
+MARK = "<!-- `make fix` generates the rest of this page from the docstrings. -->"
+ALIASES = {"Outcome", "Reign", "Steadiness"}
+"""docs/compatibility.md lists them."""
 SECTION = re.compile(r"^(Args|Raises|Returns|Yields|Example):\n((?:    .*\n?|\n(?=    ))+)", re.M)
 
 
@@ -71,7 +69,9 @@ def entry(name, found, level):
 
 
 def resolve(found):
-    return found.final_target if found.is_alias else found
+    found = found.final_target if found.is_alias else found
+    # `hs.viz.scores` is the function, which hides the module that defines it.
+    return found.members.get(found.name, found) if found.is_module else found
 
 
 def is_public(name, member, parent):
@@ -82,8 +82,8 @@ def is_public(name, member, parent):
 
 def render():
     package = griffe.load("hustings", search_paths=[ROOT / "python"], allow_inspection=False)
-    paragraphs = [HEAD.rstrip()]
-    names = set(hs.__all__) - {*hs.errors.__all__, "errors"}
+    paragraphs = [PAGE.read_text().partition(MARK)[0] + MARK]
+    names = set(hs.__all__) - {*hs.errors.__all__, "errors", *ALIASES}
     for name in sorted(names, key=lambda name: (name.lower(), name)):
         if not name.startswith("_"):
             paragraphs += entry(f"hs.{name}", package[name], 2)

@@ -111,7 +111,7 @@ def restart(node: NodeProcess, python: str, more: Mapping[str, str]) -> int:
 
 
 def take(step: Step, nemesis: Nemesis, tasks: int) -> Iterator[str]:
-    """One node after the other, the leader last, as ``docs/operations.md`` says; yields what went
+    """One node after the other, the leader last, as the manual says; yields what went
     wrong."""
     began = time.monotonic()
     left = list(nemesis.group)

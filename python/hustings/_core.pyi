@@ -68,8 +68,8 @@ def check_history(rows: Iterable[Mapping[str, Any]], whole: bool = True) -> dict
 
     Each row is a mapping with ``at_us``, ``kind``, ``task``, ``node`` or ``client``, and where
     there is one ``token`` and ``outcome``. Kinds are ``submitted``, ``accepted``, ``refused``,
-    ``unknown``, ``started``, ``ended``, ``outcome`` and ``cancelled``; ``docs/simulation.md`` says
-    what each means.
+    ``unknown``, ``started``, ``ended``, ``outcome`` and ``cancelled``;
+    ``docs/rules/simulation.md`` says what each means.
 
     Args:
         rows: In order of time, at most 50 million.

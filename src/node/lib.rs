@@ -9,6 +9,10 @@
 //! ```
 //!
 //! Modules import each other in one direction; `ARCHITECTURE.md` has the order.
+//!
+//! Elections have their own state machine and loop, because a heartbeat must never wait behind a batch of tasks. Each
+//! node has its own runtime, also where many share a process, so that killing one closes its sockets as a dying process
+//! would.
 // The layouts of nested async blocks exceed the default.
 #![recursion_limit = "256"]
 

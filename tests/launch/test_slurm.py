@@ -16,7 +16,8 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import eventually, run_command, write_examples
+from doc_reader import Reader
+from harness import eventually, run_command
 from slurm_hosts import SlurmHosts
 
 pytestmark = pytest.mark.timeout(600)
@@ -35,10 +36,8 @@ def slurm(tmp_path_factory, enter):
 
 
 def test_the_example_of_the_guide_runs(slurm):
-    write_examples("slurm.md", slurm.login)
-    command, inherited = [sys.executable, "-W", "error", "squares.py"], {"SBATCH_ARRAY_INX": "1-2"}
-    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | inherited)
-    assert (done.stdout, done.returncode) == ("328350\n", 0), done.stderr
+    inherited = slurm.environment | {"SBATCH_ARRAY_INX": "1-2"}
+    list(Reader("docs/guide/machines.md", slurm.login, "slurm", **inherited).follow())
 
 
 def digest(data: bytes, seconds: float) -> tuple[str, str, int]:

@@ -17,11 +17,14 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import eventually, run_command, write_examples
+from doc_blocks import write_files
+from doc_reader import Reader
+from harness import eventually, run_command
 from hustings._launch import software
 from ssh_hosts import NAMES, SshHosts
 
 pytestmark = pytest.mark.timeout(300)
+GUIDE = "docs/guide/machines.md"
 
 
 @pytest.fixture
@@ -47,10 +50,7 @@ def assert_nothing_left(hosts: SshHosts) -> None:
 def test_the_example_of_the_guide_runs(hosts):
     absent = subprocess.run(["ssh", "a", "python3 -c 'import hustings'"], capture_output=True)
     assert b"No module named 'hustings'" in absent.stderr
-    write_examples("ssh.md", hosts.laptop)
-    Path("words.txt").write_text("to be or not to be")
-    with start_script("count.py") as script:
-        assert (script.communicate()[0], script.returncode) == ("[2, 2, 1]\n", 0)
+    list(Reader(GUIDE, hosts.laptop, "ssh", **hosts.environment).follow())
     assert_nothing_left(hosts)
     assert "PRIVATE KEY" not in (hosts.folder / "commands").read_text()
 
@@ -84,7 +84,7 @@ def test_a_script_moves_to_three_hosts_and_outlives_that_of_its_leader(hosts, st
     is_local = start == "local(3)"
     for name in NAMES if start == "tunnels" else ():
         hosts.allow_only_ssh(name)
-    write_examples("ssh.md", hosts.laptop)
+    write_files(GUIDE, hosts.laptop)
     Path("words.txt").write_text("to be or not to be")
     call = start if is_local else 'ssh(["a", "b", "c"], files=["words.txt"])'
     Path("script.py").write_text(SCRIPT.format(start=call))

@@ -19,7 +19,7 @@ from harness import ROOT
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-LONGEST = ("test_real_networks", "test_restarts")
+LONGEST = ("test_pages", "test_real_networks", "test_restarts")
 """These files run first, so that no process works on one alone at the end."""
 
 

@@ -111,10 +111,3 @@ def running_node(folder: Path, address: str, *options: str, **environment: str) 
     finally:
         node.terminate()
         node.wait(60)
-
-
-def write_examples(page: str, folder: Path) -> None:
-    """Write the blocks of a page of the manual that begin with the name of a file."""
-    text = (ROOT / "docs" / page).read_text()
-    for name, code in re.findall(r"^```py\n# (\w+\.py)\n(.*?)^```$", text, re.M | re.S):
-        (folder / name).write_text(code)

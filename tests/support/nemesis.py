@@ -301,7 +301,7 @@ class Nemesis:
         return made
 
     def _roll(self, kind: str) -> Strike:
-        """Restart all nodes as docs/operations.md describes: one at a time, the leader last."""
+        """Restart all nodes as docs/rules/clusters.md says: one at a time, the leader last."""
         leader = self.leader()
         made = self._begin(kind, self.group.nodes, leader)
         for node in sorted(self.group, key=lambda node: node is leader):

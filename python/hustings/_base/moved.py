@@ -1,5 +1,11 @@
 """Modules that have moved. Programs may still import them by their old paths, and stored pickles
-name classes there."""
+name classes there.
+
+Names in pickles do not change, because logs store them and nodes of the previous release load them.
+So ``tasks``, ``options``, ``context``, ``errors`` and ``bench_tasks`` stay where they are.
+``codec``, ``exceptions``, ``names``, ``parts``, ``pickling``, ``_portable`` and ``_unpickling``
+forward to ``_serialization``, where ``pin_module`` gives each object its stored module name.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 They are in the node's *run folder*. Each line is a list in JSON that begins with its time. This
 file is sent to SSH hosts as text, so it imports only the standard library.
+
+Unlike the log, the files need no leader, cost the voters nothing, and outlive the node.
 """
 
 from __future__ import annotations

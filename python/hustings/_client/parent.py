@@ -1,4 +1,7 @@
-"""The interface through which the client reaches the task that calls it."""
+"""The interface through which the client reaches the task that calls it.
+
+``_runner/hooks.py`` installs it, so that the client does not import the runner.
+"""
 
 from __future__ import annotations
 

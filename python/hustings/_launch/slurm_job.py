@@ -1,4 +1,8 @@
-"""``python -m hustings._launch.slurm_job FOLDER NODE``: the process of a node in a Slurm job."""
+"""``python -m hustings._launch.slurm_job FOLDER NODE``: the process of a node in a Slurm job.
+
+A voter is a data directory that one job after the other opens, so its succession is a restart at a
+new address and no change of membership. Each voter orders its own successor, which needs no leader.
+"""
 
 from __future__ import annotations
 

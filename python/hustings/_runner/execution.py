@@ -1,4 +1,8 @@
-"""The life cycle of an attempt in any host. After ``loading``: decode, call, finish."""
+"""The life cycle of an attempt in any host. After ``loading``: decode, call, finish.
+
+Its answer is ``Returned``, ``Raised`` or ``Suspended``. The hosts differ in how they interrupt an
+attempt, and each calls the application's hooks (``_base/around.py``).
+"""
 
 from __future__ import annotations
 

@@ -80,7 +80,7 @@ class Violation:
 
 @dataclass(frozen=True)
 class TaskFigures:
-    """The checker's counts for the tasks of one run (``docs/simulation.md``)."""
+    """The checker's counts for the tasks of one run (``docs/rules/simulation.md``)."""
 
     submitted: int
     accepted: int

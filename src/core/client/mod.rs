@@ -15,6 +15,9 @@
 //! 1. After [`Session::handle`] or a request of the program: [`Session::poll_output`] until it returns `None`.
 //! 2. Whenever a stream has room: [`Session::flush_tasks`] or [`Session::flush_ids`].
 //! 3. Wait for an event, or until [`Session::next_deadline`]; the latter is [`Event::TimerFired`].
+//!
+//! Each stream has a flush of its own, since each has its own backpressure. All that is valid for one connection is in
+//! one struct, which the next connection replaces.
 
 mod backoff;
 mod cache_notes;

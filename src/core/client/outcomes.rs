@@ -1,4 +1,6 @@
 //! The Outcomes stream of a client: follows tasks, applies their outcomes and acknowledges them.
+//!
+//! After a reconnection it follows the futures again one message at a time, so that a backlog delays nothing else.
 
 use super::connection::Connection;
 use super::table::{Entry, Stage};

@@ -6,6 +6,8 @@
 //! ```
 //! The first log entry holds the members on the list, whichever founder creates it. So it does no harm if two founders
 //! create it, and no vote depends on a score.
+//!
+//! Founders agree on a list instead of on scores, because scores change while they travel.
 
 use super::ranking::{RankEntry, Ranking};
 use super::score::TieBreak;

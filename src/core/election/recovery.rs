@@ -7,6 +7,8 @@
 //!
 //! This is no agreement protocol. An operator or the owner of the nodes acts on the diagnosis, and the new cluster id
 //! keeps the former voters from voting.
+//!
+//! A restore builds the same entries on the snapshot in a backup.
 
 use super::membership::VoterInfo;
 use crate::ids::{ClusterId, LogIndex, NodeId, Term};

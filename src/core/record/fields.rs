@@ -1,4 +1,6 @@
 //! The typed fields of a history row, and how to find them in the text of a row that has none.
+//!
+//! Programs read these fields, never the `detail` of a row. Rows of earlier releases have only the text.
 
 use crate::proto as pb;
 use std::borrow::Cow;

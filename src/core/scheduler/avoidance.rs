@@ -2,6 +2,8 @@
 //!
 //! A node that fails at once is always free, so a retry must wait for the others while they are busy. They may be busy
 //! for ever, so that wait is bounded: the more often the node has failed in a row, the longer it is.
+//!
+//! The log has the nodes on which a task has failed, but not which nodes are sick.
 
 use super::Scheduler;
 use super::failing_nodes::LONGEST;

@@ -2,6 +2,11 @@
 //! each election.
 //!
 //! [`Scheduler`] consists of parts that own their state. Its own methods handle the events that concern several parts.
+//!
+//! A part gets what it reads of the others as arguments. A leader whose lease lapses within its term keeps all parts.
+//!
+//! After an election each node reports what it holds. A task that the log assigned to a node which does not hold it is
+//! assigned again. A cancellation takes a task back as a steal does, and is answered once the log has decided.
 
 mod avoidance;
 pub mod calendar;

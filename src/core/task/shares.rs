@@ -1,4 +1,6 @@
 //! Calls that share slots: each takes the part of a slot that its `concurrency` says, beside others of its group.
+//!
+//! The death of a runner is reported with the number of its calls, and the log then makes their groups smaller.
 
 use super::TaskSpec;
 use std::collections::BTreeMap;

@@ -14,6 +14,8 @@
 //! no client confirms.
 //!
 //! An [`external`] store can take the place of the voters' copies.
+//!
+//! The log counts the references to each value, so all voters evict the same values at the same entry.
 
 pub mod capacity;
 pub mod copies;

@@ -1,4 +1,6 @@
 //! The description of one task, as Python, the command and the page show it.
+//!
+//! All three only display this JSON. `Texts` says what a reader may see.
 
 use super::trouble::{self, Texts};
 use super::values;

@@ -1,5 +1,8 @@
 //! Finds the steps of the task loop that are too short to delay a heartbeat. Passing the other async tasks to another
 //! thread would take longer than such a step.
+//!
+//! Every other step passes them on, and so does a large entry: the end of one task reaches all that wait for it or
+//! descend from it.
 
 use super::handle::Input;
 use hustings_core::messages::{Event, FromClient};

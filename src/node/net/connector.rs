@@ -1,4 +1,7 @@
 //! Opens one socket to an address: directly if that works, otherwise through a tunnel.
+//!
+//! Every connection starts here. `routes` chooses the node of a tunnel, and `callbacks` reaches a worker without an
+//! inbound port. TLS and gRPC run inside the socket, so no service knows the difference.
 
 use super::address::{self, relayed_node};
 use super::dialling::Dialler;

@@ -2,6 +2,9 @@
 //!
 //! Raft allows repeated messages, and a repetition costs a fraction of openraft's loop. openraft would also wait for
 //! each answer before the next heartbeat, which is too rare for distant voters.
+//!
+//! A follower answers a repetition by itself only while its vote and its log are unchanged. A refusal goes to the
+//! leader's openraft at once.
 
 use super::network::Network;
 use super::{Consensus, HEARTBEAT_TTL};

@@ -1,4 +1,7 @@
 //! The gRPC services of a node: for clients, for other nodes, for large values, for tunnels, and for enrolment.
+//!
+//! A service is a struct of the handles that it uses. `DriverHandle` sends events and typed requests to the task loop,
+//! `LeaderTracker` knows who leads, `ClusterView` knows the node's membership, and `Lifecycle` whether it stops.
 
 mod backup;
 pub(crate) mod blob;

@@ -1,4 +1,6 @@
 //! A term and the vote in it. Unlike openraft's own type, it can say that there is no vote yet, as the Raft paper does.
+//!
+//! So a voter that hears no leader can take over the term of a candidate that it refuses.
 
 use hustings_core::ids::Term;
 use openraft::vote::RaftLeaderId;

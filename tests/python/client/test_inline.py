@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 import threading
 import uuid
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 import hustings as hs
 import inline_tasks
-from doc_blocks import blocks
 from inline_tasks import calls
 
 
@@ -152,15 +148,3 @@ def test_a_function_of_a_test_itself(inline: hs.testing.InlineCluster) -> None:
         return factor * x
 
     assert inline.submit(triple, 2).result() == 6
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("text", blocks("docs/testing.md", "python"))
-def test_the_page_is_true(text: str, tmp_path: Path) -> None:
-    script = tmp_path / "test_block.py"
-    script.write_text(text)
-    plain = ["-p", "no:cacheprovider", "-p", "no:asyncio", "-q", str(script)]
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", *plain], capture_output=True, text=True, cwd=tmp_path
-    )
-    assert done.returncode == 0, done.stdout + done.stderr

@@ -13,7 +13,6 @@ import pytest
 
 import hustings as hs
 import schedule_tasks
-from doc_blocks import blocks, run
 from harness import eventually, run_command
 
 
@@ -144,11 +143,3 @@ def test_time_moves_them_in_tests(tmp_path: Path) -> None:
         c.advance(24 * 3600)
         assert len(runs(path)) == 97
         assert time.monotonic() - began < 60
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("text", blocks("docs/schedules.md", "python"))
-def test_the_page_is_true(text: str, tmp_path: Path) -> None:
-    script = tmp_path / "app.py"
-    script.write_text(text)
-    run(script)

@@ -1,4 +1,4 @@
-"""Every block of Python in the pages runs, in the order of its page, with warnings as errors."""
+"""The pages of the manual: their examples print what they show, and their links lead somewhere."""
 
 from __future__ import annotations
 
@@ -11,76 +11,110 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
+from doc_blocks import PAGES, Cell, Command, File, Picture, steps, write_files
+from doc_outputs import difference
+from doc_reader import Reader
+from doc_sessions import Printed
 from harness import ROOT
 from hustings import _core
 from skips import needs_toml
 
 DOCS = ROOT / "docs"
-SCRIPTS = (
-    "elections.md",
-    "functions.md",
-    "futures.md",
-    "inspecting.md",
-    "lab.md",
-    "leadership.md",
-    "messages.md",
-    "migrating.md",
-    "observing.md",
-    "output.md",
-    "recipes.md",
-    "runners.md",
-    "scheduling.md",
-    "steps.md",
-    "streams.md",
-    "tasks.md",
-    "values.md",
-    "waiting.md",
-    "tracing.md",
-    "integrations/joblib.md",
-    "integrations/dask.md",
-    "integrations/notebooks.md",
+GUIDE = [page for page in PAGES if page.startswith("docs/guide/")]
+WITH_EXAMPLES = [page for page in PAGES if any(isinstance(x, Command) for x in steps(page))]
+SIMULATED = {"docs/guide/experiments.md", "docs/rules/simulation.md"}
+"""The output of these pages depends on the default timeouts."""
+FOR_A_BUSY_MACHINE = {
+    "HUSTINGS_PROFILE": "ci",
+    "HUSTINGS_ELECTION__RANK_DELAY_S": "0.15",
+    "HUSTINGS_ELECTION__POLL_PATIENCE_S": "0.6",
+}
+"""The best node wins even if it waits for a processor."""
+CHARTS = {"calm.png", "kill.png", "peers.png"}
+"""Benchmarks draw them."""
+
+
+@pytest.mark.matrix
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("page", WITH_EXAMPLES)
+def test_the_examples_of_a_page_print_and_draw_what_it_shows(page: str, tmp_path: Path) -> None:
+    settings = {} if page in SIMULATED else FOR_A_BUSY_MACHINE
+    reader = Reader(page, tmp_path, PYTEST_ADDOPTS="-p no:asyncio", **settings)
+    drawn = [picture.path for picture, _ in reader.follow()]
+    shown = [x.path for x in steps(page) if isinstance(x, Picture) and x.path.name not in CHARTS]
+    assert sorted(drawn) == sorted(shown)
+
+
+@pytest.mark.parametrize(
+    ("shown", "notes", "printed", "fits"),
+    [
+        ("a\nb", {}, Printed("a\nb\n", ""), True),
+        ("a\nb", {}, Printed("b\na\n", ""), False),
+        ("a", {}, Printed("a\nb\n", ""), False),
+        ("a\n...\nd", {}, Printed("a\nb\nc\nd\n", ""), True),
+        ("n1 in 3 ms", {"varies": "node duration"}, Printed("n2 in 1.5 s", ""), True),
+        ("n1 in 3 ms", {"varies": "duration"}, Printed("n2 in 3 ms", ""), False),
+        ("a", {}, Printed("a", "", code=1), False),
+        ("a", {}, Printed("a", "hustings: waiting"), True),
+        ("a", {}, Printed("a", "x.py:1: HustingsWarning: stale"), False),
+        ("notice\na", {}, Printed("a", "notice"), True),
+        ("notice\na", {}, Printed("a", ""), False),
+    ],
 )
-"""Pages whose blocks are one script."""
-TESTS = ("integrations/pytest.md",)
-"""Pages whose blocks are tests."""
-PROJECTS = ("integrations/django.md",)
-"""Pages whose blocks are the files of a project, with a test of their own."""
+def test_output_fits_only_within_the_notes_of_its_block(shown, notes, printed, fits):
+    assert (difference(Command("", shown, notes), printed) == "") == fits
 
 
-def blocks(page: str) -> list[str]:
-    text = (DOCS / page).read_text()
-    return re.findall(r"^```python\n(.*?)^```$", text, re.M | re.S)
-
-
-def run(*arguments: str, cwd: Path) -> None:
-    done = subprocess.run(
-        [sys.executable, *arguments], capture_output=True, text=True, timeout=280, cwd=cwd
-    )
+def test_examples_are_written_as_programs_and_pass_the_linter(tmp_path: Path) -> None:
+    for page in PAGES:
+        write_files(page, tmp_path / page)
+        code = [x for x in steps(page) if isinstance(x, File | Cell)]
+        programs = [x.text for x in code if not x.text.startswith("# test_")]
+        assert [text for text in programs if re.search(r"^ *assert ", text, re.M)] == []
+    command = [
+        sys.executable,
+        "-m",
+        "ruff",
+        "check",
+        "--no-cache",
+        "--isolated",
+        "--select=F,B",
+    ]
+    done = subprocess.run([*command, tmp_path], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("page", SCRIPTS)
-def test_the_blocks_of_a_page_run(page: str, tmp_path: Path) -> None:
-    script = tmp_path / "page.py"
-    script.write_text("\n".join(blocks(page)))
-    run("-W", "error", str(script), cwd=tmp_path)
+def test_each_page_of_the_guide_has_examples_and_each_picture_a_page() -> None:
+    assert set(GUIDE) <= set(WITH_EXAMPLES)
+    shown = {x.path for page in PAGES for x in steps(page) if isinstance(x, Picture)}
+    assert shown == set((DOCS / "figures").iterdir())
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("page", TESTS)
-def test_the_tests_of_a_page_pass(page: str, tmp_path: Path) -> None:
-    (tmp_path / "test_page.py").write_text("\n".join(blocks(page)))
-    run("-m", "pytest", "-q", "-W", "error", "--strict-markers", "-p", "no:asyncio", cwd=tmp_path)
+def anchors_of(page: Path) -> set[str]:
+    text = re.sub(r"^```.*?^```$", "", page.read_text("utf-8"), flags=re.M | re.S)
+    titles = re.findall(r"^#+ (.*)", text, re.M)
+    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-def test_every_page_of_an_integration_is_tested() -> None:
-    pages = {f"integrations/{path.name}" for path in (DOCS / "integrations").glob("*.md")}
-    tested = (*SCRIPTS, *TESTS, *PROJECTS)
-    assert pages == {page for page in tested if page.startswith("integrations/")}
-    assert all(blocks(page) for page in tested)
+def test_links_and_the_pages_that_sources_name_exist() -> None:
+    pages = [*ROOT.glob("*.md"), *DOCS.glob("**/*.md"), *ROOT.glob("examples/*/*.md")]
+    anchors = {page: anchors_of(page) for page in pages}
+    links = [
+        (page, page.parent / (path or page.name), anchor)
+        for page in pages
+        for path, anchor in re.findall(r"\]\(([^):#]*)#?([^):]*)\)", page.read_text("utf-8"))
+    ]
+    for pattern in "python/**/*.py*", "src/**/*.rs", "examples/**/*", "benches/**/*.py", "*.md":
+        for source in (x for x in ROOT.glob(pattern) if x.is_file() and x.suffix != ".pyc"):
+            named = re.findall(rb"\bdocs/[\w/-]+\.md", source.read_bytes())
+            links += [(source, ROOT / name.decode(), "") for name in named]
+    broken = [
+        f"{source}: {target}#{anchor}"
+        for source, target, anchor in links
+        if not target.exists() or (anchor and anchor not in anchors[target.resolve()])
+    ]
+    assert len(links) > 500
+    assert broken == []
 
 
 @needs_toml
@@ -97,7 +131,8 @@ def test_every_setting_error_and_name_is_on_its_page() -> None:
     assert [knob["name"] for knob in _core.knobs() if f"`{knob['name']}`" not in settings] == []
     errors = (DOCS / "errors.md").read_text()
     assert [name for name in hs.errors.__all__ if f"`{name}`" not in errors] == []
-    api = (DOCS / "api.md").read_text()
+    api = (DOCS / "reference.md").read_text().partition("<!--")[0]
+    api += (DOCS / "compatibility.md").read_text()
     names = set(hs.__all__) - set(hs.errors.__all__)
     assert [name for name in sorted(names) if not re.search(rf"`hs\.{name}\b", api)] == []
 

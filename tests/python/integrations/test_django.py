@@ -1,4 +1,4 @@
-"""The project of docs/integrations/django.md, as it stands there, on a real node."""
+"""The project of docs/django.md, as it stands there, on a real node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from processes import free_ports
 
 PACKAGE = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
 
-PAGE = ROOT / "docs" / "integrations" / "django.md"
+PAGE = ROOT / "docs" / "django.md"
 SETTINGS = """
 import os
 SECRET_KEY = "test"

@@ -1,4 +1,4 @@
-"""The rules of ``docs/journal.md`` and ``docs/waiting.md``, on the inline cluster."""
+"""The rules of plain tasks in ``docs/rules/workflows.md``, on the inline cluster."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 import hustings as hs
-from harness import ROOT, run_command
+from harness import run_command
 from hustings import _core
 from hustings._base.random_failures import KINDS, SIMULATED_KINDS
 from hustings.simulation.hours import run_hours
@@ -136,18 +136,6 @@ def test_what_cannot_be_imagined_is_refused_by_name(arguments, text):
 def test_an_unknown_bug_is_refused_with_the_known_ones():
     with pytest.raises(hs.ConfigError, match="choose one of vote_not_persisted"):
         hs.Simulation(3, bug="typo").run(seconds=1)
-
-
-@pytest.mark.slow
-def test_the_example_of_the_page_runs():
-    page = (ROOT / "docs" / "simulation.md").read_text(encoding="utf-8")
-    example = page.split("```python\n")[1].split("```")[0]
-    names: dict[str, object] = {}
-    exec(compile(example, "docs/simulation.md", "exec"), names)
-    run = names["run"]
-    assert isinstance(run, hs.Run)
-    assert not run.violations
-    assert run.faults["partitioned"] == 1
 
 
 def test_what_can_only_be_imagined_does_not_befall_live_nodes():

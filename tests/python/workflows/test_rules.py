@@ -1,4 +1,4 @@
-"""The rules of ``docs/workflows.md``, on the inline cluster."""
+"""The rules of ``docs/rules/workflows.md``, on the inline cluster."""
 
 import asyncio
 import contextlib

@@ -5,7 +5,7 @@ pullPolicy: IfNotPresent
 # Modules of the image whose tasks the nodes know.
 tasks: []
 
-# Names of three Secrets; docs/operations.md says how to create them.
+# Names of three Secrets; docs/rules/clusters.md says how to create them.
 secrets:
   # ca.pem and ca.key. Only voters mount it.
   authority: hustings-authority
@@ -41,7 +41,7 @@ slots: 1
 # quarters of a worker's memory.
 runnerMemory: null
 
-# Keeps large values in place of the voters; see docs/external-store.md. Give a url or a claim.
+# Keeps large values in place of the voters; see docs/rules/code-and-data.md. Give a url or a claim.
 externalStore:
   # s3://BUCKET/PREFIX
   url: ""

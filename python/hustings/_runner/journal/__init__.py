@@ -1,4 +1,4 @@
-"""The journal of a task as its attempt uses it. ``docs/journal.md`` has the rules.
+"""The journal of a task as its attempt uses it. ``docs/rules/workflows.md`` has the rules.
 
 Released programs rely on them, so they are not developed further; ``workflow`` has the strict ones.
 

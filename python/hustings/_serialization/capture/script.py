@@ -2,6 +2,9 @@
 
 A task sees the globals as they were when it was submitted. So the globals that a function uses are
 remembered with their values, and compared at each call. After a change they are sent again.
+
+The pickle of a large global is cut out of the function and comes as a shared part of each call. So
+it is stored once for all functions, and for all versions of the other globals.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 //!
 //! Once a task has all its inputs, it ends with the stored result of its key, or waits for a task that computes that
 //! result, or computes it itself. A task that waited computes it if the other one was cancelled or lost.
+//!
+//! The values of inputs are added to the key here, since the script may never see them. The parts of a key and the
+//! record of what a call has read are stored without being read; clients explain misses and stale hits with them.
 
 mod holds;
 mod parts;

@@ -1,4 +1,7 @@
 //! Decides which of the calls that a workflow waits for end next, and when.
+//!
+//! A call ends only when its attempt asks, and coroutines see one end at a time. So the journal has the order in which
+//! the function saw them, and no signal goes to a wait that was given up.
 
 use super::Journal;
 use super::cleanup::cleanup_id;

@@ -1,5 +1,5 @@
-//! The journal of a task: what its attempts have done and must not do again. `docs/workflows.md` has the rules
-//! of workflows, and `docs/journal.md` those of other tasks.
+//! The journal of a task: what its attempts have done and must not do again. `docs/rules/workflows.md` has the
+//! rules, for workflows and for other tasks.
 //!
 //! ```text
 //!   attempt ── Store, Blame ──▶ journal ◀── Signal ── client
@@ -8,6 +8,10 @@
 //!
 //! A journal has the id of the task that began it. It belongs to one task at a time: that task, then its failure
 //! record, then the task that runs it again; or the cleanup of a cancelled task.
+//!
+//! The runner decides which entry a call gets, because only it sees functions and arguments. This module decides what
+//! is kept, what ends next, when a task wakes, and whether a child runs again. The first attempt fixes the rules in the
+//! journal, since only a runner knows the function behind a name.
 
 mod children;
 mod cleanup;

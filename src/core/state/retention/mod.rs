@@ -10,6 +10,8 @@
 //! An id that contains its creation time (UUIDv7) is remembered until it is `id_memory_ms` old or there are too many
 //! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
 //! runs a task twice. Other ids are remembered for `id_memory_ms` after their outcome is dropped, if there is space.
+//!
+//! A reserved outcome that is beyond its usual time is evicted first, so it never shortens the life of another one.
 
 mod done;
 mod reservations;

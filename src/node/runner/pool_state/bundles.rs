@@ -1,4 +1,7 @@
 //! Keeps versions of code apart: a runner serves the tasks of one bundle, or only tasks without one.
+//!
+//! A bundle is one more large value of each task; the leader removes it from tasks of registered functions. Since a
+//! runner keeps its bundle for life, it fetches it once, and short tasks can still go in batches.
 
 use super::PoolState;
 use crate::runner::Act;
