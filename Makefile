@@ -42,7 +42,8 @@ verify: $(ANY_BUILD) $(TOOLS)/.installed  ## format, lints, types, stubs, licenc
 	mkdir -p target/lint && cp tests/biome.json target/lint
 	cat $(patsubst %,src/node/dashboard/page/%.js,trouble task work classroom view) >target/lint/page.js
 	cd target/lint && biome lint --error-on-warnings
-	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --all-targets --features python -- -D warnings
+	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --profile $(RUST_LIBRARIES) --all-targets --features python -- \
+	-D warnings
 
 fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of settings, docs/reference.md and LICENSE-THIRD-PARTY
 	$(CARGO) fmt --all

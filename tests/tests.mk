@@ -22,7 +22,19 @@ ON_OPTIMISED_LIBRARIES := --profile optimised \
 	$(patsubst %,--config profile.optimised.package.hustings.%,opt-level=0 debug-assertions=true)
 SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) $(ON_OPTIMISED_LIBRARIES)
 COMPILE := $(CARGO) test --locked --no-run
+
+# The profile of the libraries for the short Rust tests and clippy. With `optimised`, .ci/run compiles them only once.
+RUST_LIBRARIES ?= dev
+ifeq ($(RUST_LIBRARIES),dev)
+SHORT_UNIT_TESTS := --profile dev $(UNIT_TESTS)
+SHORT_INTEGRATION_TESTS := --profile dev $(INTEGRATION_TESTS)
 COMPILE_SHORT_TESTS := $(COMPILE) --profile dev --workspace --lib --test integration
+else
+SHORT_UNIT_TESTS := --profile optimised $(UNIT_TESTS) $(foreach crate,core node sim,\
+	$(patsubst %,--config profile.optimised.package.hustings-$(crate).%,opt-level=0 overflow-checks=true))
+SHORT_INTEGRATION_TESTS := $(SLOW_INTEGRATION_TESTS)
+COMPILE_SHORT_TESTS := $(COMPILE) $(SHORT_UNIT_TESTS)
+endif
 
 # Rust's tests have no time limit of their own, so a program that hangs is ended. The summary names its open tests.
 RUST_TESTS_S ?= 1200
@@ -45,8 +57,8 @@ test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least on
 	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
 	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
 	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
-	@$(call part,Rust units,$(call rust,--profile dev $(UNIT_TESTS)))
-	@$(call part,Rust integration,$(call rust,--profile dev $(INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
+	@$(call part,Rust units,$(call rust,$(SHORT_UNIT_TESTS)))
+	@$(call part,Rust integration,$(call rust,$(SHORT_INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
 	@$(SUMMARY)
 
 SLOW_PYTHON_PARTS = \
