@@ -84,7 +84,7 @@ figures: $(OPTIMISED_BUILD)  ## draw the pictures of the manual from its example
 site: | $(BIN)/python  ## the manual as a site with search, in target/site/html; a broken link is an error
 	$(PIP_INSTALL) 'mkdocs>=1.6,<2' 'mkdocs-material>=9.5,<10'
 	rm -rf target/site && mkdir -p target/site/source
-	tar --create --exclude __pycache__ --exclude docs/site *.md LICENSE-* docs examples proto | tar --extract -C target/site/source
+	tar --create --exclude __pycache__ *.md LICENSE-* docs examples proto | tar --extract -C target/site/source
 	$(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml
 
 include tests/release/wheels.mk

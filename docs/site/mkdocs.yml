@@ -4,6 +4,8 @@ site_description: A task cluster for Python that elects its own leader
 docs_dir: ../../target/site/source
 site_dir: ../../target/site/html
 hooks: [navigation.py]
+not_in_nav: /examples/
+extra_css: [docs/site/wide.css]
 use_directory_urls: false
 theme:
   name: material

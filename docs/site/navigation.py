@@ -13,7 +13,7 @@ def on_config(config: Any) -> None:
     config.nav = [{"Home": "README.md"}, "docs/index.md"]
     listed: set[str] = set()
     for section in index.split("\n## ")[1:]:
-        pages = dict.fromkeys(re.findall(r"\]\((\w[\w/]*\.md)\)", section))
+        pages = dict.fromkeys(re.findall(r"\]\((\w[\w/-]*\.md)\)", section))
         fresh = [f"docs/{page}" for page in pages if page not in listed]
         config.nav.append({section.partition("\n")[0]: fresh})
         listed.update(pages)
