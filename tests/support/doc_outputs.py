@@ -24,7 +24,7 @@ VARYING = {
     "decimal": r"\b\d+\.\d+\b",
     "number": r"\b\d+(?:\.\d+)?\b",
 }
-"""What a block may name in its note ``varies``."""
+"""The kinds of output that a block may name in its note ``varies``."""
 
 
 def difference(step: Command, printed: Printed) -> str:
