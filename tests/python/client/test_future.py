@@ -30,6 +30,7 @@ def test_a_finished_future_answers_at_once(cluster: hs.Cluster) -> None:
 
 def test_a_wait_ends_at_its_timeout(cluster: hs.Cluster, gate: Any) -> None:
     future = sample_tasks.pass_gate.submit(gate.path)
+    future.accepted(30)
     with pytest.raises(hs.WaitTimeoutError):
         future.result(timeout=0.05)
     with pytest.raises(TimeoutError):
