@@ -5,7 +5,7 @@ use super::{Size, Step};
 use hustings_core::ids::{NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_128;
 
 impl Model {
     /// Checks what must hold in every state: without copies, no task runs twice at the same time, and no report is
@@ -34,22 +34,12 @@ impl Model {
         }
     }
 
-    /// A hash of everything that determines the next steps.
-    pub(super) fn fingerprint(&self) -> u128 {
-        let mut digest = Digest(Xxh3::new());
+    /// A hash of everything that determines the next steps. `text` is reused, and hashed at once, for speed.
+    fn fingerprint(&self, text: &mut String) -> u128 {
         let Model { left, cluster, seen, .. } = self;
-        let told = write!(digest, "{left:?}{cluster:?}{seen:?}");
-        assert!(told.is_ok());
-        digest.0.digest128()
-    }
-}
-
-struct Digest(Xxh3);
-
-impl Write for Digest {
-    fn write_str(&mut self, text: &str) -> std::fmt::Result {
-        self.0.update(text.as_bytes());
-        Ok(())
+        text.clear();
+        write!(text, "{left:?}{cluster:?}{seen:?}").expect("a string takes any text");
+        xxh3_128(text.as_bytes())
     }
 }
 
@@ -79,6 +69,7 @@ pub(super) struct Found {
 pub(super) struct Search {
     size: Size,
     known: BTreeSet<u128>,
+    text: String,
     way: Vec<Step>,
     found: Found,
     /// True if no check has failed.
@@ -90,12 +81,13 @@ impl Search {
         let mut search = Search {
             size,
             known: BTreeSet::new(),
+            text: String::new(),
             way: Vec::new(),
             found: Found::default(),
             whole: false,
         };
         let start = Box::new(Model::new(size));
-        search.known.insert(start.fingerprint());
+        search.known.insert(start.fingerprint(&mut search.text));
         search.visit(start);
         search.whole = true;
         std::mem::take(&mut search.found)
@@ -123,7 +115,7 @@ impl Search {
             self.way.push(step);
             self.found.steps += 1;
             next.take(step);
-            if self.known.insert(next.fingerprint()) {
+            if self.known.insert(next.fingerprint(&mut self.text)) {
                 self.visit(next);
             }
             self.way.pop();
