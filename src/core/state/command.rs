@@ -322,8 +322,8 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The part of these bytes of large values that counts for the limits on outcomes, the cache and journals. In an
-    /// external store only `blobs_bytes` bounds them.
+    /// The part of these bytes of large values that counts for the limits on outcomes, arguments, the cache and
+    /// journals. In an external store only `blobs_bytes` bounds them.
     pub(super) fn counted(&self, large_bytes: u64) -> u64 {
         if self.is_external { 0 } else { large_bytes }
     }

@@ -53,7 +53,9 @@ pub struct Failures {
     bytes: u64,
     /// Tasks with their arguments, by age.
     complete: BTreeSet<(u64, TaskId)>,
-    argument_bytes: u64,
+    /// Bytes of their functions and small arguments, and of their large arguments.
+    small_bytes: u64,
+    large_bytes: u64,
     /// The tasks in `complete` whose arguments are large values.
     large: BTreeSet<(u64, TaskId)>,
     /// The values that tasks in `complete` lack: the input's task, the failed task, and the position among its inputs.
@@ -88,7 +90,11 @@ impl FailedTask {
     }
 
     fn argument_bytes(&self) -> u64 {
-        self.spec.payload.len() as u64 + self.spec.blobs().map(|blob| blob.size).sum::<u64>()
+        self.spec.payload.len() as u64 + self.large_bytes()
+    }
+
+    fn large_bytes(&self) -> u64 {
+        self.spec.blobs().map(|blob| blob.size).sum()
     }
 
     fn missing_inputs(&self) -> impl Iterator<Item = (TaskId, TaskId, usize)> {
@@ -139,7 +145,8 @@ impl Failures {
         }
         self.bytes += task.bytes();
         if task.has_arguments {
-            self.argument_bytes += task.argument_bytes();
+            self.small_bytes += task.spec.payload.len() as u64;
+            self.large_bytes += task.large_bytes();
             if task.spec.has_blobs() {
                 self.large.insert(place);
             }
@@ -183,9 +190,10 @@ impl Failures {
             all.take_while(|(input, ..)| *input == run.id)
         });
         let large_bytes = value.blob.map_or(0, |blob| blob.size);
+        let counted = rules.counted(large_bytes);
         for key @ (_, task, at) in waiting.collect::<BTreeSet<_>>() {
             if self.bytes + value.body.len() as u64 > rules.failure_bytes / 2
-                || (large_bytes > 0 && self.argument_bytes + large_bytes > rules.argument_bytes / 2)
+                || (counted > 0 && self.argument_bytes(rules) + counted > rules.argument_bytes / 2)
             {
                 return;
             }
@@ -202,7 +210,7 @@ impl Failures {
             if let Some(blob) = value.blob {
                 let place = (failed.at_ms(), task);
                 blobs.hold(blob, ValueUse::Spare);
-                self.argument_bytes += large_bytes;
+                self.large_bytes += large_bytes;
                 self.argument_order.insert(&failed.done.function, place, large_bytes);
                 self.large.insert(place);
             }
@@ -212,7 +220,7 @@ impl Failures {
     fn use_function(&mut self, hash: FunctionHash, bytes: u64) {
         if hash != FunctionHash(0) {
             let uses = self.functions.entry(hash).or_insert(Use { count: 0, bytes });
-            self.argument_bytes += if uses.count == 0 { bytes } else { 0 };
+            self.small_bytes += if uses.count == 0 { bytes } else { 0 };
             uses.count += 1;
         }
     }
@@ -221,7 +229,7 @@ impl Failures {
         if let Some(uses) = self.functions.get_mut(&hash) {
             uses.count -= 1;
             if uses.count == 0 {
-                self.argument_bytes -= uses.bytes;
+                self.small_bytes -= uses.bytes;
                 self.functions.remove(&hash);
             }
         }
@@ -241,7 +249,8 @@ impl Failures {
         for missing in before.missing_inputs() {
             self.missing_inputs.remove(&missing);
         }
-        self.argument_bytes -= before.argument_bytes();
+        self.small_bytes -= before.spec.payload.len() as u64;
+        self.large_bytes -= before.large_bytes();
         self.argument_order.remove(
             &before.done.function,
             (before.at_ms(), task),
@@ -323,7 +332,12 @@ impl Failures {
     /// True if arguments must go to make room for unfinished tasks of `live_bytes`.
     pub(super) fn exceeds(&self, rules: &Rules, live_bytes: u64) -> bool {
         let room = rules.argument_bytes.min(rules.queued_bytes.saturating_sub(live_bytes) / 2);
-        self.argument_bytes > room
+        self.argument_bytes(rules) > room
+    }
+
+    /// The bytes that count for `limits.argument_bytes`.
+    fn argument_bytes(&self, rules: &Rules) -> u64 {
+        self.small_bytes + rules.counted(self.large_bytes)
     }
 
     /// Drops the oldest large arguments that nothing else needs. Returns false if there are none.
@@ -525,6 +539,17 @@ mod tests {
         log.submit(&Arc::new(task(4, 7_000)), None);
         assert_eq!(complete(&log), [3], "new work needs the room");
         assert_eq!(log.state.failures().len(), 3, "and what they failed of is still told");
+    }
+
+    #[test]
+    fn large_arguments_in_an_external_store_do_not_count_for_that_bound() {
+        for is_external in [false, true] {
+            let mut log = log(|rules| rules.is_external = is_external);
+            let blob = BlobRef { id: BlobId([7; 32]), size: 2 << 20 };
+            end(&mut log, TaskSpec { blob: Some(blob.into()), ..task(1, 0) }, failure());
+            assert_eq!(log.state.failures().get(TaskId(1)).unwrap().has_arguments, is_external);
+            assert_eq!(log.state.blobs().needs(blob.id), is_external);
+        }
     }
 
     #[test]

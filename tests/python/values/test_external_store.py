@@ -115,6 +115,18 @@ def test_the_limits_of_the_voters_do_not_count_large_values(store):
         assert cluster._client.status()["store"]["limit"] == 1 << 40
 
 
+def test_a_failed_graph_keeps_inputs_above_the_limit_on_arguments_for_its_retry(tmp_path, store):
+    def count(data, file):
+        return len(data) + len(file.read_bytes())
+
+    config = hs.Config.ci(limits=hs.Limits(argument_bytes=MB))
+    with local(config=config, external_store=store) as cluster:
+        failed = cluster.submit(count, cluster.submit(bytes, 2 * MB), tmp_path / "input")
+        assert isinstance(failed.exception(60), FileNotFoundError)
+        (tmp_path / "input").write_bytes(b"1")
+        assert cluster.retry(failed)[0].result(60) == 2 * MB + 1
+
+
 @pytest.mark.slow
 def test_no_byte_passes_a_voter_and_values_outlast_the_leader(tmp_path, store):
     with group_with(tmp_path, store) as group, connect(group) as cluster:
