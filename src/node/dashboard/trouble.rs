@@ -167,6 +167,7 @@ async fn failed(
             "last": at(latest),
             "nodes": nodes.into_iter().filter(|name| !name.is_empty()).take(NODES).collect::<Vec<_>>(),
             "due": group.tasks.iter().filter(due).count(),
+            "retryable": group.tasks.iter().filter(due).filter(|task| task.has_arguments).count(),
             // `hustings retry --name` runs exactly this group again.
             "alone": total == tasks.len() as u64 && search.is_empty() && kinds.get(function) == Some(&1),
             "tasks": group.tasks.iter().take(LISTED).map(|task| in_list(task)).collect::<Vec<_>>(),
@@ -188,6 +189,7 @@ fn in_list(task: &FailedTask) -> Value {
         "at": task.finished_ms as f64 / SECONDS,
         "node": task.node_name,
         "handled": task.is_handled,
+        "has_arguments": task.has_arguments,
         "retried": !task.retried_as.is_empty(),
     })
 }

@@ -70,6 +70,18 @@ def test_arguments_are_evicted_from_the_largest_group_and_each_task_counts_once(
     assert kept == [(1, 0), (3, 17)]
 
 
+def test_status_suggests_a_retry_only_for_tasks_that_have_their_arguments():
+    with hs.Cluster.local(1, config=hs.Config.ci()) as cluster:
+        status = ("status", "--connect", cluster.wait_leader(60).address)
+        cluster.options(keep_arguments=False).submit(abs, "text").exception(60)
+        printed = run_command(*status).stdout
+        assert "abs fails since" in printed
+        assert "hustings retry" not in printed
+        kept = cluster.submit(abs, "text")
+        kept.exception(60)
+        assert f"hustings retry --resume {kept.task_id} --" in run_command(*status).stdout
+
+
 def test_failures_that_were_run_again_are_evicted_first(tmp_path):
     file = tmp_path / "input"
     with hs.Cluster.local(1, config=hs.Config.ci(limits=hs.Limits(failures=10))) as cluster:

@@ -41,7 +41,7 @@ SECRET = "hunter2-6f1d"
 def group(function: str, error: str, count: int, first_s: float, last_s: float) -> dict[str, Any]:
     """Failed tasks as a page tells them; the times are seconds ago."""
     now = time.time()
-    task = {"at": now - last_s, "node": "n1", "retried": False}
+    task = {"at": now - last_s, "node": "n1", "retried": False, "has_arguments": True}
     ids = [f"0199c1f0-1d2b-7abc-8def-0123456789{n:02x}" for n in range(min(count, 20))]
     return {
         "function": function,
@@ -53,6 +53,7 @@ def group(function: str, error: str, count: int, first_s: float, last_s: float) 
         "last": now - last_s,
         "nodes": ["n1"],
         "due": count,
+        "retryable": count,
         "alone": True,
         "tasks": [{"task_id": identity, **task} for identity in ids],
     }

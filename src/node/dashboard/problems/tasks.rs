@@ -154,14 +154,17 @@ fn failures(groups: &[Value]) -> Vec<Problem> {
     present.into_iter().chain(earlier).collect()
 }
 
+const NO_ARGUMENTS: &str = "The arguments are not kept (keep_arguments, limits.argument_bytes). When the cause is \
+                            fixed, submit the work again from its script.";
+
 /// The advice and the command that run a group of failed tasks again: few by their ids, many by their function.
 fn retry(group: &Value) -> (String, Option<Vec<String>>) {
-    let due = number(&group["due"]);
-    let tasks = list(&group["tasks"])
-        .iter()
-        .filter(|task| task["retried"] != true && task["handled"] != true);
+    let (due, retryable) = (number(&group["due"]), number(&group["retryable"]));
+    let tasks = list(&group["tasks"]).iter().filter(|task| {
+        task["retried"] != true && task["handled"] != true && task["has_arguments"] == true
+    });
     let mut words: Vec<String> = tasks.map(|task| text(&task["task_id"]).to_owned()).collect();
-    let is_by_name = due > FEW || (words.len() as f64) < due;
+    let is_by_name = retryable > FEW || (words.len() as f64) < retryable;
     if is_by_name {
         words = vec![format!("--name={}", text(&group["function"]))];
     }
@@ -169,7 +172,9 @@ fn retry(group: &Value) -> (String, Option<Vec<String>>) {
     words.splice(..0, ["retry", "--resume"].map(str::to_owned));
     let which = match due {
         0.0 => return Default::default(),
+        _ if retryable == 0.0 => return (NO_ARGUMENTS.to_owned(), None),
         _ if is_by_name && group["alone"] != true => "all failed tasks of that function",
+        _ if retryable < due => "those whose arguments are kept",
         1.0 => "it",
         _ => "them",
     };
