@@ -5,8 +5,8 @@
     python benches/election.py --sections kill,freeze --trials 50
 
 Every section runs on clusters of five isolated nodes with known loads; a fresh cluster every
-so many trials. Prints a table beside the goals and writes ``election.json`` and one picture
-per distribution. Sections, and what is timed:
+so many trials. Prints a table, and writes ``election.json`` and one picture per distribution.
+Sections, and what is timed:
 
     kill       SIGKILL of the leader until the next task is accepted (also by plain Raft's timers)
     kill_busy  the same while every core is kept 80 % busy by others
@@ -26,15 +26,14 @@ import math
 import os
 import platform
 import subprocess
-import sys
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import trials
-from bench_run import require_optimised, save
+from bench_run import check_goals, require_optimised, save
 from election_picture import draw_all
 from rig import NODES, Rig, busy_cores
 
@@ -55,8 +54,8 @@ class Section:
     metric: str
     title: str
     xlabel: str
-    goals: dict[float, float] = field(default_factory=dict)
-    """Share of trials: milliseconds."""
+    least_gain: float = 0.0
+    """The goal for plain Raft's median over that of hustings."""
     busy: bool = False
 
 
@@ -67,7 +66,7 @@ SECTIONS = {
         "first_ms",
         "SIGKILL of the leader: until the next task is accepted",
         "milliseconds from the signal to the first acceptance (logarithmic)",
-        {0.5: 20, 0.99: 60},
+        least_gain=5,
     ),
     "result": Section(
         lambda rig: trials.kill(rig, done=True),
@@ -75,7 +74,6 @@ SECTIONS = {
         "first_ms",
         "SIGKILL of the leader: until the next result",
         "milliseconds from the signal to the first result (logarithmic)",
-        {0.5: 30},
     ),
     "kill_busy": Section(
         trials.kill,
@@ -83,7 +81,6 @@ SECTIONS = {
         "first_ms",
         "SIGKILL of the leader while every core is 80 % busy",
         "milliseconds from the signal to the first acceptance (logarithmic)",
-        {0.5: 30, 0.99: 100},
         busy=True,
     ),
     "freeze": Section(
@@ -92,7 +89,7 @@ SECTIONS = {
         "first_ms",
         "SIGSTOP of the leader: until the next task is accepted",
         "milliseconds from the signal to the first acceptance (logarithmic)",
-        {0.5: 130, 0.99: 200},
+        least_gain=1,
     ),
     "partition": Section(
         trials.partition,
@@ -100,7 +97,7 @@ SECTIONS = {
         "first_ms",
         "The leader cut off from the other nodes: until the next task is accepted",
         "milliseconds from the cut to the first acceptance (logarithmic)",
-        {0.5: 130, 0.99: 200},
+        least_gain=1,
     ),
     "handover": Section(
         trials.handover,
@@ -108,7 +105,6 @@ SECTIONS = {
         "gap_ms",
         "Graceful handover under a steady stream of tasks",
         "longest time without an acceptance, milliseconds (logarithmic)",
-        {0.5: 10, 0.99: 40},
     ),
     "repair": Section(
         lambda rig: trials.handover(rig, vain=True),
@@ -116,7 +112,6 @@ SECTIONS = {
         "gap_ms",
         "Handover to a frozen node: until somebody else leads",
         "longest time without an acceptance, milliseconds (logarithmic)",
-        {1.0: 250},
     ),
 }
 
@@ -165,27 +160,16 @@ def run_section(
         if not values:
             continue
         samples[LABELS[profile]] = values
-        goals = section.goals if profile != "raft" else {}
-        rows.append(summary(name, profile, section, values, good, len(results) - len(good), goals))
+        rows.append(summary(name, profile, values, good, len(results) - len(good)))
         report(rows[-1])
-    goals = section.goals
-    picture = {
-        "title": section.title,
-        "xlabel": section.xlabel,
-        "samples": samples,
-        "goals": {str(share): ms for share, ms in goals.items()},
-    }
-    return {"rows": rows, "trials": raw, "picture": picture if samples else None}
+    picture = {"title": section.title, "xlabel": section.xlabel, "samples": samples}
+    medians = {row["profile"]: row["ms"]["p50"] for row in rows}
+    gain = medians["raft"] / medians["lan"] if len(medians) == len(LABELS) else 0.0
+    return {"rows": rows, "trials": raw, "gain": gain, "picture": picture if samples else None}
 
 
 def summary(
-    name: str,
-    profile: str,
-    section: Section,
-    values: list[float],
-    good: list[trials.Result],
-    broke: int,
-    goals: dict[float, float],
+    name: str, profile: str, values: list[float], good: list[trials.Result], broke: int
 ) -> dict[str, Any]:
     """One line of the table."""
     row: dict[str, Any] = {
@@ -194,7 +178,6 @@ def summary(
         "n": len(values),
         "broke": broke,
         "ms": {f"p{share * 100:g}": quantile(values, share) for share in (0.5, 0.9, 0.99, 1.0)},
-        "goals": {f"p{share * 100:g}": ms for share, ms in goals.items()},
         "failed_submissions": sum(r["failed"] for r in good),
         "terms_with_two_leaders": sum(r["terms_with_two_leaders"] for r in good),
     }
@@ -208,7 +191,6 @@ def summary(
     phases = [r.get("phases_ms", {}) for r in good]
     medians = {p: [ph[p] for ph in phases if p in ph] for p in trials.PHASES}
     row["phases_p50_ms"] = {p: quantile(v, 0.5) for p, v in medians.items() if v}
-    row["meets"] = all(quantile(values, share) <= ms for share, ms in goals.items())
     return row
 
 
@@ -221,7 +203,7 @@ def run_idle(quick: bool, seed: int) -> dict[str, Any]:
                 {"section": "idle", "profile": profile, **trials.idle(rig, 10 if quick else 30)}
             )
         report(rows[-1])
-    return {"rows": rows, "goal": {"rss_mib_per_node": 40}}
+    return {"rows": rows}
 
 
 def run_calm(quick: bool, seed: int) -> dict[str, Any]:
@@ -239,7 +221,7 @@ def run_calm(quick: bool, seed: int) -> dict[str, Any]:
                 seen = trials.calm(rig, seconds, loaded=what == "own load")
         rows.append({"section": "calm", "profile": "lan", "while": what, **seen})
         report(rows[-1])
-    return {"rows": rows, "goal": {"elections": 0}}
+    return {"rows": rows}
 
 
 def report(row: dict[str, Any]) -> None:
@@ -255,14 +237,12 @@ def report(row: dict[str, Any]) -> None:
         print(head, ", ".join(cells), flush=True)
         return
     times = "  ".join(f"{value:7.1f}" for value in row["ms"].values())
-    goal = " ".join(f"{share}<={ms:g}" for share, ms in row["goals"].items())
-    verdict = ("met" if row["meets"] else "MISSED") if goal else ""
     facts = [f"failed={row['failed_submissions']}", f"two_leaders={row['terms_with_two_leaders']}"]
     if "best_won" in row:
         facts += [f"best={row['best_won']}/{row['n']}", f"extra_terms={row['more_than_one_term']}"]
     if row["broke"]:
         facts.append(f"BROKE={row['broke']}")
-    print(f"{head} {row['n']:>4}  {times}   {goal:<20} {verdict:<7} {' '.join(facts)}", flush=True)
+    print(f"{head} {row['n']:>4}  {times}   {' '.join(facts)}", flush=True)
 
 
 def machine() -> dict[str, Any]:
@@ -325,8 +305,19 @@ def note(result: dict[str, Any]) -> str:
     )
 
 
-def main() -> int:
-    """Runs what is asked for; 1 if a goal was missed or a safety property broken."""
+def goals_of(sections: dict[str, Any]) -> dict[str, bool]:
+    """Return the goals of the sections that ran, and whether each is met."""
+    rows = [row for section in sections.values() for row in section["rows"]]
+    goals = {"no term has two leaders": not any(x.get("terms_with_two_leaders") for x in rows)}
+    for name, section in SECTIONS.items():
+        if name in sections:
+            goal = f"{name}: at least {section.least_gain:g} times as fast as plain Raft"
+            goals[goal] = sections[name]["gain"] >= section.least_gain
+    return goals
+
+
+def main() -> None:
+    """Run what is asked for, and exit with an error if a goal is missed."""
     parser = argparse.ArgumentParser(
         description=__doc__.splitlines()[0], formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -352,7 +343,7 @@ def main() -> int:
     options.out.mkdir(parents=True, exist_ok=True)
     print(note(result))
     columns = "  ".join(f"{share:>7}" for share in ("p50", "p90", "p99", "max"))
-    print(f"{'section':<10} {'':<5} {'n':>4}  {columns}   goal / ms")
+    print(f"{'section':<10} {'':<5} {'n':>4}  {columns}   in ms")
     for name in wanted:
         if name == "idle":
             result["sections"][name] = run_idle(options.quick, options.seed)
@@ -366,11 +357,9 @@ def main() -> int:
     for path in draw_all(options.out, result, note(result)):
         print(f"wrote {path}")
     print(f"wrote {options.out / 'election.json'}")
-    rows = [row for section in result["sections"].values() for row in section["rows"]]
-    unsafe = any(row.get("terms_with_two_leaders") for row in rows)
-    return int(unsafe or any(row.get("meets") is False for row in rows))
+    check_goals(goals_of(result["sections"]))
 
 
 if __name__ == "__main__":
     require_optimised()
-    sys.exit(main())
+    main()

@@ -8,15 +8,8 @@ from typing import Any
 import hustings as hs
 
 
-def draw(
-    path: Path,
-    title: str,
-    xlabel: str,
-    samples: dict[str, list[float]],
-    goals: dict[float, float],
-    note: str,
-) -> None:
-    """Draws distributions of milliseconds, with percentiles, goals and settings, into a file."""
+def draw(path: Path, title: str, xlabel: str, samples: dict[str, list[float]], note: str) -> None:
+    """Draws distributions of milliseconds, with percentiles and settings, into a file."""
     import matplotlib
 
     matplotlib.use("Agg")
@@ -24,7 +17,7 @@ def draw(
 
     seconds = {label: [ms / 1e3 for ms in values] for label, values in samples.items() if values}
     figure, ax = plt.subplots(figsize=(9.5, 4.6), dpi=150)
-    hs.viz.failover_cdf(seconds, ax=ax, goals={share: ms / 1e3 for share, ms in goals.items()})
+    hs.viz.failover_cdf(seconds, ax=ax)
     ax.set_title(title, loc="left", fontsize=12, fontweight="bold")
     ax.set_xlabel(xlabel)
     figure.canvas.draw()
@@ -42,7 +35,6 @@ def draw_all(folder: Path, result: dict[str, Any], note: str) -> list[Path]:
         if not picture:
             continue
         path = folder / f"{name}.png"
-        goals = {float(share): ms for share, ms in picture["goals"].items()}
-        draw(path, picture["title"], picture["xlabel"], picture["samples"], goals, note)
+        draw(path, picture["title"], picture["xlabel"], picture["samples"], note)
         written.append(path)
     return written
