@@ -67,6 +67,10 @@ _CODE_REMEDY = (
     "a function takes along what it refers to: create locks, files and connections inside of it, "
     "or put what starts the script below `if __name__ == '__main__':`, so that nodes can import it"
 )
+_FUTURE_REMEDY = (
+    "a task gets the value of a future that is an argument, or in a list, tuple or dict among "
+    "them; pass it in that way, or use its result()"
+)
 _JSON_REMEDY = (
     "JSON carries None, bool, int, finite float, str, list and dict with str keys; "
     "convert it, or use codec='safe', or allow pickle on both sides (allow_pickle=True, "
@@ -137,6 +141,8 @@ def explain(
 ) -> str:
     """Return a message that names the part of ``value`` that cannot be pickled, and a remedy."""
     path, culprit = _locate(path, value, parts)
+    if isinstance(culprit, _core.Future):
+        remedy = _FUTURE_REMEDY
     return f"{path} ({_class_of(culprit)}) cannot be pickled: {_one_line(error)}; {remedy}"
 
 

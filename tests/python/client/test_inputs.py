@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import types
 from collections.abc import Iterator
 from typing import Any
 
@@ -134,6 +135,12 @@ def test_a_future_is_taken_in_a_list_and_refused_in_a_set(place: Any) -> None:
     assert place.submit(sum, [inner, 1]).result(60) == 3
     with pytest.raises(TypeError, match="Future"):
         place.submit(sum, {inner})
+
+
+def test_a_future_in_an_object_is_refused_with_the_places_where_it_may_be(cluster):
+    holder = types.SimpleNamespace(part=cluster.submit(abs, 1))
+    with pytest.raises(hs.NotSerializableError, match=r"args\[0\]\.part .* list, tuple or dict"):
+        cluster.submit(repr, holder)
 
 
 def test_a_coroutine_may_pass_futures_on(cluster: hs.Cluster) -> None:
