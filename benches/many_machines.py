@@ -75,14 +75,21 @@ def busiest_share(cluster: hs.Cluster, hosts: Hosts) -> float:
 
 def pipeline(
     cluster: hs.Cluster, hosts: Hosts, labels: dict[str, str], chains: int
-) -> tuple[float, float]:
-    """Return MiB of results a second, and the bytes through the leader over those of results."""
+) -> tuple[float, float, float]:
+    """Return MiB of results a second. Then, over the bytes of the results: those through the
+    leader, and those that workers read."""
+
+    def count() -> tuple[int, int]:
+        read = sum(hosts.traffic(VOTERS + at)[1] for at in range(WORKERS))
+        return sum(hosts.traffic(leader)), read
+
     leader, submit = int(cluster.wait_leader().name[1:]), cluster.options(labels=labels).submit
-    before, began = sum(hosts.traffic(leader)), time.perf_counter()
+    before, began = count(), time.perf_counter()
     ends = [submit(len, submit(bytes.upper, submit(bytes, VALUE_BYTES))) for _ in range(chains)]
     assert hs.gather(ends) == [VALUE_BYTES] * chains
     produced, took = 2 * chains * VALUE_BYTES, time.perf_counter() - began
-    return produced / took / 2**20, (sum(hosts.traffic(leader)) - before) / produced
+    passed, read = (now - then for now, then in zip(count(), before, strict=True))
+    return produced / took / 2**20, passed / produced, read / produced
 
 
 def compare(
@@ -96,9 +103,11 @@ def compare(
     few, many = (statistics.median(run[at][0] for run in runs) for at in (0, 1))
     ratios = sorted(run[1][0] / run[0][0] for run in runs)
     gain, passed = statistics.median(ratios), statistics.median(run[1][1] for run in runs)
+    reads = [statistics.median(run[at][2] for run in runs) for at in (0, 1)]
     print(
         f"{name}: {few:.1f} MiB/s on 2 workers, {many:.1f} on {WORKERS}: "
-        f"{gain:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}); through the leader: {passed:.4f}"
+        f"{gain:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}); through the leader: {passed:.4f}; "
+        f"read by the workers: {reads[0]:.2f} and {reads[1]:.2f}"
     )
     return gain, passed
 
