@@ -26,7 +26,9 @@ from processes import wait_until
 from s3_server import BUCKET, S3Server
 
 VOTERS, WORKERS, LINK = 3, 6, "80mbit"
-VALUE_BYTES, CHAINS = 4 << 20, 24
+VALUE_BYTES, FEW = 4 << 20, 2
+CHAINS = 12
+"""For each worker, so that the start and the end of a round weigh the same with any number."""
 
 
 @contextlib.contextmanager
@@ -50,7 +52,7 @@ def cluster_on(hosts: Hosts, environment: dict[str, str]) -> Iterator[hs.Cluster
             ]
             command += [f"--listen={place}", f"--join={','.join(places[:VOTERS])}"]
             command += [f"--voters={VOTERS}", "--slots=0"] if at < VOTERS else ["--slots=2"]
-            command += [f"--label=name=n{at}", f"--label=few={at < VOTERS + 2}"]
+            command += [f"--label=name=n{at}", f"--label=few={at < VOTERS + FEW}"]
             process = hosts.run(at, command, folder / "log", **environment)
             stack.callback(process.wait)
             stack.callback(process.kill)
@@ -85,7 +87,9 @@ def pipeline(
 
     leader, submit = int(cluster.wait_leader().name[1:]), cluster.options(labels=labels).submit
     before, began = count(), time.perf_counter()
-    ends = [submit(len, submit(bytes.upper, submit(bytes, VALUE_BYTES))) for _ in range(chains)]
+    # Values differ, since a worker does not read one that it has.
+    firsts = (submit(os.urandom, VALUE_BYTES) for _ in range(chains))
+    ends = [submit(len, submit(bytes.upper, first)) for first in firsts]
     assert hs.gather(ends) == [VALUE_BYTES] * chains
     produced, took = 2 * chains * VALUE_BYTES, time.perf_counter() - began
     passed, read = (now - then for now, then in zip(count(), before, strict=True))
@@ -95,21 +99,22 @@ def pipeline(
 def compare(
     name: str, cluster: hs.Cluster, hosts: Hosts, rounds: int, chains: int
 ) -> tuple[float, float]:
-    """Print the medians of rounds that alternate between two workers and all. Return the gain, and
-    the share of bytes through the leader."""
-    runs = [
-        [pipeline(cluster, hosts, x, chains) for x in ({"few": "True"}, {})] for _ in range(rounds)
-    ]
+    """Print the medians of rounds that alternate between two workers and all. Return the gain over
+    the one that the links allow, and the share of bytes through the leader."""
+    sizes = ({"few": "True"}, FEW * chains), ({}, WORKERS * chains)
+    runs = [[pipeline(cluster, hosts, *size) for size in sizes] for _ in range(rounds)]
     few, many = (statistics.median(run[at][0] for run in runs) for at in (0, 1))
     ratios = sorted(run[1][0] / run[0][0] for run in runs)
     gain, passed = statistics.median(ratios), statistics.median(run[1][1] for run in runs)
     reads = [statistics.median(run[at][2] for run in runs) for at in (0, 1)]
+    # A worker's link carries its results, and the inputs that other workers have made.
+    allowed = WORKERS / FEW * (1 + reads[0]) / (1 + reads[1])
     print(
-        f"{name}: {few:.1f} MiB/s on 2 workers, {many:.1f} on {WORKERS}: "
+        f"{name}: {few:.1f} MiB/s on {FEW} workers, {many:.1f} on {WORKERS}: "
         f"{gain:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}); through the leader: {passed:.4f}; "
-        f"read by the workers: {reads[0]:.2f} and {reads[1]:.2f}"
+        f"read by the workers: {reads[0]:.2f} and {reads[1]:.2f}, which allows {allowed:.2f}"
     )
-    return gain, passed
+    return gain / allowed, passed
 
 
 def main() -> None:
@@ -125,16 +130,16 @@ def main() -> None:
         with cluster_on(hosts, {}) as cluster:
             share = busiest_share(cluster, hosts)
             print(f"broadcast: the busiest voter sends {share:.1%}")
-            compare("voters", cluster, hosts, rounds, CHAINS // 4)
+            compare("voters", cluster, hosts, rounds, 2)
         with S3Server("weed", Path(folder), hosts.here) as server:
             environment = {**server.environment, "HUSTINGS_EXTERNAL_STORE": f"s3://{BUCKET}"}
             with cluster_on(hosts, environment) as cluster:
-                gain, passed = compare("S3", cluster, hosts, rounds, CHAINS)
+                reached, passed = compare("S3", cluster, hosts, rounds, CHAINS)
     check_goals(
         {
             "no voter sends over 55 % of a broadcast": share <= 0.55,
             "with a store, under 1 % of the bytes pass the leader": passed < 0.01,
-            "with a store, six workers are 2.5 times as fast as two": gain >= 2.5,
+            "with a store, more workers gain 90 % of what their links allow": reached >= 0.9,
         }
     )
 
