@@ -24,7 +24,7 @@ GOALS = {
     "help_ms": 150.0,
     "first_result_s": 1.5,
     "first_result_isolated_s": 1.5,
-    "rss_mib_per_node": 40.0,
+    "own_mib_per_node": 20.0,
 }
 """Upper bounds. The other figures are only reported."""
 TIMES = 15
@@ -93,9 +93,9 @@ def first_result_s(isolated: bool, times: int = 5) -> float:
     return statistics.median(seen)
 
 
-def idle(seconds: float) -> tuple[float, float]:
-    """Memory of a node and processor time of all five, in MiB and per cent of a core, of nodes that
-    have run nothing yet."""
+def idle(seconds: float) -> dict[str, float]:
+    """Memory of a node, with and without the libraries that all share, and processor time of all
+    five, of nodes that have run nothing yet."""
     script = subprocess.Popen(
         [sys.executable, "-c", _IDLE], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )
@@ -106,11 +106,14 @@ def idle(seconds: float) -> tuple[float, float]:
     before, began = sum(map(cpu_seconds, pids)), time.monotonic()
     time.sleep(seconds)
     used = sum(map(cpu_seconds, pids)) - before
-    cpu = 100 * used / (time.monotonic() - began)
-    memory = max(map(rss_mib, pids))
+    found = {
+        "idle_cpu_percent": 100 * used / (time.monotonic() - began),
+        "rss_mib_per_node": max(map(rss_mib, pids)),
+        "own_mib_per_node": max(rss_mib(pid, with_shared=False) for pid in pids),
+    }
     script.stdin.close()
     script.wait()
-    return memory, cpu
+    return found
 
 
 def main() -> int:
@@ -128,7 +131,7 @@ def main() -> int:
     found["help_ms"] = median_ms(str(Path(sys.executable).parent / "hustings"), "--help")
     found["first_result_s"] = first_result_s(isolated=False)
     found["first_result_isolated_s"] = first_result_s(isolated=True)
-    found["rss_mib_per_node"], found["idle_cpu_percent"] = idle(chosen.idle_s)
+    found |= idle(chosen.idle_s)
     for name, value in found.items():
         print(f"{name:24} {value:8.2f}", f"  at most {GOALS[name]:g}" if name in GOALS else "")
     print(*importtime(), sep="\n")

@@ -256,7 +256,8 @@ def wake_ups(pid: int) -> int:
     return total
 
 
-def rss_mib(pid: int) -> float:
-    """Resident memory of a process."""
+def rss_mib(pid: int, *, with_shared: bool = True) -> float:
+    """Resident memory of a process. The shared part is mapped files, mostly the libraries."""
     with open(f"/proc/{pid}/statm") as file:
-        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
+        resident, shared = map(int, file.read().split()[1:3])
+    return (resident if with_shared else resident - shared) * os.sysconf("SC_PAGE_SIZE") / 2**20
