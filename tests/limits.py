@@ -65,7 +65,7 @@ def connect(cluster):
 def leave(cluster, count, submit, **options):
     """Submit from a client that closes, as the many clients of a service would."""
     with connect(cluster) as other:
-        target = other.options(**options)
+        target = other.options(**options) if options else other
         for i in range(count):
             submit(target, i)
             if i % BATCH == 0:
