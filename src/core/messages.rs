@@ -285,6 +285,11 @@ pub enum ToClient {
     },
     /// The cluster does not know these tasks, which the client follows.
     Unknown(Vec<TaskId>),
+    /// The client follows the id of a submission that joined `existing`, and should follow that task.
+    FollowInstead {
+        task: TaskId,
+        existing: TaskId,
+    },
     /// This message may be lost.
     Diagnosis(Diagnosis),
 }

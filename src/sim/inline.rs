@@ -184,9 +184,11 @@ impl InlineCluster {
         {
             return Err(Error::TaskNotFound { task: first.to_string() });
         }
-        self.tell(Event::CancelAsked { request: 0, tasks: tasks.to_vec(), kill });
+        let meant = tasks.iter().map(|task| self.cluster.state().joined_task(*task)).collect();
+        self.tell(Event::CancelAsked { request: 0, tasks: meant, kill });
+        let state = self.cluster.state();
         let is_cancelled = |task: &&TaskId| {
-            let finished = self.cluster.state().outcome(**task);
+            let finished = state.outcome(state.joined_task(**task));
             finished.is_some_and(|finished| finished.outcome == Outcome::Cancelled)
         };
         Ok(tasks.iter().filter(is_cancelled).copied().collect())
@@ -404,6 +406,9 @@ impl InlineCluster {
             }
             ToClient::Diagnosis(diagnosis) => outcomes.diagnoses.push(diagnosis.into_proto()),
             ToClient::Unknown(tasks) => outcomes.unknown.extend(wire::task_ids_out(&tasks)),
+            ToClient::FollowInstead { task, existing } => {
+                outcomes.joined.push(wire::joined_out(task, existing))
+            }
         }
     }
 }

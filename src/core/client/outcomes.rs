@@ -106,7 +106,23 @@ impl<F: Future> Session<F> {
                 |entry: &Entry<F>| Effect::Progress(entry.future.clone(), progress.clone());
             self.output.extend(self.table.with_joined(id).map(effect));
         }
-        wire::parse_ids(&message.unknown).into_iter().for_each(|id| self.on_unknown(id));
+        message.joined.iter().for_each(|joined| self.follow_instead(joined));
+        for id in wire::parse_ids(&message.unknown) {
+            // A submission that joined a task ends with that task.
+            if self.known_as(id) == id {
+                self.on_unknown(id);
+            }
+        }
+    }
+
+    fn follow_instead(&mut self, joined: &pb::Joined) {
+        // A submission that is still being sent gets its answer on the Submit stream.
+        if let Some(id) = TaskId::from_bytes(&joined.task_id)
+            && let Some(existing) = TaskId::from_bytes(&joined.existing)
+            && self.table.get(id).is_some_and(|entry| entry.stage == Stage::Accepted)
+        {
+            self.on_accepted(id, Some(existing));
+        }
     }
 
     fn on_outcome(&mut self, message: pb::Outcome) {

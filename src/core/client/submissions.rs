@@ -115,7 +115,7 @@ impl<F: Future> Session<F> {
         None
     }
 
-    fn on_accepted(&mut self, id: TaskId, joined: Option<TaskId>) {
+    pub(super) fn on_accepted(&mut self, id: TaskId, joined: Option<TaskId>) {
         let Some(entry) = self.table.accept(id, joined) else { return };
         // In these cases the outcome may have been sent before, or to another stream.
         if joined.is_some() || entry.resent || entry.sent_early {

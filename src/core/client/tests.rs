@@ -85,6 +85,23 @@ fn an_answer_that_its_outcome_overtook_is_not_taken_for_the_next_submission() {
 }
 
 #[test]
+fn a_followed_id_that_joined_a_task_is_followed_as_that_task() {
+    const FIRST: TaskId = TaskId(3);
+    let unknown =
+        |id| pb::OutcomesResponse { unknown: wire::ids_bytes(&[id]), ..Default::default() };
+    let mut session = connected();
+    let future = session.follow(ID).unwrap();
+    assert_eq!(session.flush_ids().unwrap().follow, wire::ids_bytes(&[ID]));
+    let joined = vec![pb::Joined { task_id: wire::id_bytes(ID), existing: wire::id_bytes(FIRST) }];
+    let answer = Event::Outcomes(pb::OutcomesResponse { joined, ..unknown(ID) });
+    let effects = step(&mut session, START, answer);
+    assert!(matches!(&effects[..], [Effect::Accept { joined: Some(FIRST), .. }]));
+    assert_eq!(session.flush_ids().unwrap().follow, wire::ids_bytes(&[FIRST]));
+    let effects = step(&mut session, START, Event::Outcomes(unknown(FIRST)));
+    assert!(matches!(&effects[..], [Effect::Settle(settled, _)] if Arc::ptr_eq(settled, &future)));
+}
+
+#[test]
 fn a_second_copy_of_an_outcome_does_not_settle_another_call_with_its_id() {
     let outcome = || {
         let result = crate::Convert::write(&crate::task::Outcome::Cancelled);

@@ -68,7 +68,7 @@ pub fn explain(
     now: MonotonicTime,
     task: TaskId,
 ) -> Explanation {
-    explain_counting(leader, state, now, task, MAX_COUNTED)
+    explain_counting(leader, state, now, state.joined_task(task), MAX_COUNTED)
 }
 
 /// Like [`explain`], but counts at most `counted` tasks ahead of this one.

@@ -342,7 +342,13 @@ impl Scheduler {
         tasks: Vec<TaskId>,
         out: &mut Outbox,
     ) {
-        let unknown = self.follow_known(state, session, tasks, out);
+        let mut unknown = Vec::new();
+        for task in self.follow_known(state, session, tasks, out) {
+            match state.joined_task(task) {
+                existing if existing == task => unknown.push(task),
+                existing => out.tell_client(session, ToClient::FollowInstead { task, existing }),
+            }
+        }
         if !unknown.is_empty() {
             out.tell_client(session, ToClient::Unknown(unknown));
         }

@@ -80,6 +80,8 @@ fn select(state: &Replica, query: &TaskQuery) -> (Vec<Listed>, u64) {
     let failed = state.failures().latest().take_while(|_| !only.key.is_empty());
     let with_key: BTreeSet<TaskId> =
         failed.filter(|it| key_of(&it.spec) == only.key).map(|it| it.spec.id).collect();
+    let given = if let Order::Given(ids) = order { &ids[..] } else { &[] };
+    let given = Vec::from_iter(given.iter().map(|id| state.joined_task(*id)));
     drop(state);
 
     let has_state = |task: &Listed| *filter == TaskState::Unspecified || task.state() == *filter;
@@ -107,7 +109,7 @@ fn select(state: &Replica, query: &TaskQuery) -> (Vec<Listed>, u64) {
     };
     let (first, next) = (TaskId(0), |task: &TaskId| TaskId(task.0.saturating_add(1)));
     let listed = match order {
-        Order::Given(ids) => ids.iter().filter_map(find).filter(has_state).take(*limit).collect(),
+        Order::Given(_) => given.iter().filter_map(find).filter(has_state).take(*limit).collect(),
         Order::ById(None) => all_from(first, first).take(*limit).collect(),
         Order::ById(Some((task, false))) => all_from(next(task), first).take(*limit).collect(),
         Order::ById(Some((task, true))) => {

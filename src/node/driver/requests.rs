@@ -16,6 +16,7 @@ use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::command::{Command, Member, Outcome};
 use hustings_core::state::journal::entry::JournalChange;
 use hustings_core::state::requests::NodeRequests;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot::{self, Sender};
 
@@ -75,6 +76,19 @@ pub struct Cancellation {
     pub(crate) cancelled_before: Vec<TaskId>,
     /// The tasks whose cancellation is committed. Fails if this node does not lead until then.
     pub cancelled: oneshot::Receiver<Vec<TaskId>>,
+    pub(crate) joined: JoinedIds,
+}
+
+/// The ids in a request that are of submissions that joined another task, each with that task.
+pub(crate) struct JoinedIds(Vec<(TaskId, TaskId)>);
+
+impl JoinedIds {
+    /// Adds the ids that stand for one of `tasks`, since the client looks for the ids that it gave.
+    pub(crate) fn add_to(&self, mut tasks: Vec<TaskId>) -> Vec<TaskId> {
+        let all = BTreeSet::from_iter(tasks.iter().copied());
+        tasks.extend(self.0.iter().filter(|(_, task)| all.contains(task)).map(|(id, _)| *id));
+        tasks
+    }
 }
 
 /// The caller may be gone, which is no error.
@@ -165,20 +179,23 @@ impl TaskLoop {
         }
     }
 
-    fn cancel(&mut self, tasks: Vec<TaskId>, kill: bool) -> Cancellation {
+    fn cancel(&mut self, ids: Vec<TaskId>, kill: bool) -> Cancellation {
         let (answer, cancelled) = oneshot::channel();
         let state = self.host.state();
+        let tasks = Vec::from_iter(ids.iter().map(|id| state.joined_task(*id)));
+        let pairs = ids.into_iter().zip(tasks.iter().copied());
+        let joined = JoinedIds(pairs.filter(|(id, task)| id != task).collect());
         let unknown = tasks.iter().copied().filter(|task| !state.knows(*task)).collect();
         let is_cancelled = |task: &TaskId| {
             state.outcome(*task).is_some_and(|end| end.outcome == Outcome::Cancelled)
         };
-        let cancelled_before = tasks.iter().copied().filter(is_cancelled).collect();
+        let cancelled_before = joined.add_to(tasks.iter().copied().filter(is_cancelled).collect());
         drop(state);
         if self.engine.scheduler().leads() {
             let request = self.driver.number_stream();
             self.cancel_answers.insert(request, answer);
             self.handle(Event::CancelAsked { request, tasks, kill });
         }
-        Cancellation { unknown, cancelled_before, cancelled }
+        Cancellation { unknown, cancelled_before, cancelled, joined }
     }
 }

@@ -90,7 +90,8 @@ struct Session {
     progress: BTreeMap<TaskId, Progress>,
     /// An async task already waits until the client has read a message.
     awaited: bool,
-    unknown: Vec<TaskId>,
+    /// Followed ids that are no tasks, each with the task that it joined, if any.
+    unknown: Vec<(TaskId, Option<TaskId>)>,
     diagnoses: Vec<pb::Diagnosis>,
 }
 
@@ -198,7 +199,10 @@ impl Sessions {
                     session.diagnoses.push(diagnosis.into_proto());
                 }
             }
-            ToClient::Unknown(tasks) => session.unknown.extend(tasks),
+            ToClient::Unknown(tasks) => session.unknown.extend(tasks.iter().map(|id| (*id, None))),
+            ToClient::FollowInstead { task, existing } => {
+                session.unknown.push((task, Some(existing)));
+            }
         }
     }
 
@@ -340,9 +344,11 @@ impl Session {
         }
         let told = std::mem::take(&mut self.progress).into_iter();
         let progress = told.map(|(task, how)| wire::client_progress_out(task, how)).collect();
+        let joined = unknown.iter().filter_map(|(task, of)| Some(wire::joined_out(*task, (*of)?)));
         pb::OutcomesResponse {
             outcomes,
-            unknown: wire::task_ids_out(&unknown),
+            joined: joined.collect(),
+            unknown: unknown.iter().map(|(task, _)| wire::id_bytes(task.to_bytes())).collect(),
             progress,
             diagnoses: std::mem::take(&mut self.diagnoses),
         }
@@ -354,9 +360,10 @@ impl Session {
         for _ in 0..self.finished.len().min(CHECKED_PER_STEP) {
             self.checked %= self.finished.len();
             match Arc::strong_count(&self.finished[self.checked]) {
-                1 => self
-                    .unknown
-                    .extend(self.finished.swap_remove_front(self.checked).map(|it| it.task)),
+                1 => {
+                    let forgotten = self.finished.swap_remove_front(self.checked);
+                    self.unknown.extend(forgotten.map(|it| (it.task, None)));
+                }
                 _ => self.checked += 1,
             }
         }

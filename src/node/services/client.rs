@@ -201,8 +201,9 @@ impl ClientService for Client {
         let kill = request.kill;
         let found = self.ask(|answer| driver::Request::Cancel { tasks, kill, answer }).await?;
         let deposed = |_| Status::unavailable("this node is not the leader; ask the leader");
+        let cancelled = found.cancelled.await.map_err(deposed)?;
         let response = pb::CancelResponse {
-            cancelled: wire::task_ids_out(&found.cancelled.await.map_err(deposed)?),
+            cancelled: wire::task_ids_out(&found.joined.add_to(cancelled)),
             unknown: wire::task_ids_out(&found.unknown),
             cancelled_before: wire::task_ids_out(&found.cancelled_before),
         };

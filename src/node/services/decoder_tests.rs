@@ -160,6 +160,7 @@ fn message_samples() -> Vec<(&'static str, Vec<u8>)> {
         diagnoses: vec![pb::Diagnosis::default()],
         outcomes: vec![finished.to_proto()],
         unknown: vec![id],
+        joined: vec![wire::joined_out(TaskId(1), TaskId(2))],
         progress: vec![wire::client_progress_out(TaskId(1), Progress::default())],
     };
     let fault = pb::LinkFault { delay_s: 0.005, ..Default::default() };

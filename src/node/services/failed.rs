@@ -43,9 +43,10 @@ struct Filter {
 }
 
 impl Filter {
-    fn new(told: Option<pb::FailedFilter>) -> Result<Self, Status> {
+    fn new(told: Option<pb::FailedFilter>, state: &Replica) -> Result<Self, Status> {
         let told = told.unwrap_or_default();
-        Ok(Filter { ids: wire::task_ids(&told.task_ids)?.into_iter().collect(), told })
+        let (ids, state) = (wire::task_ids(&told.task_ids)?, state.lock());
+        Ok(Filter { ids: ids.into_iter().map(|id| state.joined_task(id)).collect(), told })
     }
 
     /// Number of evicted tasks that may have fitted. Tasks that are named get an answer of their own.
@@ -86,7 +87,7 @@ pub(crate) async fn list(
     limits: &Limits,
     request: pb::ListFailedRequest,
 ) -> Result<pb::ListFailedResponse, Status> {
-    let filter = Filter::new(request.filter)?;
+    let filter = Filter::new(request.filter, state)?;
     let before =
         (!request.before.is_empty()).then(|| wire::task_id(&request.before)).transpose()?;
     let limit = if request.limit == 0 { 1_000 } else { request.limit as usize }.min(MAX_LISTED);
@@ -175,7 +176,7 @@ pub(crate) async fn retry(
     driver: &DriverHandle,
     request: pb::RetryRequest,
 ) -> Result<pb::RetryResponse, Status> {
-    let filter = Filter::new(request.filter)?;
+    let filter = Filter::new(request.filter, state)?;
     let session = SessionId(u128::from(random_u64()) << 64 | u128::from(random_u64()) | 1);
     let nonce = match request.request_id.is_empty() {
         true => random_u64(),

@@ -15,7 +15,8 @@ pub(super) async fn requeue(
     driver: &DriverHandle,
     request: pb::RequeueRequest,
 ) -> Result<pb::RequeueResponse, Status> {
-    let (task, attempt) = (wire::task_id(&request.task_id)?, request.attempt);
+    let (asked, attempt) = (wire::task_id(&request.task_id)?, request.attempt);
+    let task = state.lock().joined_task(asked);
     if !await_feature(state, Feature::Requeueing).await {
         let (needed, level) = (Feature::Requeueing.level(), state.lock().level());
         let text = format!(

@@ -295,7 +295,10 @@ impl HoursSim {
             // A resume is answered under the id of the failed task.
             ToClient::Joined { existing, .. } => self.workload.on_accepted(&[existing]),
             // These tasks report no progress and are not followed.
-            ToClient::Progress { .. } | ToClient::Unknown(_) | ToClient::Diagnosis(_) => {}
+            ToClient::Progress { .. }
+            | ToClient::Unknown(_)
+            | ToClient::FollowInstead { .. }
+            | ToClient::Diagnosis(_) => {}
         }
     }
 

@@ -210,6 +210,7 @@ impl SchedulerSim<'_> {
             ToClient::Joined { .. }
             | ToClient::Progress { .. }
             | ToClient::Unknown(_)
+            | ToClient::FollowInstead { .. }
             | ToClient::Diagnosis(_) => {}
         }
     }

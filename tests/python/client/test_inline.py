@@ -62,7 +62,8 @@ def test_delays_deadlines_keys_and_ids_are_those_of_a_cluster(
 ) -> None:
     note = inline_tasks.note
     late = note.options(delay=3600, key="one").submit("late")
-    assert note.options(key="one").submit("late").task_id == late.task_id
+    assert note.options(key="one", task_id="joined").submit("late").task_id == late.task_id
+    assert inline.why("joined").kind == "delayed"
     with pytest.raises(hs.WaitTimeoutError):
         late.result(timeout=60)
     over = inline_tasks.fail_until.options(deadline=30).submit(9)

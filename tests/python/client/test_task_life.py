@@ -138,6 +138,49 @@ def test_a_joined_task_is_cancelled_as_one(cluster: hs.Cluster, busy: Any) -> No
     assert second.cancelled()
 
 
+def join_by_id(held, *args):
+    """Return the future of a call that holds the key, and the id of one that has joined it."""
+    first, own = held.submit(*args), str(uuid.uuid4())
+    held.options(task_id=own).submit(*args).accepted(30)
+    return first, own
+
+
+def connect(cluster):
+    return hs.Cluster.connect(*[node.address for node in cluster.nodes], allow_pickle=True)
+
+
+def test_the_id_of_a_joined_call_finds_the_task_in_another_client(cluster, gate):
+    first, own = join_by_id(sample_tasks.pass_gate.options(key="found"), gate.path, 4)
+    eventually(lambda: first.why().kind == "running")
+    with connect(cluster) as other:
+        assert other.why(own).kind == "running"
+        assert other.requeue(own)
+        found = other.future(own)
+        eventually(lambda: found.state == "running")
+        gate.open()
+        assert (found.result(30), found.task_id) == (4, first.task_id)
+    with connect(cluster) as later:
+        assert later.future(own).result(30) == 4
+
+
+def test_the_id_of_a_joined_call_cancels_the_task(cluster):
+    first, own = join_by_id(sample_tasks.square.options(key="ended", delay=600), 2)
+    printed = run_command("cancel", own, "--connect", cluster.nodes[0].address).stdout
+    assert printed == f"{own}  cancelled\n"
+    with pytest.raises(hs.CancelledError):
+        first.result(30)
+
+
+def test_the_id_of_a_joined_call_retries_the_task(cluster, gate, tmp_path):
+    before = sample_tasks.pass_gate.submit(gate.path)
+    held = sample_tasks.fail_first.options(key="failed", after=[before])
+    first, own = join_by_id(held, str(tmp_path / "attempts"), 1)
+    gate.open()
+    assert isinstance(first.exception(30), ValueError)
+    assert [failed.task_id for failed in cluster.failed(own)] == [first.task_id]
+    assert cluster.retry(own)[0].result(30) == 2
+
+
 def test_ids_carry_their_time(cluster: hs.Cluster) -> None:
     fresh = dated(60)
     square = sample_tasks.square.options(task_id=fresh)
