@@ -20,13 +20,11 @@ from hustings._platform.usage import cpu_seconds
 
 GOALS = {
     "wheel_mb": 12.0,
-    "import_ms": 150.0,
-    "help_ms": 150.0,
-    "first_result_s": 1.5,
-    "first_result_isolated_s": 1.5,
+    "import_over_asyncio": 0.6,
+    "help_over_asyncio": 1.4,
     "own_mib_per_node": 20.0,
 }
-"""Upper bounds. The other figures are only reported."""
+"""Upper bounds. Times depend on the machine, so only their ratios to importing asyncio have one."""
 TIMES = 15
 """Runs of what takes milliseconds."""
 SETTLE_S = 3.0
@@ -129,6 +127,10 @@ def main() -> int:
     found["import_ms"] = import_ms("import hustings")
     found["import_used_ms"] = import_ms("from hustings import Cluster, as_completed, task")
     found["help_ms"] = median_ms(str(Path(sys.executable).parent / "hustings"), "--help")
+    found["import_over_asyncio"] = found["import_ms"] / import_ms("import asyncio")
+    found["help_over_asyncio"] = found["help_ms"] / median_ms(
+        sys.executable, "-c", "import asyncio"
+    )
     found["first_result_s"] = first_result_s(isolated=False)
     found["first_result_isolated_s"] = first_result_s(isolated=True)
     found |= idle(chosen.idle_s)
