@@ -426,6 +426,7 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
+    use crate::feature::LATEST_LEVEL;
     use crate::ids::{BlobId, BlobRef, TaskId};
     use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
     use crate::state::command::{Command, Member, Rules};
@@ -433,11 +434,15 @@ mod tests {
     use std::sync::Arc;
 
     fn log(change: impl FnOnce(&mut Rules)) -> Log {
+        log_at(2, change)
+    }
+
+    fn log_at(level: u32, change: impl FnOnce(&mut Rules)) -> Log {
         let mut log = Log::new();
         for id in [A, B] {
-            log.say(Command::Admit(Member { id, slots: 1, level: 2, ..Member::default() }));
+            log.say(Command::Admit(Member { id, slots: 1, level, ..Member::default() }));
         }
-        log.say(Command::Raise { level: 2 });
+        log.say(Command::Raise { level });
         let mut rules = Rules {
             failures: 10,
             failure_bytes: 1 << 20,
@@ -544,7 +549,7 @@ mod tests {
     #[test]
     fn large_arguments_in_an_external_store_do_not_count_for_that_bound() {
         for is_external in [false, true] {
-            let mut log = log(|rules| rules.is_external = is_external);
+            let mut log = log_at(LATEST_LEVEL, |rules| rules.is_external = is_external);
             let blob = BlobRef { id: BlobId([7; 32]), size: 2 << 20 };
             end(&mut log, TaskSpec { blob: Some(blob.into()), ..task(1, 0) }, failure());
             assert_eq!(log.state.failures().get(TaskId(1)).unwrap().has_arguments, is_external);
