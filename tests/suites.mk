@@ -19,9 +19,12 @@ all: $(ALL)
 exhaustive:  ## every order of events, with more faults at once than `make test-slow` tries; over half an hour
 	$(CARGO) test --release --locked --package hustings-core --test every_order -- --ignored --nocapture
 
-# Left out: tests that write gRPC messages by hand, with arguments of more than 16 bytes in them.
+# Left out: tests that write gRPC messages by hand, with arguments of more than 16 bytes in them, and two that expect
+# whole values in a description, which has only small ones.
+SMALL_IN_DESCRIPTIONS := small_values_are_whole a_long_journal_comes_in_pages
 values: $(OPTIMISED_BUILD)  ## the Python tests with limits.payload_bytes at its minimum: nearly all values are large
-	$(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(patsubst %,--ignore tests/python/%.py,client/test_bad_tasks node/test_grpc)
+	$(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(patsubst %,--ignore tests/python/%.py,client/test_bad_tasks node/test_grpc) \
+	$(SMALL_IN_DESCRIPTIONS:%=--deselect tests/python/insight/test_description.py::test_%)
 
 exits: $(OPTIMISED_BUILD)  ## 200 scripts that end in every state: no abort, no hang, no process left
 	EXIT_ROUNDS=8 $(PYTEST) tests/python/client/test_exits.py

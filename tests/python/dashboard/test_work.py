@@ -34,7 +34,8 @@ def start():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("width", [390, 1400])
-def test_a_stuck_task_and_a_misspelt_signal_are_found(browser, start, width):
+def test_a_stuck_task_and_a_misspelt_signal_are_found(browser, start, width, monkeypatch):
+    monkeypatch.setenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", "65536")  # a page shows only small values
     node, page = start(http="127.0.0.1:0", http_values=True)
     with hs.Cluster.connect(node.address) as cluster:
         cluster.submit(stuck_tasks.deadlock)
