@@ -22,9 +22,11 @@ GOALS = {
     "wheel_mb": 12.0,
     "import_over_asyncio": 0.6,
     "help_over_asyncio": 1.4,
+    "first_result_s": 1.5,
+    "first_result_isolated_s": 1.5,
     "own_mib_per_node": 20.0,
 }
-"""Upper bounds. Times depend on the machine, so only their ratios to importing asyncio have one."""
+"""Upper bounds. The other figures are only reported."""
 TIMES = 15
 """Runs of what takes milliseconds."""
 SETTLE_S = 3.0
