@@ -99,22 +99,20 @@ def pipeline(
 def compare(
     name: str, cluster: hs.Cluster, hosts: Hosts, rounds: int, chains: int
 ) -> tuple[float, float]:
-    """Print the medians of rounds that alternate between two workers and all. Return the gain over
-    the one that the links allow, and the share of bytes through the leader."""
+    """Print the medians of rounds that alternate between two workers and all. Return the gain, and
+    the share of bytes through the leader."""
     sizes = ({"few": "True"}, FEW * chains), ({}, WORKERS * chains)
     runs = [[pipeline(cluster, hosts, *size) for size in sizes] for _ in range(rounds)]
     few, many = (statistics.median(run[at][0] for run in runs) for at in (0, 1))
     ratios = sorted(run[1][0] / run[0][0] for run in runs)
     gain, passed = statistics.median(ratios), statistics.median(run[1][1] for run in runs)
     reads = [statistics.median(run[at][2] for run in runs) for at in (0, 1)]
-    # A worker's link carries its results, and the inputs that other workers have made.
-    allowed = WORKERS / FEW * (1 + reads[0]) / (1 + reads[1])
     print(
         f"{name}: {few:.1f} MiB/s on {FEW} workers, {many:.1f} on {WORKERS}: "
         f"{gain:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}); through the leader: {passed:.4f}; "
-        f"read by the workers: {reads[0]:.2f} and {reads[1]:.2f}, which allows {allowed:.2f}"
+        f"read by the workers: {reads[0]:.2f} and {reads[1]:.2f}"
     )
-    return gain / allowed, passed
+    return gain, passed
 
 
 def main() -> None:
@@ -134,12 +132,12 @@ def main() -> None:
         with S3Server("weed", Path(folder), hosts.here) as server:
             environment = {**server.environment, "HUSTINGS_EXTERNAL_STORE": f"s3://{BUCKET}"}
             with cluster_on(hosts, environment) as cluster:
-                reached, passed = compare("S3", cluster, hosts, rounds, CHAINS)
+                gain, passed = compare("S3", cluster, hosts, rounds, CHAINS)
     check_goals(
         {
             "no voter sends over 55 % of a broadcast": share <= 0.55,
             "with a store, under 1 % of the bytes pass the leader": passed < 0.01,
-            "with a store, more workers gain 90 % of what their links allow": reached >= 0.9,
+            "with a store, six workers reach 2.5 times the rate of two": gain >= 2.5,
         }
     )
 

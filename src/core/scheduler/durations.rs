@@ -1,5 +1,5 @@
-//! Estimates how long tasks take, by function name and size of the arguments, how fast nodes are, and how long an entry
-//! of the log takes.
+//! Estimates how long tasks take and how large their results are, by function name and size of the arguments; how fast
+//! nodes are; and how long an entry of the log takes.
 //!
 //! The estimates only affect where and in which order tasks run, never whether they run.
 
@@ -56,7 +56,16 @@ struct Known {
     mean_us: f64,
     /// About 95 % of the tasks take no longer.
     usual_us: f64,
+    /// Mean of the bytes that a result takes in the store of large values.
+    result_bytes: f64,
     ended: u32,
+}
+
+impl Known {
+    /// Weight of the task that has ended last.
+    fn weight(&self) -> f64 {
+        WEIGHT.max(1.0 / f64::from(self.ended.max(1)))
+    }
 }
 
 impl Default for Durations {
@@ -143,9 +152,8 @@ impl Durations {
         let before = self.length(kind);
         if let Some(known) = self.known.get_mut(kind.0 as usize) {
             known.ended = known.ended.saturating_add(1);
-            let weight = WEIGHT.max(1.0 / f64::from(known.ended));
             let took_us = took.as_micros() as f64;
-            known.mean_us += weight * (took_us - known.mean_us);
+            known.mean_us += known.weight() * (took_us - known.mean_us);
             known.usual_us = match (known.ended, took_us > known.usual_us) {
                 (1, _) => took_us,
                 (_, true) => known.usual_us * (1.0 + USUAL.1 * USUAL.0),
@@ -153,6 +161,17 @@ impl Durations {
             };
         }
         self.length(kind) != before
+    }
+
+    /// Notes the bytes that the result of the last task of this kind takes in the store of large values.
+    pub(crate) fn learn_result(&mut self, kind: Kind, bytes: u64) {
+        if let Some(known) = self.known.get_mut(kind.0 as usize) {
+            known.result_bytes += known.weight() * (bytes as f64 - known.result_bytes);
+        }
+    }
+
+    pub(crate) fn result_bytes(&self, kind: Kind) -> u64 {
+        self.known.get(kind.0 as usize).map_or(0, |known| known.result_bytes as u64)
     }
 }
 

@@ -285,6 +285,13 @@ impl Holdings {
         whole.saturating_add_signed(self.age_us)
     }
 
+    /// Expected bytes of the large results of all attempts that do not share a slot.
+    pub(crate) fn result_bytes(&self, durations: &Durations) -> u64 {
+        let bytes =
+            |(kind, count): &(Kind, u64)| durations.result_bytes(*kind).saturating_mul(*count);
+        self.kinds.iter().map(bytes).fold(0, u64::saturating_add)
+    }
+
     /// Like [`Holdings::work_us`], but counts the time since the node's last status.
     pub(crate) fn work_by(&self, now: MonotonicTime, durations: &Durations, speed: f64) -> u64 {
         let since = |held: &Held| {

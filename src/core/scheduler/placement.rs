@@ -9,11 +9,12 @@ use super::durations::Durations;
 use super::holdings::TaskCost;
 
 use super::pools::{Pool, Pools, draw};
-use crate::config::Placement;
+use crate::config::{Limits, Placement};
 use crate::ids::NodeId;
 use crate::rng::SeededRng;
 use crate::scheduler::workers::{WorkerState, Workers};
 use crate::task::shares::Share;
+use crate::values::uploads::HEADROOM;
 
 /// Random nodes that a push policy tries before it takes the node that is first in order.
 const DRAWS: usize = 8;
@@ -35,6 +36,8 @@ pub(crate) struct Candidates<'a> {
     /// Nodes that stop before this time are excluded, in milliseconds since 1970.
     until_ms: u64,
     node_queue: u64,
+    /// Bytes of large results that a window may have for each slot.
+    result_bytes: u64,
     /// Some nodes are far, so the first in order may have no place while a later one has.
     is_spread: bool,
     /// Tasks in the leader's queue for each slot of the cluster.
@@ -91,10 +94,10 @@ impl<'a> Candidates<'a> {
         pools: &'a Pools,
         durations: &'a Durations,
         charge: &'a TaskCost,
-        node_queue: u64,
+        limits: &Limits,
         queued: usize,
     ) -> Self {
-        let queued_per_slot = queued as u64 / pools.slots().max(1);
+        let slots = pools.slots().max(1);
         let (is_spread, pools) = (pools.has_far(), pools.meeting(charge));
         Candidates {
             workers,
@@ -103,9 +106,10 @@ impl<'a> Candidates<'a> {
             pools,
             avoided: &[],
             until_ms: 0,
-            node_queue,
+            node_queue: limits.node_queue,
+            result_bytes: (limits.blobs_bytes / HEADROOM).div_ceil(slots),
             is_spread,
-            queued_per_slot,
+            queued_per_slot: queued as u64 / slots,
         }
     }
 
@@ -177,10 +181,19 @@ impl<'a> Candidates<'a> {
 
     /// Nodes with enough idle slots, in order. Only a bounded number is examined.
     pub(crate) fn idle(&self) -> impl Iterator<Item = &WorkerState> + '_ {
-        let takes = self.charge.slots();
-        self.first().filter(move |worker| {
-            worker.holds.slots() + takes <= worker.slots() && self.fits(worker)
-        })
+        self.first().filter(|worker| self.is_idle(worker))
+    }
+
+    pub(super) fn is_idle(&self, worker: &WorkerState) -> bool {
+        worker.holds.slots() + self.charge.slots() <= worker.slots() && self.fits(worker)
+    }
+
+    /// True if at most one task for each slot waits on the node, and it may get another.
+    pub(super) fn has_short_queue(&self, worker: &WorkerState) -> bool {
+        worker.holds.slots() <= 2 * worker.slots()
+            && !worker.is_stalled
+            && self.has_room(worker)
+            && self.fits(worker)
     }
 
     /// A random node whose queue is not full.
@@ -216,8 +229,8 @@ impl<'a> Candidates<'a> {
         (worker.assigned_count() as u64) < self.node_queue
     }
 
-    /// True if no task waits on the node yet, or if its work in advance is below the bound for its distance. The
-    /// length of the new task does not count: otherwise short tasks would pass a long one for ever.
+    /// True if no task waits on the node yet, or if its work in advance is below the bounds on time and on bytes of
+    /// results. The new task does not count: otherwise short or small tasks would pass a long or large one for ever.
     fn has_place(&self, worker: &WorkerState) -> bool {
         let (busy, slots) = (worker.holds.slots(), worker.slots());
         if worker.is_stalled && busy >= slots {
@@ -231,7 +244,10 @@ impl<'a> Candidates<'a> {
         if self.queued_per_slot * slots >= LONG_QUEUE * busy {
             window_us = window_us.max(WIDE_WINDOW_US);
         }
-        self.has_room(worker) && worker.backlog_us(self.durations) < window_us
+        // Tasks in windows run before those that would use up their results, so the store must have room for them all.
+        self.has_room(worker)
+            && worker.backlog_us(self.durations) < window_us
+            && worker.holds.result_bytes(self.durations) < self.result_bytes.saturating_mul(slots)
     }
 }
 

@@ -72,8 +72,9 @@ impl Field {
         self.pools.follow(&mut self.workers, &self.durations, &reach, cap);
         let kind = self.durations.kind_of(&spec(name, 0));
         let charge = TaskCost { kind, needs: needs.map(Arc::new), ..TaskCost::default() };
+        let (limits, queued) = (&self.config.limits, self.queued);
         let from =
-            Candidates::new(&self.workers, &self.pools, &self.durations, &charge, cap, self.queued);
+            Candidates::new(&self.workers, &self.pools, &self.durations, &charge, limits, queued);
         let policy = policy(self.config.placement, self.pools.has_unreached());
         policy.choose(&from, chance).map(|node| node.0)
     }

@@ -17,7 +17,9 @@ use crate::state::active::ActiveTask;
 use crate::state::command::{Member, OnDuplicate, TaskSpec};
 use crate::state::journal::entry::NEVER_MS;
 use crate::task::mapped_function;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::iter::once;
 use std::sync::Arc;
 
 /// Kinds of tasks that may fail to find a node in one step. The rest waits for the next step.
@@ -299,6 +301,12 @@ impl Scheduler {
         policy(self.config.placement, self.pools.has_unreached())
     }
 
+    /// The nodes that meet the needs of a task.
+    pub(super) fn candidates<'a>(&'a self, charge: &'a TaskCost) -> Candidates<'a> {
+        let (limits, queued) = (self.limits.get(), self.pending.queue().len());
+        Candidates::new(&self.workers, &self.pools, &self.durations, charge, limits, queued)
+    }
+
     fn choose(
         &mut self,
         now: MonotonicTime,
@@ -309,18 +317,12 @@ impl Scheduler {
     ) -> Result<NodeId, Parked> {
         // In the queue of a node a task would keep a place of its limit from others.
         let policy = if is_limited { policy(Placement::Lpt, false) } else { self.policy() };
-        let (pools, durations) = (&self.pools, &self.durations);
-        let cap = self.config.limits.node_queue;
-        let candidates = Candidates::new(
-            &self.workers,
-            pools,
-            durations,
-            charge,
-            cap,
-            self.pending.queue().len(),
-        )
-        .but(avoided)
-        .lasting_until(self.needed_until(now, spec));
+        // `self.candidates` would borrow the generator of random numbers too.
+        let (limits, queued) = (self.limits.get(), self.pending.queue().len());
+        let candidates =
+            Candidates::new(&self.workers, &self.pools, &self.durations, charge, limits, queued)
+                .but(avoided)
+                .lasting_until(self.needed_until(now, spec));
         // The policy might never choose the node whose probe is due.
         for (node, _) in self
             .failing_nodes
@@ -344,11 +346,16 @@ impl Scheduler {
             Some(node)
                 if spec.has_large_arguments() && self.config.placement != Placement::Random =>
             {
-                // An idle node that has more of the values on its machine saves their transfer.
+                // A node that has more of the values on its machine saves their transfer. A task that must wait anyway
+                // waits there. Without a store, that would queue all tasks with large values on the voters.
+                let Some(chosen) = self.workers.get(&node) else { return Ok(node) };
+                let may_wait = state.uses_store() && !is_limited && !candidates.is_idle(chosen);
+                let able = candidates.first().filter(|worker| {
+                    candidates.is_idle(worker) || (may_wait && candidates.has_short_queue(worker))
+                });
                 let local_bytes = local_bytes(state, &self.workers, &self.voters, spec);
-                let chosen = self.workers.get(&node).map_or(0, &local_bytes);
-                let better = candidates.idle().filter(|worker| local_bytes(worker) > chosen);
-                Ok(better.max_by_key(|worker| local_bytes(worker)).map_or(node, |w| w.member.id))
+                let best = once(chosen).chain(able).min_by_key(|w| Reverse(local_bytes(w)));
+                Ok(best.map_or(node, |worker| worker.member.id))
             }
             Some(node) => Ok(node),
             None if candidates.is_empty() => Err(Parked::NoOffer),

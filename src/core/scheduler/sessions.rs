@@ -348,7 +348,7 @@ impl Scheduler {
         }
     }
 
-    /// Learns the usual duration of the kind and the speed of the node.
+    /// Learns the usual duration and result size of the kind, and the speed of the node.
     fn learn(&mut self, now: MonotonicTime, node: NodeId, ended: &Ended) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let Some(held) = worker.holds.get(ended.task).filter(|held| held.token == ended.token)
@@ -370,6 +370,9 @@ impl Scheduler {
         }
         if self.durations.learn(kind, took) {
             self.pending.on_duration(kind, &self.durations);
+        }
+        if let Report::Value(result) = &ended.report {
+            self.durations.learn_result(kind, result.blob.map_or(0, |blob| blob.size));
         }
     }
 

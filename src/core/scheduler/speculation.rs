@@ -9,7 +9,6 @@
 
 use super::Scheduler;
 use super::holdings::TaskCost;
-use super::placement::Candidates;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::outbox::Outbox;
@@ -187,7 +186,6 @@ impl Scheduler {
         charge: &TaskCost,
         (holder, began): (&WorkerState, MonotonicTime),
     ) -> Option<NodeId> {
-        let cap = self.config.limits.node_queue;
         let mut avoided = self.avoided(now, (&live.spec, Some(live)), charge);
         avoided.extend(
             self.failing_nodes
@@ -195,9 +193,8 @@ impl Scheduler {
                 .filter(|(_, ban)| ban.is_sick)
                 .map(|(node, _)| node),
         );
-        let from = Candidates::new(&self.workers, &self.pools, &self.durations, charge, cap, 0)
-            .but(&avoided)
-            .lasting_until(self.needed_until(now, &live.spec));
+        let from =
+            self.candidates(charge).but(&avoided).lasting_until(self.needed_until(now, &live.spec));
         let expected_us = self.durations.expected_us(charge.kind);
         let age_us = now.since(began).as_micros() as u64;
         let would_help = |worker: &&WorkerState| {

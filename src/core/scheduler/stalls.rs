@@ -74,7 +74,7 @@ impl Scheduler {
     ) -> bool {
         let mut avoided = self.avoided(now, (&live.spec, Some(live)), &held.charge);
         avoided.extend(live.holder.map(|holder| holder.node));
-        let all = Candidates::new(&self.workers, &self.pools, &self.durations, &held.charge, 0, 0);
+        let all = self.candidates(&held.charge);
         question(&all.but(&avoided).lasting_until(self.needed_until(now, &live.spec)))
     }
 }

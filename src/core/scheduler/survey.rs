@@ -2,7 +2,7 @@
 
 use super::Scheduler;
 use super::holdings::TaskCost;
-use super::placement::{Candidates, policy};
+use super::placement::policy;
 use crate::MonotonicTime;
 use crate::config::{OutOfReach, did_you_mean};
 use crate::ids::FunctionHash;
@@ -47,17 +47,9 @@ impl Survey {
         let charge = TaskCost::of(spec, kind, code);
         let mut seen = Survey::default();
         let avoided = leader.avoided(now, (spec, Some(live)), &charge);
-        let cap = leader.config.limits.node_queue;
         let policy = policy(leader.config.placement, leader.pools.has_unreached());
         let workers = &leader.workers;
-        let from = Candidates::new(
-            workers,
-            &leader.pools,
-            &leader.durations,
-            &charge,
-            cap,
-            leader.pending.queue().len(),
-        );
+        let from = leader.candidates(&charge);
         let fails = |worker: &WorkerState| {
             leader.failing_nodes.cannot_load(&spec.function, worker.member.id)
         };

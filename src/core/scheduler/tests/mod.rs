@@ -7,6 +7,7 @@ mod cancellations;
 mod copies;
 mod diagnoses;
 mod identity;
+mod large_values;
 mod limits;
 mod needs;
 mod pauses;
