@@ -256,6 +256,12 @@ impl Peers {
         Ok(speak(channel))
     }
 
+    /// Like [`Peers::grpc`], with a connection that no other call uses. The shared one is not replaced, since the
+    /// session's probes must use the connection of its streams.
+    pub(crate) fn separate_grpc(&self, address: &str) -> Result<Grpc> {
+        Ok(speak(self.dialler.lazily(&endpoint(address)?)))
+    }
+
     /// The status of the node at `address`.
     pub(crate) async fn status(
         &self,

@@ -12,6 +12,7 @@
 //! for another task meanwhile, the generator gives up its slot, since that task may need it.
 
 use super::handle::Handle;
+use super::peers::{Grpc, Peers};
 use super::{Client, Shared};
 use crate::content::naming::link;
 use crate::platform::{lock, spawn};
@@ -108,6 +109,16 @@ struct Whereabouts {
     open: Mutex<bool>,
     moved: Notify,
     lost: Notify,
+}
+
+/// How `fetch` reaches a node: by the client's connection, or by a new one after a request without an answer. A
+/// connection may lead through a silent relay, which pings detect late; a new one takes another relay.
+#[derive(Default)]
+struct Way {
+    /// The new connection, with its address.
+    separate: Option<(String, Grpc)>,
+    /// True until the new connection answers. It is kept meanwhile, since connecting may take longer than one request.
+    is_connecting: bool,
 }
 
 impl Client {
@@ -362,6 +373,7 @@ async fn look(shared: &Shared, task: TaskId) -> Option<Place> {
 async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
     let mut backoff = Backoff::default();
     let mut frees_slot = false;
+    let mut way = Way::default();
     loop {
         let place = lock(&whereabouts.place).clone();
         let Some(place) = place else {
@@ -372,7 +384,7 @@ async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
         let (asked, full) = (question.next, question.max_items == 0);
         let answer = tokio::select! { biased;
             () = whereabouts.moved.notified() => continue,
-            answer = ask(shared, &place, question) => answer,
+            answer = way.ask(&shared.peers, &place.address, question) => answer,
         };
         match answer {
             Ok(proto::PullResponse { open: true, codec, items }) => {
@@ -415,19 +427,31 @@ async fn wait_for_space(shared: &Shared, inner: &Inner) -> bool {
     false
 }
 
-async fn ask(
-    shared: &Shared,
-    place: &Place,
-    question: proto::PullRequest,
-) -> Result<proto::PullResponse, tonic::Status> {
-    let patience = Duration::from_millis(question.wait_ms.into()) + GRACE;
-    let mut grpc = shared
-        .peers
-        .grpc(&place.address)
-        .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-    match tokio::time::timeout(patience, grpc.pull(question)).await {
-        Ok(answer) => answer.map(tonic::Response::into_inner),
-        Err(_) => Err(tonic::Status::unavailable("it does not answer")),
+impl Way {
+    async fn ask(
+        &mut self,
+        peers: &Peers,
+        address: &str,
+        question: proto::PullRequest,
+    ) -> Result<proto::PullResponse, tonic::Status> {
+        let invalid = |error: Error| tonic::Status::unavailable(error.to_string());
+        let patience = Duration::from_millis(question.wait_ms.into()) + GRACE;
+        let mut grpc = match &self.separate {
+            Some((known, grpc)) if known == address => grpc.clone(),
+            _ => {
+                *self = Way::default();
+                peers.grpc(address).map_err(invalid)?
+            }
+        };
+        if let Ok(answer) = tokio::time::timeout(patience, grpc.pull(question)).await {
+            self.is_connecting &= answer.is_err();
+            return answer.map(tonic::Response::into_inner);
+        }
+        if !self.is_connecting {
+            let grpc = peers.separate_grpc(address).map_err(invalid)?;
+            *self = Way { separate: Some((address.to_owned(), grpc)), is_connecting: true };
+        }
+        Err(tonic::Status::unavailable("it does not answer"))
     }
 }
 

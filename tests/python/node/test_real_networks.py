@@ -8,6 +8,7 @@ import contextlib
 import hashlib
 import json
 import random
+import signal
 import socket
 import subprocess
 import sys
@@ -359,6 +360,20 @@ def test_tasks_behind_nat_run_once_when_the_leader_is_killed(nat: Network, silen
             check_tasks_values_and_streams(cluster, node)
         assert [len(task.release()) for task in running] == [1, 1]
         assert alive(cluster) == {"b", "c", *BEHIND_NAT}
+
+
+def test_a_stream_from_behind_nat_goes_on_when_its_relay_freezes(nat: Network) -> None:
+    with nat.connect() as cluster, on("issued", numbered).stream(1_000, 100) as stream:
+        items = [stream.next(PATIENCE_S)]
+        # The first address of a client is its first relay. A frozen process's kernel still
+        # acknowledges data, so only pings would end the tunnel.
+        nat.processes["a"].send_signal(signal.SIGSTOP)
+        with timed("other items after the freeze of the relay", STALLED_S):
+            items += [stream.next(PATIENCE_S) for _ in range(999)]
+        assert items == [random.Random(seed).randbytes(100) for seed in range(1_000)]
+        stream.future.result(PATIENCE_S)
+        assert stream.attempt == 1
+        assert cluster.wait_leader(PATIENCE_S).name != "a"
 
 
 # --- voters that move -----------------------------------------------------------------------------
