@@ -364,8 +364,9 @@ pub enum Change {
         task: TaskId,
         progress: Progress,
     },
-    /// The steps of a cancelled workflow have no more time to finish on this node.
-    GraceEnded {
+    /// What still runs of a task on this node is killed: the steps of a cancelled workflow have no more time to finish,
+    /// or the task fails for a full store.
+    MustStop {
         task: TaskId,
         node: NodeId,
     },

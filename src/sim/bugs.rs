@@ -141,6 +141,8 @@ pub enum Bug {
     DroppedUnread,
     /// The log does not keep the bundle of a task.
     BundleDropped,
+    /// No task fails when those that hold a full store cannot end before it has room.
+    FullStoreIgnored,
     /// A value counts as lost while the external store is not mounted.
     MarkerIgnored,
     /// The deletion of an object also hits other uploads of its value.
@@ -162,7 +164,7 @@ pub const TASK_BUGS: &[Bug] = between(Bug::SyncForgets, Bug::FailedInputIgnored)
 pub const RECOVERY_BUGS: &[Bug] = between(Bug::OlderLogContinued, Bug::SuspendNotCounted);
 
 /// Bugs of large values, for simulations that have some.
-pub const VALUE_BUGS: &[Bug] = between(Bug::CopyNotAwaited, Bug::BundleDropped);
+pub const VALUE_BUGS: &[Bug] = between(Bug::CopyNotAwaited, Bug::FullStoreIgnored);
 
 /// Bugs of the external store, for simulations that have one.
 pub const STORE_BUGS: &[Bug] = between(Bug::MarkerIgnored, Bug::OrphansKept);

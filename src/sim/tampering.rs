@@ -31,7 +31,8 @@ pub(super) fn between(
             | B::CopyLeaked
             | B::StoreUnbounded
             | B::DroppedUnread
-            | B::BundleDropped),
+            | B::BundleDropped
+            | B::FullStoreIgnored),
         ) => Arc::new(Tampering { bug, world: world.clone(), commit, consensus }),
         _ => commit,
     }
@@ -97,6 +98,7 @@ impl Tampering {
             (Bug::BundleDropped, Command::Submit { spec, to }) => {
                 Command::Submit { spec: Arc::new(TaskSpec { bundle: None, ..(*spec).clone() }), to }
             }
+            (Bug::FullStoreIgnored, Command::Value(ValueCommand::Abandon { .. })) => return None,
             (_, command) => command,
         })
     }

@@ -11,7 +11,7 @@ use hustings_core::state::command::{
     Codec, Failure, Function, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,
 };
 use hustings_core::state::inputs::BECAUSE;
-use hustings_core::task::{Input, SharedPart};
+use hustings_core::task::{Input, Limit, SharedPart};
 use hustings_node::content::naming::{Naming, name};
 use hustings_node::registry::OwnFunctions;
 use std::sync::Arc;
@@ -59,6 +59,8 @@ pub struct Work {
     pub stalls: f64,
     /// Share of arguments and of results that are large values. `limits.payload_bytes` must be below [`LARGE`].
     pub large: f64,
+    /// Share of tasks that have a limit, all the same. Their arguments are small, so they pile up in a full store too.
+    pub limited: f64,
     /// True if an operator declares schedules, which create about one task a second.
     pub schedules: bool,
 }
@@ -79,6 +81,7 @@ impl Default for Work {
             connection: Duration::from_secs(20),
             stalls: 0.01,
             large: 0.0,
+            limited: 0.0,
             schedules: true,
         }
     }
@@ -112,6 +115,7 @@ impl Work {
             self.waits,
             self.stalls,
             self.large,
+            self.limited,
         ];
         if ratios.iter().any(|ratio| !(0.0..=1.0).contains(ratio)) {
             return bound("tasks", format!("{ratios:?}: shares lie in [0, 1]"));
@@ -151,6 +155,12 @@ impl Work {
     pub(crate) fn large_size(&self, chance: &mut SeededRng) -> Option<u64> {
         let is_large = self.large > 0.0 && unit(chance) < self.large;
         is_large.then(|| LARGE * (1 + chance.below(SIZES) as u64))
+    }
+
+    /// The limit of the next task, if it is to have one.
+    pub(crate) fn limit(&self, chance: &mut SeededRng) -> Option<Arc<Limit>> {
+        let is_limited = self.limited > 0.0 && unit(chance) < self.limited;
+        is_limited.then(|| Arc::new(Limit { key: "shared".into(), concurrent: 2, per_second: 0 }))
     }
 }
 

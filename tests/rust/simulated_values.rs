@@ -3,6 +3,7 @@
 use crate::value_scenarios::{FATES, STORE_BYTES, checked, spec};
 use hustings_sim::bugs::{Bug, STORE_BUGS, VALUE_BUGS};
 use hustings_sim::{Spec, simulate};
+use std::time::Duration;
 
 #[test]
 fn large_values_keep_their_promises_whatever_fails() {
@@ -22,6 +23,28 @@ fn large_values_keep_their_promises_whatever_fails() {
         assert!(all.iter().any(|values| values.repaired > 0), "no copy was missing: {all:?}");
         assert!(all.iter().any(|values| values.refused > 0), "no store was full: {all:?}");
     }
+}
+
+/// Most tasks share a limit and wait for others, and the store is often full.
+fn with_limit(mut spec: Spec) -> Spec {
+    spec.config.limits.blobs_bytes = STORE_BYTES / 4;
+    let work = spec.work.as_mut().unwrap();
+    (work.limited, work.waits, work.large, work.schedules) = (0.9, 0.6, 0.9, false);
+    (work.per_s, work.mean) = (15.0, Duration::from_millis(200));
+    spec.duration = Duration::from_secs(15);
+    spec
+}
+
+#[test]
+fn tasks_that_share_a_limit_end_although_the_store_is_full() {
+    let seeds = std::env::var("LIMIT_SEEDS").map_or(2, |count| count.parse().unwrap());
+    let mut refused = 0;
+    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
+    {
+        let run = checked(with_limit(spec(fate, seed, 15)), &format!("{fate:?}, seed {seed}"));
+        refused += run.values.refused;
+    }
+    assert!(refused > 0, "no store was full");
 }
 
 fn with_store(mut spec: Spec) -> Spec {
@@ -58,9 +81,13 @@ fn a_seed_with_large_values_replays_to_the_last_message() {
 fn every_bug_planted_among_large_values_is_seen() {
     let hunt = |bug: Bug, seed| {
         let spec = spec(FATES[seed as usize % 2], seed, 60);
-        let spec = if STORE_BUGS.contains(&bug) { with_store(spec) } else { spec };
+        let (spec, promise) = match bug {
+            Bug::FullStoreIgnored => (with_limit(spec), "G7"),
+            _ if STORE_BUGS.contains(&bug) => (with_store(spec), "G19"),
+            _ => (spec, "G19"),
+        };
         let run = simulate(Spec { bug: Some(bug), stop_at_violation: true, ..spec }).unwrap();
-        run.violations.into_iter().find(|violation| violation.promise == "G19").map(|v| (seed, v))
+        run.violations.into_iter().find(|violation| violation.promise == promise).map(|v| (seed, v))
     };
     for bug in VALUE_BUGS.iter().chain(STORE_BUGS) {
         let name = bug.into_str();

@@ -76,7 +76,7 @@ impl Scheduler {
                 }
             }
             Change::Progressed { task, progress } => self.on_progress(state, task, progress, out),
-            Change::GraceEnded { task, node } => out.tell_worker(node, ToWorker::Kill(vec![task])),
+            Change::MustStop { task, node } => out.tell_worker(node, ToWorker::Kill(vec![task])),
             Change::ComputedAgain { task, session, parts: text } => {
                 let kind = DiagnosisKind::ComputedAgain;
                 out.tell_client(session, ToClient::Diagnosis(Diagnosis { task, kind, text }));

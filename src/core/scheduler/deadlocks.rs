@@ -7,12 +7,13 @@ use super::workers::{WorkerState, Workers};
 use crate::ids::TaskId;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
-use crate::state::needs::Taken;
+use crate::state::needs::{Needs, Taken};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MANY_CHILDREN: usize = 1_024;
 
 /// Tasks that wait only for each other.
+#[derive(Default)]
 pub(super) struct Deadlock {
     pub tasks: BTreeSet<TaskId>,
     /// False if an attempt among them waits for something else than its children, such as the reader of its stream.
@@ -34,24 +35,35 @@ pub(super) struct WaitGraph<'a> {
     paused: BTreeMap<TaskId, &'a ActiveTask>,
     /// Met in a search that found progress. Not examining them again keeps the time linear.
     passed: BTreeSet<Awaited<'a>>,
+    /// The answers of `keeps_out`, by full limit and needs.
+    kept_out: BTreeMap<(Option<&'a str>, Option<&'a Needs>), bool>,
 }
 
 impl<'a> WaitGraph<'a> {
     pub(super) fn new(state: &'a ClusterState, workers: &'a Workers) -> Self {
+        // A result that waits for room has given back its slot too.
+        WaitGraph::among(state, workers, |worker, task| {
+            worker.status.values.waiting.iter().all(|(ended, _)| *ended != task)
+        })
+    }
+
+    /// The graph in which only the `chosen` attempts without a slot count as waiting.
+    pub(super) fn among(
+        state: &'a ClusterState,
+        workers: &'a Workers,
+        chosen: impl Fn(&WorkerState, TaskId) -> bool,
+    ) -> Self {
         let mut paused = BTreeMap::new();
         for worker in workers.values().filter(|worker| worker.answers()) {
-            // A result that waits for room has given back its slot too.
-            let has_ended =
-                |task: &TaskId| worker.status.values.waiting.iter().any(|(id, _)| id == task);
             let is_there = |live: &ActiveTask| {
                 live.copy.is_none() && live.holder.is_some_and(|held| held.node == worker.member.id)
             };
-            let tasks = worker.status.paused.iter().filter(|task| !has_ended(task));
+            let tasks = worker.status.paused.iter().filter(|task| chosen(worker, **task));
             let live =
                 tasks.filter_map(|task| state.live().get(task)).filter(|live| is_there(live));
             paused.extend(live.map(|live| (live.spec.id, &**live)));
         }
-        WaitGraph { state, workers, paused, passed: BTreeSet::new() }
+        WaitGraph { state, workers, paused, passed: BTreeSet::new(), kept_out: BTreeMap::new() }
     }
 
     /// The waiting attempts, the deepest first.
@@ -63,8 +75,7 @@ impl<'a> WaitGraph<'a> {
 
     /// The tasks that `first` waits for, if none of them can make progress.
     pub(super) fn deadlock_of(&mut self, first: TaskId) -> Option<Deadlock> {
-        let mut found =
-            Deadlock { tasks: BTreeSet::new(), is_certain: true, reason: String::new() };
+        let mut found = Deadlock { is_certain: true, ..Deadlock::default() };
         let (mut stack, mut seen) = (vec![Awaited::Task(first)], BTreeSet::new());
         while let Some(awaited) = stack.pop() {
             if !seen.insert(awaited) {
@@ -86,6 +97,19 @@ impl<'a> WaitGraph<'a> {
     /// Later searches take these tasks for ones that will end.
     pub(super) fn pass(&mut self, deadlock: &Deadlock) {
         self.passed.extend(deadlock.tasks.iter().copied().map(Awaited::Task));
+    }
+
+    /// True if the waiting attempts hold all places of the task's limit, or a resource that it needs on every node.
+    pub(super) fn keeps_out(&mut self, live: &'a ActiveTask) -> bool {
+        let (key, needs) = (self.full_limit_of(live), live.spec.needs.as_deref());
+        if let Some(known) = self.kept_out.get(&(key, needs)) {
+            return *known;
+        }
+        let found = &mut Deadlock::default();
+        let is_kept_out = key.and_then(|key| self.holders_of_limit(key, found)).is_some()
+            || self.holders_of_resources(live, found).is_some();
+        self.kept_out.insert((key, needs), is_kept_out);
+        is_kept_out
     }
 
     /// What `awaited` waits for; `None` if it can make progress.

@@ -31,6 +31,8 @@ pub struct TaskCost {
     pub(crate) share: Option<Share>,
     /// The node that a queued retry has failed on last. Other tasks must not wait behind it while that node is free.
     pub(crate) avoids: Option<NodeId>,
+    /// True if it has large inputs. It must not wait behind a task that is held back until the store has room.
+    pub(crate) frees_room: bool,
 }
 
 impl TaskCost {
@@ -43,6 +45,7 @@ impl TaskCost {
             timeout_class,
             share: spec.share(),
             avoids: None,
+            frees_room: spec.has_large_inputs(),
         }
     }
 

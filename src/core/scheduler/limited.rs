@@ -331,6 +331,12 @@ impl Limited {
         Some(self.groups.get(group)?.tasks.get(first)?.task)
     }
 
+    /// The task that must get a node before any other of this key does; `None` while the limit allows no start.
+    pub(super) fn first_before(&self, lot: Lot) -> Option<TaskId> {
+        let lane = self.lanes.get(&self.groups.get(&lot.group)?.lane)?;
+        self.heads.first_at(lane.heads.last()?.1)
+    }
+
     /// Removes the tasks of a key from the heads.
     fn withdraw(&mut self, id: u32) {
         let Some(lane) = self.lanes.get_mut(&id) else { return };

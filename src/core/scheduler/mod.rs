@@ -20,6 +20,7 @@ pub(crate) mod durations;
 pub mod explanation;
 pub mod failing_nodes;
 mod followers;
+mod full_store;
 mod functions;
 pub(crate) mod holdings;
 mod idle_workers;

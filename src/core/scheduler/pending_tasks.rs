@@ -68,6 +68,15 @@ impl PendingTasks {
         if let Place::Proposed(node, _) = self.place(task)? { Some(*node) } else { None }
     }
 
+    /// The first of the tasks that a queued one cannot pass; it may be that task itself.
+    pub(super) fn first_before(&self, task: TaskId) -> Option<TaskId> {
+        match *self.place(task)? {
+            Place::Queued(spot) => self.queue.first_at(spot),
+            Place::Limited(lot) => self.limited.first_before(lot),
+            _ => None,
+        }
+    }
+
     pub(super) fn queue(&self) -> &Queue {
         &self.queue
     }

@@ -72,8 +72,8 @@ pub(crate) enum Parked {
     NoOffer,
 }
 
-/// The key of a line: its tasks can run on the same nodes.
-pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Option<NodeId>);
+/// The key of a line: its tasks can run on the same nodes, and all or none of them have large inputs.
+pub(super) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Option<NodeId>, bool);
 
 /// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
 /// not determine it.
@@ -83,7 +83,15 @@ pub(super) fn like(charge: &TaskCost) -> Like {
     let code = &charge.code;
     let name = (charge.kind == Kind::default()).then(|| code.name.clone());
     let knowing = (code.hash != FunctionHash(0), code.pickled, name);
-    (charge.kind, charge.needs.clone(), knowing, charge.timeout_class, charge.share, charge.avoids)
+    (
+        charge.kind,
+        charge.needs.clone(),
+        knowing,
+        charge.timeout_class,
+        charge.share,
+        charge.avoids,
+        charge.frees_room,
+    )
 }
 
 #[derive(Debug)]
@@ -254,6 +262,11 @@ impl Queue {
         Some((Spot { line, key: *key }, waiting.task, &found.charge))
     }
 
+    /// The first task of the line at `spot`.
+    pub(super) fn first_at(&self, spot: Spot) -> Option<TaskId> {
+        Some(self.lines.get(&spot.line)?.tasks.first_key_value()?.1.task)
+    }
+
     /// Removes a task that got a node.
     pub(crate) fn take(&mut self, spot: Spot) {
         self.taken = self.taken.wrapping_add(1);
@@ -283,7 +296,7 @@ impl Queue {
 
     /// Sets the new expected length of all tasks of a kind.
     pub(crate) fn set_length(&mut self, kind: Kind, length: u32) {
-        let first = (kind, None, Knowing::default(), 0, None, None);
+        let first = (kind, None, Knowing::default(), 0, None, None, false);
         let of_kind = self.by_charge.range(first..).take_while(|((k, ..), _)| *k == kind);
         let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
         for line in lines {

@@ -1,6 +1,7 @@
 //! The leader's part in large values: it admits uploads, tracks downloads, and keeps a full store from stalling tasks.
 
 use super::View;
+use super::full_store::FullStore;
 use super::pending_tasks::PendingTasks;
 use super::rules::FittedLimits;
 use super::voters::Voters;
@@ -8,13 +9,12 @@ use super::workers::{WorkerState, Workers};
 use crate::MonotonicTime;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
-use crate::messages::{Finished, ToWorker};
+use crate::messages::Finished;
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::values::table::Use;
-use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, Uploads, admits_result};
+use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, Uploads};
 use crate::values::{Lease, Stamp, ValueCommand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,8 +29,6 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// A result whose download no client will confirm is protected from eviction for this long. Its client may be
 /// reconnecting, or be of a release that does not confirm.
 const UNCONFIRMED: Duration = Duration::from_secs(5);
-/// Tasks that one check for a deadlock looks at. The next check goes on with the rest.
-const SEARCHED: usize = 1 << 15;
 /// Tasks in one command.
 const DELIVERED_PER_COMMAND: usize = 4_096;
 
@@ -46,10 +44,7 @@ pub(super) struct ValueTracker {
     releases: BTreeMap<TaskId, MonotonicTime>,
     /// Functions whose tasks are not started, because too many of their results wait for room.
     throttled: BTreeSet<Arc<FunctionRef>>,
-    /// The search for their tasks: where it goes on, and those found that hold values or are waited for.
-    search: (TaskId, Vec<TaskId>),
-    /// The task that the last check would have abandoned, and the bytes that could not be freed.
-    deadlock: Option<(TaskId, u64)>,
+    full_store: FullStore,
     /// An upload was refused since the last check.
     was_full: bool,
     next_check: MonotonicTime,
@@ -202,7 +197,7 @@ impl ValueTracker {
                 let floor = self.uploads.floor(state.applied());
                 commands.push(ValueCommand::Sweep { floor });
             }
-            commands.extend(self.break_deadlock(state, workers, limit, out));
+            commands.extend(self.break_deadlock(view, pending, limit));
         }
         if !commands.is_empty() {
             out.propose(commands.into_iter().map(Command::Value));
@@ -230,87 +225,31 @@ impl ValueTracker {
     }
 
     /// Fails the task with the most values if no waiting result can ever get room, because the tasks that hold the
-    /// store wait for those results themselves.
+    /// store cannot end before those results.
     fn break_deadlock(
         &mut self,
-        state: &ClusterState,
-        workers: &Workers,
+        view: View<'_>,
+        pending: &PendingTasks,
         limit: u64,
-        out: &mut Outbox,
     ) -> Option<ValueCommand> {
-        let held_back = self.search_held_back(state)?;
-        let found = Self::find_deadlock(state, workers, limit, held_back);
-        // The statuses of the nodes may be outdated, so the same deadlock must be found twice.
-        let before = std::mem::replace(&mut self.deadlock, found);
-        let (task, bytes) = found.filter(|_| before == found)?;
+        let (state, mut full_store) = (view.state, std::mem::take(&mut self.full_store));
+        let found = full_store.deadlock(view, pending, |spec| self.holds_back(spec), limit);
+        self.full_store = full_store;
+        let (task, bytes) = found?;
         let live = state.live().get(&task)?;
-        for holder in live.holder.iter().chain(&live.copy) {
-            out.tell_worker(holder.node, ToWorker::Kill(vec![task]));
-        }
         let own = distinct_bytes(state.blobs_of(live));
         let reason = format!(
-            "the store of large values is full: tasks that wait for each other's results hold \
-             {bytes} bytes, this one {own} of them, and the limit is {limit} \
+            "the store of large values is full: tasks that cannot end before a waiting result has room \
+             hold {bytes} bytes, this one {own} of them, and the limit is {limit} \
              (limits.blobs_bytes); raise it, keep fewer results waiting, or \
              give data_dir=, with which its default follows the disk instead of the memory"
         );
         Some(ValueCommand::Abandon { task, reason })
     }
-
-    /// The queued tasks of throttled functions that matter for a deadlock; `None` until all tasks were looked at.
-    fn search_held_back(&mut self, state: &ClusterState) -> Option<Vec<TaskId>> {
-        let (first, mut found) = std::mem::take(&mut self.search);
-        if self.throttled.is_empty() {
-            return Some(Vec::new());
-        }
-        let (mut rest, mut blobs) = (state.live().range(first..), BTreeSet::new());
-        for (task, live) in rest.by_ref().take(SEARCHED) {
-            if live.holder.is_none() && self.holds_back(&live.spec) {
-                let before = blobs.len();
-                blobs.extend(state.blobs_of(live));
-                let matters = blobs.len() > before || state.dependents(*task).next().is_some();
-                found.extend(matters.then_some(*task));
-            }
-        }
-        let Some((next, _)) = rest.next() else { return Some(found) };
-        self.search = (*next, found);
-        None
-    }
-
-    fn find_deadlock(
-        state: &ClusterState,
-        workers: &Workers,
-        limit: u64,
-        mut next: Vec<TaskId>,
-    ) -> Option<(TaskId, u64)> {
-        let admits_none = |taken: u64| {
-            let admits = |(task, size)| {
-                admits_result(taken.saturating_sub(state.freed_by(task)), size, limit)
-            };
-            !waiting_results(workers).any(admits)
-        };
-        if waiting_results(workers).next().is_none()
-            || !admits_none(state.blobs().bytes_for(Use::Work))
-        {
-            return None;
-        }
-        next.extend(waiting_results(workers).map(|(task, _)| task));
-        let mut stuck = BTreeSet::new();
-        while let Some(task) = next.pop() {
-            if stuck.insert(task) {
-                next.extend(state.dependents(task));
-            }
-        }
-        let stuck = || stuck.iter().filter_map(|task| state.live().get(task));
-        let held = stuck().flat_map(|live| state.blobs_of(live)).chain(state.standing_blobs());
-        let bytes = distinct_bytes(held.filter(|blob| state.blobs().has(*blob)));
-        let largest = stuck().max_by_key(|live| distinct_bytes(state.blobs_of(live)))?;
-        admits_none(bytes).then_some((largest.spec.id, bytes))
-    }
 }
 
 /// Results that wait on their nodes for room, with their sizes.
-fn waiting_results(workers: &Workers) -> impl Iterator<Item = (TaskId, u64)> {
+pub(super) fn waiting_results(workers: &Workers) -> impl Iterator<Item = (TaskId, u64)> {
     let living = workers.values().filter(|worker| !worker.lost);
     living.flat_map(|worker| worker.status.values.waiting.iter().copied())
 }

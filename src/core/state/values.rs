@@ -1,6 +1,7 @@
 //! Applies the commands about large values, and keeps the table of values consistent with what refers to them.
 
 use super::ClusterState;
+use super::active::Holder;
 use super::command::{Command, Failure, FunctionSource, Outcome, Report, TaskSpec};
 use crate::ids::{BlobRef, FunctionHash, TaskId};
 use crate::messages::Change;
@@ -96,7 +97,9 @@ impl ClusterState {
                 }
             }
             ValueCommand::Abandon { task, reason } => {
-                if self.live.contains_key(task) {
+                if let Some(live) = self.live.get(task) {
+                    let stop = |Holder { node, .. }| Change::MustStop { task: *task, node };
+                    out.extend(live.holder.map(stop));
                     let failure = Failure::final_error("PayloadTooLargeError", reason.clone());
                     self.finish(*task, Outcome::Failure(failure.into()), out);
                 }

@@ -106,6 +106,8 @@ impl Program {
         }
         let (spec, inputs) = match old {
             Some(old) if unit(&mut self.chance) < self.work.conflict => {
+                // If the old task was cancelled before it was sent, this one is accepted, without those inputs.
+                self.world.note(Fact::Task(TaskFact::Waits { task: old.id, inputs: [].into() }));
                 (work::task(old.id, old.session, &[], &mut self.chance), Vec::new())
             }
             Some(old) => (old, Vec::new()),
@@ -136,8 +138,9 @@ impl Program {
         }
         let inputs = self.choose_inputs();
         let ids: Vec<TaskId> = inputs.iter().map(|future| future.id()).collect();
-        let spec = work::task(id, SessionId::default(), &ids, &mut self.chance);
-        let size = self.work.large_size(&mut self.chance);
+        let mut spec = work::task(id, SessionId::default(), &ids, &mut self.chance);
+        Arc::make_mut(&mut spec).limit = self.work.limit(&mut self.chance);
+        let size = self.work.large_size(&mut self.chance).filter(|_| spec.limit.is_none());
         (size.map(|size| work::enlarged(&spec, size)).unwrap_or(spec), inputs)
     }
 

@@ -22,10 +22,11 @@ pub(crate) struct Inputs {
 impl Inputs {
     /// A client is about to submit a task that waits for `inputs`.
     pub(crate) fn expect(&mut self, task: TaskId, inputs: &[TaskId]) {
-        if self.waits.insert(task, inputs.to_vec()).is_none() {
-            for input in inputs {
-                self.followers.entry(*input).or_default().push(task);
-            }
+        for earlier in self.waits.insert(task, inputs.to_vec()).unwrap_or_default() {
+            self.followers.entry(earlier).or_default().retain(|other| *other != task);
+        }
+        for input in inputs {
+            self.followers.entry(*input).or_default().push(task);
         }
     }
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import time
 from pathlib import Path
 
 import numpy as np
@@ -80,6 +81,38 @@ def test_a_full_store_holds_no_slot_and_why_names_it():
         assert cluster.submit(abs, -1).result(60) == 1
         assert all(holder.cancel() for holder in holders)
         assert [len(piece.result(60)) for piece in pieces] == [3 * MIB] * 8
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("needed", ["limit", "resource", "child", "child of a workflow"])
+def test_a_consumer_that_cannot_end_before_a_waiting_result_fails(needed, tmp_path):
+    def gate(name):
+        while not (tmp_path / name).exists():
+            time.sleep(0.01)
+        return 9 * MIB
+
+    def parent(*inputs):
+        return len(hs.current_cluster().submit(os.urandom, 3 * MIB).result())
+
+    options = {
+        "limit": {"limit": hs.Limit("one", concurrent=1)},
+        "resource": {"resources": {"gpu": 1}},
+    }
+    function = hs.workflow(parent) if needed == "child of a workflow" else parent
+    with small_store(slots=2, resources={"n1": {"gpu": 1}}) as cluster:
+        tasks = cluster.options(**options.get(needed, {}))
+        size, last = (cluster.submit(gate, name) for name in ("size", "last"))
+        pieces = [cluster.submit(os.urandom, size) for _ in range(2)]
+        consumer = tasks.submit(function, *pieces, last)
+        cluster.flush()
+        (tmp_path / "size").touch()
+        assert [len(piece.result(60)) for piece in pieces] == [9 * MIB] * 2
+        waiting = tasks.submit(os.urandom, 3 * MIB)
+        assert eventually(lambda: waiting.why().kind == "store_full")
+        (tmp_path / "last").touch()
+        with pytest.raises(hs.PayloadTooLargeError, match=r"limits\.blobs_bytes"):
+            consumer.result(60)
+        assert len(waiting.result(60)) == 3 * MIB
 
 
 def test_inputs_may_exceed_the_limit_of_one_value_together():

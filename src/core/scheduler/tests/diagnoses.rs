@@ -28,7 +28,7 @@ fn limited(id: u128) -> TaskSpec {
     TaskSpec { limit: Some(Arc::new(limit)), ..spec(id) }
 }
 
-fn child_of(parent: u128, child: TaskSpec) -> TaskSpec {
+pub(super) fn child_of(parent: u128, child: TaskSpec) -> TaskSpec {
     let task = TaskId(parent);
     let parent = Parent { task, depth: 1, journal: task, key: None, ..Parent::default() };
     TaskSpec { parent: Some(Box::new(parent)), ..child }

@@ -6,7 +6,7 @@ use crate::task::Input;
 use crate::values::external::Object;
 use crate::values::{Lease, Stamp, ValueCommand};
 
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 
 /// Two machines with one slot each.
 fn bench(config: Config) -> Bench {
@@ -15,7 +15,7 @@ fn bench(config: Config) -> Bench {
 }
 
 /// Lets the task end with a large result.
-fn produce(bench: &mut Bench, id: u128, size: u64) {
+pub(super) fn produce(bench: &mut Bench, id: u128, size: u64) {
     let blob = BlobRef { id: BlobId([id as u8; 32]), size };
     let stamp = Stamp { index: bench.state().applied(), nonce: 1 };
     let object = Object { cluster: ClusterId::default(), stamp };
@@ -26,7 +26,7 @@ fn produce(bench: &mut Bench, id: u128, size: u64) {
     assert!(matches!(bench.outcome(id), Some(Outcome::Value(_))));
 }
 
-fn consumer(id: u128, input: u128) -> TaskSpec {
+pub(super) fn consumer(id: u128, input: u128) -> TaskSpec {
     TaskSpec { inputs: [Input { position: 1, ..Input::of(TaskId(input)) }].into(), ..spec(id) }
 }
 

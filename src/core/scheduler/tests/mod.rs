@@ -6,6 +6,7 @@ mod bundles;
 mod cancellations;
 mod copies;
 mod diagnoses;
+mod full_store;
 mod identity;
 mod large_values;
 mod limits;

@@ -149,7 +149,7 @@ impl ClusterState {
         self.journals.change(cleanup.journal(), |journal| {
             let Some(workflow) = &mut journal.workflow else { return };
             let Some(Holder { node, .. }) = workflow.finishing.take() else { return };
-            out.push(Change::GraceEnded { task, node });
+            out.push(Change::MustStop { task, node });
             for key in std::mem::take(&mut workflow.running) {
                 if let Some(entry) = journal.get(key).cloned() {
                     journal.put_last(
