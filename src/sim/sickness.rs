@@ -150,7 +150,14 @@ async fn expect_handover(world: Arc<World>, post: SimVoter, disk: SimulatedDisk,
         world.clock.sleep(LOOK_EVERY).await;
         let posts = world.posts();
         let mut others = posts.iter().filter(|(_, other)| other.id != post.id);
-        let could_hand_over = post.consensus.view().ready
+        let view = post.consensus.view();
+        // With its hung disk it cannot learn of the term of its successor.
+        let is_replaced = others
+            .clone()
+            .map(|(_, other)| other.consensus.view())
+            .any(|other| other.ready && other.term > view.term);
+        let could_hand_over = view.ready
+            && !is_replaced
             && !post.life.is_frozen()
             && !post.clock.is_wrong()
             && storage.health().oldest_operation().is_some()

@@ -2,8 +2,9 @@
 //! are allowed. Even with faults, no attempt starts twice. Without a fault, a task that is cancelled without `kill`
 //! neither runs then nor starts later.
 
-use super::{Fact, Promise, TaskFact};
+use super::{Fact, LogEntry, Promise, TaskFact};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
+use hustings_core::messages::{Change, RequeueReason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -17,7 +18,11 @@ pub(crate) struct Starts {
     done: BTreeSet<TaskId>,
     begun: BTreeMap<(TaskId, FencingToken), NodeId>,
     copies: BTreeSet<(TaskId, FencingToken)>,
+    /// Attempts that a fault has taken with their node. The next one may wait in the queue for any time.
+    lost: BTreeSet<(TaskId, FencingToken)>,
     excused_until: Duration,
+    /// Time of the last fact.
+    now: Duration,
 }
 
 impl Promise for Starts {
@@ -26,6 +31,7 @@ impl Promise for Starts {
     }
 
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String> {
+        self.now = at;
         let Fact::Task(fact) = fact else { return None };
         match *fact {
             TaskFact::Faulted => {
@@ -60,7 +66,7 @@ impl Promise for Starts {
                 if self.running.get(&task) == Some(&token) {
                     self.running.remove(&task);
                 }
-                if done {
+                if done && !self.lost.contains(&(task, token)) {
                     self.done.insert(task);
                 }
             }
@@ -70,6 +76,16 @@ impl Promise for Starts {
                     .then(|| format!("{task} is cancelled without kill, and had started"));
             }
             _ => {}
+        }
+        None
+    }
+
+    fn read(&mut self, entry: &LogEntry<'_>) -> Option<String> {
+        for change in entry.changes.iter().filter(|_| self.now < self.excused_until) {
+            if let Change::Requeued { spec, token, reason: RequeueReason::NodeLost, .. } = change {
+                self.lost.insert((spec.id, *token));
+                self.done.remove(&spec.id);
+            }
         }
         None
     }
