@@ -47,6 +47,12 @@ fn tasks_that_share_a_limit_end_although_the_store_is_full() {
     assert!(refused > 0, "no store was full");
 }
 
+#[test]
+fn an_upload_that_ends_while_the_lease_has_lapsed_frees_its_room() {
+    // Few seeds end an upload then, and let that leader stay.
+    checked(with_limit(spec(FATES[0], 78, 15)), "seed 78");
+}
+
 fn with_store(mut spec: Spec) -> Spec {
     spec.config.external_store = "/simulated".to_owned();
     spec

@@ -22,7 +22,7 @@ const ROOM_CHECK: Duration = Duration::from_millis(10);
 /// Longest wait until the value is listed. Afterwards the upload is repeated.
 const LISTING: Duration = Duration::from_secs(10);
 
-/// A request to the task loop of the leader. On other nodes it is dropped.
+/// A request to the task loop of the leader. On other nodes it has no effect.
 pub enum ValueRequest {
     Begin {
         upload: (BlobRef, Purpose),
