@@ -99,7 +99,8 @@ def test_a_consumer_that_cannot_end_before_a_waiting_result_fails(needed, tmp_pa
         "resource": {"resources": {"gpu": 1}},
     }
     function = hs.workflow(parent) if needed == "child of a workflow" else parent
-    with small_store(slots=2, resources={"n1": {"gpu": 1}}) as cluster:
+    limits = {"payload_bytes": 65_536}
+    with small_store(slots=2, limits=limits, resources={"n1": {"gpu": 1}}) as cluster:
         tasks = cluster.options(**options.get(needed, {}))
         size, last = (cluster.submit(gate, name) for name in ("size", "last"))
         pieces = [cluster.submit(os.urandom, size) for _ in range(2)]
