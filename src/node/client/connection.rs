@@ -7,7 +7,7 @@ use crate::clock::Clock;
 use crate::net::describe;
 use crate::net::succession::{self, named_in};
 use crate::platform::lock;
-use crate::proto::{OutcomesRequest, SubmitRequest};
+use crate::proto::{OutcomesRequest, SubmitRequest, SubmitResponse};
 use hustings_core::client::{Backoff, Control, Event};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -131,9 +131,16 @@ async fn hear_answers(
     mut grpc: Grpc,
     batches: Request<ReceiverStream<SubmitRequest>>,
 ) -> End {
+    let event = |answers: SubmitResponse| {
+        // Only a leader accepts tasks. The next probe would show it up to a second later.
+        if !answers.accepted.is_empty() {
+            lock(&shared.contact).leaderless = None;
+        }
+        Event::Answers(answers)
+    };
     // A server may answer only after the first batch, so opening this stream has no timeout.
     match grpc.submit(batches).await {
-        Ok(response) => hear(shared, "Submit", response.into_inner(), Event::Answers).await,
+        Ok(response) => hear(shared, "Submit", response.into_inner(), event).await,
         Err(status) => ended(shared, &status),
     }
 }
@@ -143,7 +150,7 @@ async fn hear<T>(
     shared: &Arc<Shared>,
     name: &str,
     mut stream: Streaming<T>,
-    event: fn(T) -> Event,
+    event: impl Fn(T) -> Event,
 ) -> End {
     loop {
         match stream.message().await {
