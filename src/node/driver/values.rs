@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 impl TaskLoop {
     pub(super) fn on_value_request(&mut self, request: ValueRequest) {
-        // Uploads also end while the lease has lapsed. The leader may go on in the same term, and needs their room then.
+        // Uploads also end while the lease has lapsed. The leader may go on in the same term, and needs their room.
         let is_bookkeeping = matches!(request, ValueRequest::Bypass(_) | ValueRequest::End(_));
         if !self.engine.scheduler().leads() && !is_bookkeeping {
             return;
