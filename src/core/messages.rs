@@ -364,7 +364,7 @@ pub enum Change {
         task: TaskId,
         progress: Progress,
     },
-    /// What still runs of a task on this node is killed: the steps of a cancelled workflow have no more time to finish,
+    /// The attempt of a task on this node must be killed: the steps of a cancelled workflow have run out of time,
     /// or the task fails for a full store.
     MustStop {
         task: TaskId,

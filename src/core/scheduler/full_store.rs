@@ -27,7 +27,7 @@ type Finding = (TaskId, u64);
 #[derive(Debug, Default)]
 pub(super) struct FullStore {
     search: Search,
-    /// What the last complete search found.
+    /// The stuck tasks of the last complete search.
     stuck: BTreeSet<TaskId>,
     finding: Option<Finding>,
 }
@@ -36,7 +36,7 @@ pub(super) struct FullStore {
 struct Search {
     next: TaskId,
     stuck: BTreeSet<TaskId>,
-    /// Those of them that hold values or are inputs of others.
+    /// The stuck tasks that hold values or are inputs of other tasks.
     relevant: Vec<TaskId>,
 }
 
