@@ -18,8 +18,8 @@ use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto as pb;
 use openraft::ServerState;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -39,6 +39,8 @@ pub(crate) struct Heartbeats {
     refused: Notify,
     /// Nothing is repeated up to this term.
     ended: AtomicU64,
+    /// This node leads without a quorum, and sends no heartbeats so that the others can elect.
+    is_silent: AtomicBool,
 }
 
 impl Heartbeats {
@@ -168,6 +170,14 @@ impl HeartbeatSender {
 }
 
 impl Consensus {
+    /// Waits while this node must be silent. Followers take any request of their leader for a sign of life, so frequent
+    /// reads would keep a leader without a quorum in place.
+    pub(super) async fn wait_while_silent(&self) {
+        while self.heartbeats.is_silent.load(SeqCst) {
+            self.clock.sleep(self.config.election.heartbeat).await;
+        }
+    }
+
     /// Sends heartbeats while this node leads. They have their own loop, so that election decisions do not delay them.
     pub(super) async fn run_heartbeats(self: Arc<Self>) {
         let (mut server, interval) = (self.raft.server_metrics(), self.config.election.heartbeat);
@@ -175,6 +185,7 @@ impl Consensus {
         loop {
             if server.value().state != ServerState::Leader {
                 (led_since, unrenewed) = (None, RENEWAL);
+                self.heartbeats.is_silent.store(false, SeqCst);
                 if !server.wait().await {
                     return;
                 }
@@ -188,9 +199,9 @@ impl Consensus {
             let has_quorum = now.since(acked) < lease || alone();
             let has_ended =
                 server.value().vote.leader_id().term <= self.heartbeats.ended.load(SeqCst);
-            if (has_quorum || self.config.election.plain || may_speak(now, acked, lease))
-                && self.repeat_heartbeats(unrenewed >= RENEWAL || has_ended || !has_quorum)
-            {
+            let speaks = has_quorum || self.config.election.plain || may_speak(now, acked, lease);
+            self.heartbeats.is_silent.store(!speaks, SeqCst);
+            if speaks && self.repeat_heartbeats(unrenewed >= RENEWAL || has_ended || !has_quorum) {
                 unrenewed = Duration::ZERO;
                 // An error means that openraft has stopped; then the loop ends with its metrics.
                 let _ = self.raft.trigger().heartbeat().await;

@@ -200,8 +200,11 @@ impl Consensus {
     /// Confirms with a quorum that this node still leads, and waits until everything committed so far is applied here
     /// (Raft's ReadIndex). Reads never rely on a lease.
     pub async fn confirm(&self) -> Result<()> {
-        self.matched.close(self.raft_view().term);
-        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let read = async {
+            self.wait_while_silent().await;
+            self.matched.close(self.raft_view().term);
+            self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await
+        };
         let most = self.elector().quorum_limit(Limit::CONFIRMATION);
         let problem = match tokio::time::timeout(self.clock.stretch(most), read).await {
             Ok(Ok(_)) => return Ok(()),
