@@ -18,6 +18,7 @@ COMPAT = ROOT / "tests" / "compat"
 READERS = {
     "data": "stored_state.py",
     "digests": "stored_digests.py",
+    "files": "stored_files.py",
     "workflows": "stored_workflows.py",
 }
 """The script that finishes an archive, by the first word of its name."""
@@ -31,7 +32,7 @@ def test_nothing_that_a_release_offered_is_gone(release: Path) -> None:
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("stored", sorted(COMPAT.glob("*.tgz")), ids=lambda path: path.stem)
 def test_all_work_that_a_release_stored_is_finished(stored: Path) -> None:
