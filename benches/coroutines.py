@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 import psutil
-from bench_run import require_optimised
+from bench_run import check_goals, require_optimised
 
 import hustings as hs
 
@@ -113,6 +113,7 @@ def main() -> None:
         print(
             f"{statistics.median(ratios):.1f}x ({min(ratios):.1f} to {max(ratios):.1f}) the faster"
         )
+        check_goals({"four times as fast as the faster peer": statistics.median(ratios) >= 4})
 
 
 if __name__ == "__main__":

@@ -8,9 +8,12 @@ import signal
 import statistics
 import time
 
-from bench_run import require_optimised
+from bench_run import check_goals, require_optimised
 
 import hustings as hs
+
+MAX_RATIO = 15
+"""The bound against regression on the time with a backlog over that without."""
 
 
 def failover_s(waiting: int) -> float:
@@ -38,6 +41,7 @@ def main() -> None:
     rounds = [(failover_s(0), failover_s(given.tasks)) for _ in range(given.rounds)]
     empty, full = (1e3 * statistics.median(x) for x in zip(*rounds, strict=True))
     print(f"empty {empty:.0f} ms, with {given.tasks:,} tasks {full:.0f} ms: {full / empty:.1f}")
+    check_goals({f"a backlog costs at most {MAX_RATIO} times as long": full <= MAX_RATIO * empty})
 
 
 if __name__ == "__main__":

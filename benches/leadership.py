@@ -21,7 +21,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench_run import require_optimised
+from bench_run import check_goals, require_optimised
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
@@ -98,7 +98,9 @@ def takeover(folder: Path, kills: int) -> None:
         print(
             f"{name}: median {statistics.median(times):.2f} s, {min(times):.2f} to {max(times):.2f}"
         )
-    print(f"ratio of medians: {statistics.median(ours) / statistics.median(theirs):.2f}")
+    ratio = statistics.median(ours) / statistics.median(theirs)
+    print(f"ratio of medians: {ratio:.2f}")
+    check_goals({"a leadership passes on no later than a lock of etcd": ratio <= 1})
 
 
 def busy(folder: Path, seconds: float) -> None:

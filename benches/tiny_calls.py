@@ -13,6 +13,8 @@ from typing import Any
 
 CALLS, CALL_S = 100_000, 30e-6
 WORKERS, WIDTH = 3, 2
+MAX_RATIOS = {"map": 1.6, "skewed": 1.3, "stencil": 0.9}
+"""Bounds against regression on the time of hustings over that of the peer."""
 
 
 def spin(seconds: float, *_inputs: object) -> float:
@@ -96,7 +98,7 @@ def main() -> None:
             else timed_map(given.run, is_skewed=section == "skewed")
         )
         return
-    from bench_run import require_optimised
+    from bench_run import check_goals, require_optimised
 
     def measure(section: str, system: str) -> float:
         python = given.ray if system == "ray" else sys.executable
@@ -105,6 +107,7 @@ def main() -> None:
         )
 
     require_optimised()
+    goals = {}
     for section in given.sections:
         peer = "ray" if section == "stencil" else "joblib"
         rounds = [
@@ -116,6 +119,9 @@ def main() -> None:
             f"{section}: {ours:,.2f} ms, {peer} {theirs:,.2f} ms; "
             f"{statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
         )
+        goal = f"{section}: at most {MAX_RATIOS[section]:g} times as long as {peer}"
+        goals[goal] = statistics.median(ratios) <= MAX_RATIOS[section]
+    check_goals(goals)
 
 
 if __name__ == "__main__":

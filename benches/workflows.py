@@ -21,12 +21,18 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from bench_run import require_optimised
+from bench_run import check_goals, require_optimised
 
 import hustings as hs
 
 STEPS = {1: 500, 32: 100}
 """Steps of each workflow, by the number of workflows at once."""
+MIN_RATIOS = {
+    (1, "1 voter, thread"): 0.4,
+    (32, "1 voter, thread"): 1.5,
+    (32, "3 voters, process"): 0.6,
+}
+"""Bounds against regression on the rate over that of DBOS, by workflows at once and system."""
 DBOS_SIDE = Path(__file__).with_name("peers") / "peer_dbos.py"
 
 Round = Callable[[int, int], float]
@@ -124,7 +130,7 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
         start_voters(folder, 1) as one,
         start_voters(folder, 3) as three,
     ):
-        systems = {"DBOS": peer}
+        systems, medians = {"DBOS": peer}, {}
         kinds = ("1 voter", one, True), ("3 voters", three, True), ("3, as tasks", three, False)
         for name, cluster, is_workflow in kinds:
             for run_in in ("thread", "process"):
@@ -137,11 +143,18 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
                     rates[name].append(workflows * steps / run(workflows, steps))
             for name, (_, *seen) in rates.items():
                 ratios = [a / b for a, b in zip(seen, rates["DBOS"][1:], strict=True)]
+                medians[workflows, name] = statistics.median(ratios)
                 print(
                     f"{workflows:2} at once, {name:20}: {statistics.median(seen):6.0f} steps a "
                     f"second, {statistics.median(ratios):.1f}x ({min(ratios):.1f} to "
                     f"{max(ratios):.1f})"
                 )
+    check_goals(
+        {
+            f"{at_once} at once, {name}: {bound:g} times DBOS": medians[at_once, name] >= bound
+            for (at_once, name), bound in MIN_RATIOS.items()
+        }
+    )
 
 
 def memory_mib(pid: int, field: str) -> float:

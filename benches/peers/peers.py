@@ -59,7 +59,8 @@ sys.path[:0] = [str(HERE), str(HERE.parent), str(HERE.parents[1] / "tests" / "su
 sys.path.append(str(HERE.parents[1] / "python"))
 
 import peer_work  # noqa: E402
-from bench_run import require_optimised  # noqa: E402
+from bench_run import check_goals, require_optimised  # noqa: E402
+from peer_goals import kill_goals, ratio_goals  # noqa: E402
 from peer_latency import latency_round, round_trips  # noqa: E402
 from peer_memory import kept, unread  # noqa: E402
 from peer_rounds import chain, distinct, failover_ms, print_rounds, summarize  # noqa: E402
@@ -416,6 +417,10 @@ def main() -> None:
     options.out.mkdir(parents=True, exist_ok=True)
     path = options.out / f"peers_{options.section}.json"
     path.write_text(json.dumps(result, indent=1) + "\n")
+    if section == "kill":
+        check_goals(kill_goals(rows, TASKS))
+    elif section in ALTERNATING:
+        check_goals(ratio_goals(section, rows))
 
 
 if __name__ == "__main__":
