@@ -1,8 +1,10 @@
-//! Visits every reachable state once and checks the invariants in it.
+//! Visits reachable states and checks the invariants in each.
 
 use super::model::Model;
 use super::{Size, Step};
 use hustings_core::ids::{NodeId, TaskId};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use xxhash_rust::xxh3::xxh3_128;
@@ -48,6 +50,8 @@ impl Model {
 pub(super) struct Found {
     pub(super) states: usize,
     pub(super) steps: usize,
+    /// Steps from visited states that were left when the budget ended.
+    pub(super) untried: usize,
     /// States in which nothing more must happen.
     pub(super) ends: usize,
     pub(super) depth: usize,
@@ -65,66 +69,104 @@ pub(super) struct Found {
     pub(super) void: usize,
 }
 
-/// Visits every reachable state once.
+impl Found {
+    /// True if the search visited every reachable state.
+    pub(super) fn is_complete(&self) -> bool {
+        self.untried == 0
+    }
+
+    fn count(&mut self, model: &Model, depth: usize) {
+        self.states += 1;
+        self.depth = self.depth.max(depth);
+        self.stolen += usize::from(model.steals > 0);
+        self.most_steals = self.most_steals.max(model.steals);
+        self.disturbed += usize::from(model.disturbed > 0);
+        self.copied += usize::from(model.copies > 0);
+        self.early += usize::from(model.early > 0);
+        self.void += usize::from(model.void > 0);
+        self.twice += usize::from(model.seen.twice);
+    }
+}
+
+/// Visits each reachable state once, up to a budget of states.
+///
+/// It follows random steps until it meets a known state, and continues at a random step that it has not tried. A
+/// depth-first search would spend its whole budget on the last steps of one path, and never try an early fault.
 pub(super) struct Search {
     size: Size,
     known: BTreeSet<u128>,
     text: String,
-    way: Vec<Step>,
+    /// For each visited state: its predecessor and the step from there. `None` for the first state.
+    origins: Vec<Option<(usize, Step)>>,
+    /// Steps that were not tried: a state, and a position among its possible steps.
+    untried: Vec<(usize, usize)>,
+    rng: SmallRng,
+    /// The steps to the current state.
+    path: Vec<Step>,
     found: Found,
-    /// True if no check has failed.
-    whole: bool,
+    /// True once the search has ended without a failed check.
+    has_passed: bool,
 }
 
 impl Search {
-    pub(super) fn run(size: Size) -> Found {
+    pub(super) fn run(size: Size, max_states: usize) -> Found {
         let mut search = Search {
             size,
             known: BTreeSet::new(),
             text: String::new(),
-            way: Vec::new(),
+            origins: Vec::new(),
+            untried: Vec::new(),
+            rng: SmallRng::seed_from_u64(0),
+            path: Vec::new(),
             found: Found::default(),
-            whole: false,
+            has_passed: false,
         };
-        let start = Box::new(Model::new(size));
-        search.known.insert(start.fingerprint(&mut search.text));
-        search.visit(start);
-        search.whole = true;
-        std::mem::take(&mut search.found)
+        search.descend(Model::new(size), None);
+        while !search.untried.is_empty() && search.found.states < max_states {
+            let chosen = search.rng.random_range(0..search.untried.len());
+            let (state, position) = search.untried.swap_remove(chosen);
+            let mut model = search.replay(state);
+            let step = model.steps()[position];
+            search.take(&mut model, step);
+            search.descend(model, Some((state, step)));
+        }
+        search.has_passed = true;
+        Found { untried: search.untried.len(), ..search.found }
     }
 
-    fn visit(&mut self, model: Box<Model>) {
-        let steps = model.steps();
-        let found = &mut self.found;
-        found.states += 1;
-        found.depth = found.depth.max(self.way.len());
-        found.stolen += usize::from(model.steals > 0);
-        found.most_steals = found.most_steals.max(model.steals);
-        found.disturbed += usize::from(model.disturbed > 0);
-        found.copied += usize::from(model.copies > 0);
-        found.early += usize::from(model.early > 0);
-        found.void += usize::from(model.void > 0);
-        found.twice += usize::from(model.seen.twice);
-        if !steps.iter().any(|step| step.is_progress()) {
-            found.ends += 1;
-            model.check_end();
-        }
-        let mut here = Some(model);
-        for step in steps {
-            let mut next = here.take().unwrap_or_else(|| self.again());
-            self.way.push(step);
-            self.found.steps += 1;
-            next.take(step);
-            if self.known.insert(next.fingerprint(&mut self.text)) {
-                self.visit(next);
+    /// Visits `model` and a random path from it, until a state is known or has no step.
+    fn descend(&mut self, mut model: Model, mut origin: Option<(usize, Step)>) {
+        while self.known.insert(model.fingerprint(&mut self.text)) {
+            let (state, steps) = (self.origins.len(), model.steps());
+            self.origins.push(origin);
+            self.found.count(&model, self.path.len());
+            if !steps.iter().any(|step| step.is_progress()) {
+                self.found.ends += 1;
+                model.check_end();
             }
-            self.way.pop();
+            if steps.is_empty() {
+                return;
+            }
+            let chosen = self.rng.random_range(0..steps.len());
+            self.untried.extend((0..steps.len()).filter(|at| *at != chosen).map(|at| (state, at)));
+            self.take(&mut model, steps[chosen]);
+            origin = Some((state, steps[chosen]));
         }
     }
 
-    fn again(&self) -> Box<Model> {
-        let mut model = Box::new(Model::new(self.size));
-        self.way.iter().for_each(|step| model.take(*step));
+    fn take(&mut self, model: &mut Model, step: Step) {
+        self.path.push(step);
+        self.found.steps += 1;
+        model.take(step);
+    }
+
+    /// Builds a visited state again.
+    fn replay(&mut self, state: usize) -> Model {
+        let origins = std::iter::successors(self.origins[state], |(from, _)| self.origins[*from]);
+        self.path = origins.map(|(_, step)| step).collect();
+        self.path.reverse();
+        let mut model = Model::new(self.size);
+        self.path.iter().for_each(|step| model.take(*step));
         model
     }
 }
@@ -132,8 +174,8 @@ impl Search {
 // If a check fails, print the steps that lead to the state.
 impl Drop for Search {
     fn drop(&mut self) {
-        if !self.whole {
-            eprintln!("the way there: {:?}", self.way);
+        if !self.has_passed {
+            eprintln!("the steps to this state: {:?}", self.path);
         }
     }
 }
