@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import logging
 import signal
@@ -13,13 +14,14 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from clusters import local_cluster
 from harness import ROOT
 
 # A shell starts background jobs with Ctrl-C ignored, and they pass that on to their children.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-LONGEST = ("test_pages", "test_real_networks", "test_restarts")
+LONGEST = ("test_pages", "test_real_networks", "test_restarts", "test_dask", "test_cpython_suite")
 """These files run first, so that no process works on one alone at the end."""
 
 
@@ -33,6 +35,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if function in begun and item.get_closest_marker("matrix"):
             item.add_marker(pytest.mark.slow)
         begun.add(function)
+    # Collections would search all that the test files import, again and again.
+    gc.freeze()
 
 
 # The sum of repeated failures comes half a minute later, in the middle of another test.
@@ -56,22 +60,29 @@ def no_spare_runners(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="module", autouse=True)
+def no_other_test_modules(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A client takes every imported module of this checkout for code of its project. It would read
+    all test files, which takes seconds, and a test would depend on which ones were collected."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name, module in list(sys.modules.items()):
+            if name.startswith("test_") and module is not request.module:
+                patch.delitem(sys.modules, name)
+        yield
+
+
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
     """Three nodes in this process, shared by a file's tests."""
-    made = hs.Cluster.local(3, name="shared", config=hs.Config.ci())
-    made.wait_leader()
-    yield made
-    made.close()
+    with local_cluster(3, name="shared") as made:
+        yield made
 
 
 @pytest.fixture
 def isolated() -> Iterator[hs.Cluster]:
     """Three nodes in processes of their own, for one test to break."""
-    made = hs.Cluster.local(3, name="isolated", isolated=True, config=hs.Config.ci())
-    made.wait_leader()
-    yield made
-    made.close()
+    with local_cluster(3, name="isolated", isolated=True, config=hs.Config.ci()) as made:
+        yield made
 
 
 @pytest.fixture

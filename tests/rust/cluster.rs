@@ -147,11 +147,10 @@ pub fn request(name: &str, hash: Option<FunctionHash>) -> TaskSpec {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn founders_meet_elect_the_best_and_know_each_other() {
+async fn founders_meet_elect_and_know_each_other() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    assert_eq!(leader.name(), "n3", "the idlest leads");
     for_condition("all nodes to agree", async || {
+        let leader = cluster.leader().await;
         let mut statuses: Vec<StatusResponse> = Vec::new();
         for node in &cluster.nodes {
             statuses.push(node.status().await.unwrap());

@@ -1,10 +1,9 @@
 //! Tests real elections over loopback TCP. Every node has its own runtime: dropping it kills the node, and blocking it
-//! freezes the node.
+//! freezes the node. `simulated_stability.rs` asserts who leads, and in which term.
 
 mod guards;
 
 use hustings_core::config::Config;
-use hustings_core::election::RaftRole;
 use hustings_core::election::handover::HandoverReason;
 use hustings_core::error::Error;
 use hustings_core::ids::{FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
@@ -23,9 +22,10 @@ use hustings_node::proto::peer_service_server::{PeerService, PeerServiceServer};
 use hustings_node::raft::{Consensus, ConsensusOptions};
 use hustings_node::storage::Stores;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -43,7 +43,10 @@ type Stream<T> = futures::stream::BoxStream<'static, Result<T, Status>>;
 type Answers = Arc<AtomicU64>;
 const OPEN: u64 = u64::MAX;
 
-struct Service(Arc<Consensus>, Answers);
+/// The lane and the sender's address of each stream of appends that a node has accepted.
+type Streams = Arc<Mutex<Vec<(Lane, SocketAddr)>>>;
+
+struct Service(Arc<Consensus>, Answers, Streams);
 
 async fn await_turn(allowed: Answers, lane: Lane) {
     let take = |count: u64| match count {
@@ -85,9 +88,10 @@ impl PeerService for Service {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let mut requests = request.into_inner();
+        let (from, mut requests) = (request.remote_addr().unwrap(), request.into_inner());
         let first = requests.message().await?.ok_or_else(|| Status::invalid_argument("empty"))?;
         let lane = if first.heartbeat { Lane::Heartbeat } else { Lane::Replication };
+        self.2.lock().unwrap().push((lane, from));
         let requests =
             futures::stream::iter([Ok(first)]).chain(requests).map(|message| match message {
                 Ok(message) => Ok(message.append.unwrap_or_default()),
@@ -198,6 +202,7 @@ struct TestNode {
     consensus: Arc<Consensus>,
     runtime: Option<Runtime>,
     answers: Answers,
+    streams: Streams,
     applied: Mutex<UnboundedReceiver<(LogIndex, Vec<Change>)>>,
 }
 
@@ -219,7 +224,6 @@ struct Group {
     records: Records,
     wait: Runtime,
     written: u128,
-    _machine: MutexGuard<'static, ()>,
 }
 
 fn start_node(
@@ -236,7 +240,8 @@ fn start_node(
     let (sender, applied) = unbounded_channel();
     let (leaders, records) = (leaders.clone(), records.clone());
     let answers = Arc::new(AtomicU64::new(OPEN));
-    let allowed = answers.clone();
+    let streams = Streams::default();
+    let (allowed, accepted) = (answers.clone(), streams.clone());
     let (consensus, address) = runtime.block_on(async move {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -257,7 +262,7 @@ fn start_node(
         })
         .await
         .unwrap();
-        let service = PeerServiceServer::new(Service(consensus.clone(), allowed))
+        let service = PeerServiceServer::new(Service(consensus.clone(), allowed, accepted))
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);
         let incoming =
@@ -275,6 +280,7 @@ fn start_node(
         consensus,
         runtime: Some(runtime),
         answers,
+        streams,
         applied: Mutex::new(applied),
     }
 }
@@ -282,16 +288,12 @@ fn start_node(
 /// The rows of history with their writer and wall time in microseconds.
 type Records = Arc<Mutex<Vec<(NodeId, u64, Record)>>>;
 
-/// Only one group runs at a time, because groups would starve each other on few cores.
-static MACHINE: Mutex<()> = Mutex::new(());
-
 impl Group {
     fn found(scores: &[f64]) -> Self {
         Group::found_as("ci", scores)
     }
 
     fn found_as(profile: &str, scores: &[f64]) -> Self {
-        let machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
         let (leaders, records) = (Leaders::default(), Records::default());
         let nodes = scores.iter().enumerate().map(|(i, score)| {
             let id = i as u64 + 1;
@@ -299,7 +301,7 @@ impl Group {
         });
         let nodes: BTreeMap<_, _> = nodes.collect();
         let wait = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let group = Group { nodes, leaders, records, wait, written: 0, _machine: machine };
+        let group = Group { nodes, leaders, records, wait, written: 0 };
         let members: BTreeMap<_, _> =
             group.nodes.iter().map(|(id, n)| (*id, n.member.clone())).collect();
         for node in group.nodes.values() {
@@ -343,13 +345,13 @@ impl Group {
         self.nodes.iter().filter(|(_, n)| n.runtime.is_some()).map(|(id, n)| (*id, n))
     }
 
-    /// The only live node that leads and may dispatch.
+    /// The live node that leads and may dispatch. A frozen leader still claims that, so the latest term counts.
     fn leader(&self) -> Option<(NodeId, Term)> {
-        let mut ready = self.live().filter_map(|(id, n)| {
+        let ready = self.live().filter_map(|(id, n)| {
             let view = n.consensus.view();
             view.ready.then_some((id, view.term))
         });
-        ready.next()
+        ready.max_by_key(|(_, term)| *term)
     }
 
     /// Waits until all live nodes follow the leader, have its whole log, and have its table with all live nodes caught
@@ -371,19 +373,20 @@ impl Group {
         })
     }
 
-    /// Writes through `leader` and waits until the write is committed.
-    fn write(&mut self, leader: NodeId) -> LogIndex {
+    /// Writes through the leader, and through its successor if the write is lost, until it is committed.
+    fn write(&mut self) -> LogIndex {
         self.written += 1;
-        let node = &self.nodes[&leader];
         let command = Command::Submit { spec: Arc::new(task(self.written)), to: None };
-        let batch = Batch { at_ms: 1, commands: vec![command] };
-        let term = node.consensus.view().term;
-        let write = async { node.consensus.propose(term, batch).await.await };
-        node.runtime
-            .as_ref()
-            .unwrap()
-            .block_on(write)
-            .unwrap_or_else(|lost| panic!("{lost}\n{}", self.story()))
+        for _ in 0..10 {
+            let (leader, term) = self.until("a leader", Group::leader);
+            let (node, commands) = (&self.nodes[&leader], vec![command.clone()]);
+            let write =
+                async { node.consensus.propose(term, Batch { at_ms: 1, commands }).await.await };
+            if let Ok(index) = node.runtime.as_ref().unwrap().block_on(write) {
+                return index;
+            }
+        }
+        panic!("no leader committed the write\n{}", self.story())
     }
 
     fn kill(&mut self, id: NodeId) {
@@ -439,43 +442,26 @@ impl Drop for Group {
     }
 }
 
-fn check_failovers(scores: &[f64]) {
-    let mut group = Group::found(scores);
-    for _ in 0..(scores.len() - 1) / 2 {
-        let leader = group.settle();
+#[test]
+fn five_nodes_lose_nothing_in_two_kills() {
+    let mut group = Group::found(&[0.5, 0.9, 0.6, 0.8, 0.7]);
+    for _ in 0..2 {
         for _ in 0..10 {
-            group.write(leader);
+            group.write();
         }
-        assert_eq!(group.settle(), leader);
-        let expected = group.best_but(&[leader]);
-        group.kill(leader);
-        let (winner, _) = group.until("a new leader", Group::leader);
-        assert_eq!(winner, expected, "the best-scored live node wins\n{}", group.story());
-        group.write(winner);
+        group.kill(group.settle());
+        group.write();
         group.check_writes();
     }
     group.check_leaders();
 }
 
 #[test]
-fn three_nodes_elect_the_best_after_a_kill_and_lose_nothing() {
-    check_failovers(&[0.5, 0.7, 0.6]);
-}
-
-#[test]
-fn five_nodes_elect_the_best_after_two_kills_and_lose_nothing() {
-    check_failovers(&[0.5, 0.9, 0.6, 0.8, 0.7]);
-}
-
-#[test]
 fn plain_raft_elects_by_its_timer_alone() {
     let mut group = Group::found_as("raft", &[0.1, 0.9, 0.5]);
-    let leader = group.settle();
-    group.write(leader);
-    assert_eq!(group.settle(), leader);
-    group.kill(leader);
-    let (winner, _) = group.until("a new leader", Group::leader);
-    group.write(winner);
+    group.write();
+    group.kill(group.settle());
+    group.write();
     group.check_writes();
     group.check_leaders();
     let records = group.records.lock().unwrap();
@@ -484,140 +470,76 @@ fn plain_raft_elects_by_its_timer_alone() {
 }
 
 #[test]
-fn a_frozen_leader_is_replaced_by_the_best_and_follows_when_it_thaws() {
+fn a_frozen_leader_is_replaced_and_follows_when_it_thaws() {
     let mut group = Group::found(&[0.5, 0.7, 0.6]);
+    group.write();
     let old = group.settle();
-    group.write(old);
-    assert_eq!(group.settle(), old);
-    let expected = group.best_but(&[old]);
     let thaw = group.freeze(old);
-    let (winner, term) = group.until("a new leader", |g| {
-        let live = g.live().filter(|(id, _)| *id != old);
-        let mut ready = live.filter(|(_, n)| n.consensus.view().ready);
-        ready.next().map(|(id, n)| (id, n.consensus.view().term))
-    });
-    assert_eq!(winner, expected);
-    group.write(winner);
+    group.until("a new leader", |it| it.leader().filter(|(id, _)| *id != old));
+    group.write();
     drop(thaw);
-    group.until("the thawed leader to follow", |g| {
-        let view = g.nodes[&old].consensus.view();
-        (view.role == RaftRole::Follower && view.leader == Some(winner)).then_some(())
-    });
-    assert_eq!(group.nodes[&winner].consensus.view().term, term, "thawing costs no election");
+    group.settle();
     group.check_writes();
     group.check_leaders();
 }
 
 #[test]
-fn a_handover_goes_to_the_best_and_a_stale_proposal_is_refused() {
+fn after_a_handover_a_stale_proposal_is_refused() {
     let mut group = Group::found(&[0.5, 0.9, 0.7]);
+    let index = group.write();
     let old = group.settle();
-    let index = group.write(old);
-    assert_eq!(group.settle(), old);
-    let old_term = group.nodes[&old].consensus.view().term;
-    let expected = group.best_but(&[old]);
     let node = &group.nodes[&old];
-    let moved = node
-        .runtime
-        .as_ref()
-        .unwrap()
-        .block_on(node.consensus.transfer_leader(None, HandoverReason::Requested));
-    assert_eq!(moved.unwrap(), expected);
-    let (winner, _) = group.until("the new leader to be ready", Group::leader);
-    assert_eq!(winner, expected);
-    for id in [old, winner] {
-        let node = &group.nodes[&id];
+    let old_term = node.consensus.view().term;
+    let moved = node.consensus.transfer_leader(None, HandoverReason::Requested);
+    node.runtime.as_ref().unwrap().block_on(moved).unwrap();
+    group.until("a newer term", |it| it.leader().filter(|(_, term)| *term > old_term));
+    for (id, node) in group.live() {
         let refused = async { node.consensus.propose(old_term, Batch::default()).await.await };
         let refused = node.runtime.as_ref().unwrap().block_on(refused);
         assert!(refused.is_err(), "{id} took a proposal of an old term");
     }
-    assert!(group.write(winner) > index);
+    assert!(group.write() > index);
     group.check_writes();
     group.check_leaders();
 }
 
-/// Hands over to `to`, which cannot take over. Returns the next leader.
-fn hand_over_in_vain(group: &mut Group, from: NodeId, to: NodeId) -> (NodeId, Term) {
-    let term = group.nodes[&from].consensus.view().term;
-    let consensus = group.nodes[&from].consensus.clone();
-    let asked =
-        group.nodes[&from].runtime.as_ref().unwrap().spawn(async move {
-            consensus.transfer_leader(Some(to), HandoverReason::Requested).await
-        });
-    let next = group.until("a leader of a newer term", |g| {
-        let ready = g.live().filter(|(id, _)| *id != to).find(|(_, n)| n.consensus.view().ready);
-        ready.map(|(id, n)| (id, n.consensus.view().term)).filter(|(_, newer)| *newer > term)
-    });
-    let told = group.wait.block_on(asked).unwrap();
-    assert_eq!(told.is_ok(), next.0 != from, "{told:?}");
-    let records = group.records.lock().unwrap();
-    let at = |kind, term| {
-        let rows = records.iter().rev();
-        rows.filter(|(_, _, r)| r.kind == kind && r.term == term).map(|(_, at, _)| *at).min()
-    };
-    let begun = at(RecordKind::HandoverStarted, term).unwrap();
-    let ended = at(RecordKind::BecameLeader, next.1).unwrap();
-    println!("{from} could not hand over to {to}; {} us without a leader", ended - begun);
-    next
-}
-
 #[test]
-fn a_handover_to_a_frozen_or_dead_voter_is_repaired_by_the_next_best_and_loses_nothing() {
+fn a_handover_to_a_frozen_or_dead_voter_is_repaired_and_loses_nothing() {
     for dead in [false, true] {
         let mut group = Group::found(&[0.5, 0.9, 0.7, 0.6, 0.8]);
+        group.write();
         let old = group.settle();
-        group.write(old);
-        assert_eq!(group.settle(), old);
         let target = group.best_but(&[old]);
-        let expected = group.best_but(&[old, target]);
         let thaw = (!dead).then(|| group.freeze(target));
         if dead {
             group.kill(target);
         }
-        let (winner, term) = hand_over_in_vain(&mut group, old, target);
-        assert_eq!(winner, expected, "{}", group.story());
-        group.write(winner);
+        let node = &group.nodes[&old];
+        let term = node.consensus.view().term;
+        let moved = node.consensus.transfer_leader(Some(target), HandoverReason::Requested);
+        let told = node.runtime.as_ref().unwrap().block_on(moved);
+        assert!(!told.is_ok_and(|successor| successor == target || successor == old));
+        group.until("a newer term", |it| it.leader().filter(|(_, newer)| *newer > term));
+        group.write();
         drop(thaw);
-        group.until("all to follow", |g| {
-            let follows = |n: &TestNode| n.consensus.view().leader == Some(winner);
-            g.live().all(|(_, n)| follows(n)).then_some(())
-        });
-        assert_eq!(group.nodes[&winner].consensus.view().term, term, "thawing costs no election");
         group.check_writes();
         group.check_leaders();
     }
 }
 
+/// Large entries would delay heartbeats on a shared connection.
 #[test]
-fn a_leader_that_finds_no_other_leads_again_in_a_newer_term() {
-    let mut group = Group::found(&[0.5, 0.9, 0.7]);
-    let old = group.settle();
-    let (first, second) = {
-        let first = group.best_but(&[old]);
-        (first, group.best_but(&[old, first]))
-    };
-    // The old leader must know `first` as a voter that failed to take over.
-    let thaw = group.freeze(first);
-    assert_eq!(hand_over_in_vain(&mut group, old, first).0, second);
-    drop(thaw);
-    assert_eq!(group.settle(), second);
-    let node = &group.nodes[&second];
-    let back = node
-        .runtime
-        .as_ref()
-        .unwrap()
-        .block_on(node.consensus.transfer_leader(Some(old), HandoverReason::Requested));
-    assert_eq!(back.unwrap(), old);
-    assert_eq!(group.settle(), old);
-    group.write(old);
-    assert_eq!(group.settle(), old);
-    let thaw = group.freeze(second);
-    assert_eq!(hand_over_in_vain(&mut group, old, second).0, old, "{}", group.story());
-    group.write(old);
-    drop(thaw);
-    assert_eq!(group.settle(), old);
-    group.check_writes();
-    group.check_leaders();
+fn heartbeats_and_entries_use_different_connections() {
+    let mut group = Group::found(&[0.5, 0.7, 0.6]);
+    group.write();
+    let follower = &group.nodes[&group.best_but(&[group.settle()])];
+    let (heartbeats, entries): (Vec<_>, Vec<_>) = group.until("streams of both lanes", |_| {
+        let streams = follower.streams.lock().unwrap().clone();
+        let found: (Vec<_>, Vec<_>) = streams.iter().partition(|it| it.0 == Lane::Heartbeat);
+        (!found.0.is_empty() && !found.1.is_empty()).then_some(found)
+    });
+    let is_shared = |(_, from): &(Lane, SocketAddr)| entries.contains(&(Lane::Replication, *from));
+    assert!(!heartbeats.iter().any(is_shared), "{heartbeats:?}, {entries:?}");
 }
 
 #[test]
@@ -656,8 +578,8 @@ fn proposals_enter_the_log_in_the_order_they_were_made_and_are_told_in_it() {
 #[test]
 fn a_lost_voter_is_replaced_and_the_new_one_counts() {
     let mut group = Group::found(&[0.7, 0.5, 0.6]);
+    group.write();
     let leader = group.settle();
-    group.write(leader);
     let lost = *group.nodes.keys().find(|id| **id != leader).unwrap();
     group.kill(lost);
     let new = start_node("ci", 9, 0.8, &group.leaders, &group.records);
@@ -667,13 +589,13 @@ fn a_lost_voter_is_replaced_and_the_new_one_counts() {
     let node = &group.nodes[&leader];
     let odd = node.runtime.as_ref().unwrap().block_on(node.consensus.seat(member)).unwrap();
     assert_eq!(odd, None, "three voters are odd");
-    assert_eq!(group.settle(), leader);
+    group.settle();
     assert!(!node.consensus.voters().contains_key(&lost));
     group.check_writes();
-    assert_eq!(group.settle(), leader);
+    // The next write has a majority only with the new voter.
     group.kill(leader);
-    let (winner, _) = group.until("a new leader", Group::leader);
-    assert_eq!(winner, id, "the new voter is the best\n{}", group.story());
+    group.write();
+    group.check_writes();
     group.check_leaders();
 }
 

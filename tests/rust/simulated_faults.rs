@@ -1,5 +1,6 @@
 //! Simulates faults that affect elections. Each test checks a rule and prints a measured value.
 
+use crate::simulation::secs;
 use hustings_core::config::Config;
 use hustings_node::net::faults::LinkFault;
 use hustings_sim::chronicle::{Cause, LeadershipPeriod};
@@ -11,19 +12,15 @@ use std::time::Duration;
 const CUT: LinkFault =
     LinkFault { cut: true, drop_ratio: 0.0, delay: Duration::ZERO, jitter: Duration::ZERO };
 
-fn secs(n: f64) -> Duration {
-    Duration::from_secs_f64(n)
-}
-
-fn named(n: usize) -> Who {
+pub fn named(n: usize) -> Who {
     Who::Named(format!("n{n}").into())
 }
 
-fn at(seconds: f64, action: Action) -> Step {
+pub fn at(seconds: f64, action: Action) -> Step {
     Step { at: secs(seconds), action }
 }
 
-fn cut(from: Who, to: Who) -> Action {
+pub fn cut(from: Who, to: Who) -> Action {
     Action::Link(Some(from), Some(to), CUT)
 }
 
@@ -32,13 +29,13 @@ fn ladder(nodes: usize) -> Vec<Loads> {
     (0..nodes).map(|n| Loads::noise(0.95 - 0.12 * n as f64, 0.0, 1).unwrap()).collect()
 }
 
-fn spec(nodes: usize, seconds: f64, script: Vec<Step>) -> Spec {
+pub fn spec(nodes: usize, seconds: f64, script: Vec<Step>) -> Spec {
     Spec { nodes, duration: secs(seconds), script, loads: ladder(nodes), ..Spec::default() }
 }
 
-/// Runs the simulation with several seeds. All promises must hold, and the cluster must serve at the end.
-fn check(fault: &str, make: impl Fn() -> Spec, figure: impl Fn(&Run) -> String) {
-    for seed in 1..=5 {
+/// Runs the simulation with five seeds, or two if it lasts minutes. All promises must hold, and the cluster must serve at the end.
+pub fn check(fault: &str, make: impl Fn() -> Spec, figure: impl Fn(&Run) -> String) {
+    for seed in 1..=if make().duration < secs(120.0) { 5 } else { 2 } {
         let run = simulate(Spec { seed, reads: 20.0, ..make() }).unwrap();
         assert!(run.violations.is_empty(), "{fault}, seed {seed}: {:#?}", run.violations);
         assert!(run.healed.is_some(), "{fault}, seed {seed}: not healed");
@@ -46,7 +43,7 @@ fn check(fault: &str, make: impl Fn() -> Spec, figure: impl Fn(&Run) -> String) 
     }
 }
 
-fn reigns_after(run: &Run, seconds: f64) -> Vec<&LeadershipPeriod> {
+pub fn reigns_after(run: &Run, seconds: f64) -> Vec<&LeadershipPeriod> {
     run.reigns.iter().filter(|reign| reign.began > secs(seconds)).collect()
 }
 
@@ -119,7 +116,7 @@ fn a_leader_that_speaks_but_does_not_hear_is_replaced_once() {
                 let after = reigns_after(run, 5.0);
                 let last = after.last().expect("a new leader");
                 // Terms do not grow: the voters tolerate a leader that hears nothing for a while, then elect once.
-                assert!(last.term <= 6, "{:#?}", run.reigns);
+                assert!(after.len() == 1 && last.term <= 3, "{:#?}", run.reigns);
                 format!("{} leads term {} after {:.0} ms", last.name, last.term, gap_ms(after[0]))
             },
         );

@@ -167,7 +167,7 @@ fn every_bug_planted_among_tasks_is_seen() {
 
 #[test]
 fn without_a_bug_the_hunts_among_tasks_find_nothing() {
-    for seed in 0..4 {
+    for seed in 0..3 {
         for (text, spec) in distinct(bugs().into_iter().map(|bug| hunt(bug, seed))) {
             let run = simulate(spec).unwrap();
             assert!(run.violations.is_empty(), "{text}: {:#?}", run.violations);

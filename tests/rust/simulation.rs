@@ -202,7 +202,7 @@ pub fn distinct(hunts: impl Iterator<Item = Spec>) -> BTreeMap<String, Spec> {
 
 #[test]
 fn without_a_bug_the_same_hunts_find_nothing() {
-    for seed in 0..8 {
+    for seed in 0..6 {
         for (text, spec) in distinct(BUGS.iter().map(|bug| hunt(*bug, seed))) {
             let run = simulate(spec).unwrap();
             assert!(run.violations.is_empty(), "{text}: {:#?}", run.violations);

@@ -61,6 +61,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         reason = SKIPPED.get(item.name) or SKIPPED.get(getattr(item, "originalname", ""))
         if item.name.startswith(("test_to_textfiles", "test_read_text")):
             reason = _FILES
+        if "scheduler" in getattr(getattr(item, "callspec", None), "params", ()):
+            reason = "names one of dask's own schedulers"
         if reason:
             item.add_marker(pytest.mark.skip(reason=reason))
 

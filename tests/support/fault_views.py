@@ -1,8 +1,7 @@
-"""What the nodes of a broken cluster say, each for itself, and what must hold in all of it."""
+"""Who leads in a broken cluster, and what must hold in it."""
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -10,17 +9,8 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from clusters import views
 from harness import eventually
-
-
-def views(cluster: hs.Cluster) -> dict[str, hs.Snapshot]:
-    """What every node that answers says, by its name."""
-    found = {}
-    for node in cluster.nodes:
-        if node.state == "running":
-            with contextlib.suppress(hs.HustingsError):
-                found[node.name] = cluster.snapshot(node, 1.0)
-    return found
 
 
 def leaders(cluster: hs.Cluster) -> set[str]:
@@ -31,37 +21,6 @@ def leaders(cluster: hs.Cluster) -> set[str]:
 def other_names(cluster: hs.Cluster, *names: str) -> list[str]:
     """All nodes but these."""
     return [node.name for node in cluster.nodes if node.name not in names]
-
-
-def reachable(view: hs.Snapshot) -> int:
-    """The first number of ``"2 of 5 voters reachable, need 3"``."""
-    return int(view.quorum.split()[0])
-
-
-def settle(cluster: hs.Cluster) -> hs.Leader:
-    """Waits until one node leads, all running ones follow it in one term, and all are members and
-    within reach."""
-
-    def settled() -> hs.Leader | None:
-        seen = views(cluster)
-        running = [node for node in cluster.nodes if node.state == "running"]
-        ready = [view for view in seen.values() if view.role == "leader"]
-        if len(seen) != len(running) or len(ready) != 1:
-            return None
-        by_leader = ready[0]
-        agreed = all(
-            view.leader is not None
-            and (view.term, view.leader.name) == (by_leader.term, by_leader.node)
-            for view in seen.values()
-        )
-        alive = {m.id for m in by_leader.members if m.alive}
-        whole = reachable(by_leader) == sum(m.voter and m.alive for m in by_leader.members)
-        complete = {node.id for node in running} <= alive
-        return by_leader.leader if agreed and complete and whole else None
-
-    found = eventually(settled, 60)
-    assert found is not None
-    return found
 
 
 def wait_successor(cluster: hs.Cluster, of: hs.Leader) -> tuple[str, float]:

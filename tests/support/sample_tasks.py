@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import decimal
 import os
 import time
@@ -91,6 +90,8 @@ def fail_first(marker: str, times: int) -> int:
 
 @hs.task
 async def add_later(a: int, b: int) -> int:
+    import asyncio  # not at the top: it would add a fifth to the start of most runners
+
     await asyncio.sleep(0)
     return a + b
 

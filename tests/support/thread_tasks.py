@@ -75,7 +75,7 @@ def spin_on() -> None:
     while not enough:
         try:
             while not enough:
-                pass
+                time.sleep(0.001)
         except hs.TaskTimeoutError:
             continue
 

@@ -39,6 +39,7 @@ def test_an_equal_call_has_its_own_id_and_the_stored_result(cached):
     assert len({value, *hs.gather(others)}) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [token, functools.partial(token, {"a": [1]})])
 def test_the_late_calls_of_a_map_have_the_keys_of_single_calls(cached, function):
     late = [-1, -1.0, True, None, "a", b"a", "a" * 2_000, [1], -2]
@@ -160,6 +161,7 @@ def test_the_cache_is_listed_and_cleared(cluster, cached):
     assert cached.submit(token).result(30) != value
 
 
+@pytest.mark.slow
 def test_results_outlive_their_outcomes_a_leader_and_a_restart(tmp_path):
     config, sizes = hs.Config.ci(limits=hs.Limits(outcome_ttl_s=1)), [8, 2 << 20]
     with hs.Cluster.local(3, data_dir=tmp_path, config=config) as cluster:
@@ -179,6 +181,7 @@ def test_an_inline_cluster_has_a_cache():
         assert (len(cluster.cached()), cluster.clear_cache(), cluster.cached()) == (1, 1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", [4, 100_000])
 def test_layouts_count_neither_for_keys_nor_for_ids(cluster, cached, rows):
     data = np.arange(rows * 4.0).reshape(rows, 4)

@@ -8,6 +8,7 @@ import pytest
 
 import hustings as hs
 import reader_tasks
+from clusters import local_cluster
 from harness import eventually
 from hustings._runner.recording.inputs import MAX_FILES
 from hustings._serialization.caching.dependencies import MAX_NAMED
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.filterwarnings("error::hustings.HustingsWarning")
 
 @pytest.fixture
 def one():
-    with hs.Cluster.local(1, slots=1) as cluster:
+    with local_cluster(1, slots=1) as cluster:
         yield cluster
 
 

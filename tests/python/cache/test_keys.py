@@ -9,7 +9,6 @@ import pandas as pd
 import polars as pl
 import pyarrow as pa
 import pytest
-from sklearn.feature_extraction.text import CountVectorizer
 
 from harness import SUPPORT
 from hustings._inspect.digests.contents import Code, content_digest
@@ -216,6 +215,8 @@ def test_the_chunks_of_a_frame_do_not_count():
 
 
 def test_an_address_in_a_vectorizer_does_not_count():
+    from sklearn.feature_extraction.text import CountVectorizer  # slow, so not while collecting
+
     fitted = [CountVectorizer(stop_words=["aa"]).fit([x]) for x in ("aa bb", "aa bb", "aa cc")]
     first, same, other = (content_digest(x, Code.WHOLE) for x in fitted)
     assert first == same != other

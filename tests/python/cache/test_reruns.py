@@ -69,6 +69,7 @@ with hs.Cluster.local(1, slots=1, data_dir="state") as cluster:
 """
 
 
+@pytest.mark.slow
 def test_a_value_that_differs_in_each_process_is_named(tmp_path):
     (tmp_path / "job.py").write_text(UNSTABLE)
     assert run(tmp_path).stderr == ""
@@ -94,6 +95,7 @@ def test_a_runner_that_has_lost_the_state_of_its_initializer_stores_no_result(tm
     assert run(tmp_path).stdout == "1\n0 0 1\n"
 
 
+@pytest.mark.slow
 def test_abandoned_calls_are_held_until_they_are_joined(tmp_path, gate, capfd):
     def start(**options):
         return hs.Cluster.local(3, slots=1, data_dir=tmp_path / "state", **options)
@@ -126,6 +128,7 @@ def test_abandoned_calls_are_held_until_they_are_joined(tmp_path, gate, capfd):
         assert cluster.future(total.task_id).result(60) == 36
 
 
+@pytest.mark.slow
 def test_children_are_held_and_continued_with_their_parent(tmp_path, gate):
     def start(**options):
         return hs.Cluster.local(1, slots=1, data_dir=tmp_path / "state", **options)
@@ -141,6 +144,7 @@ def test_children_are_held_and_continued_with_their_parent(tmp_path, gate):
         assert (joined.result(60), joined.attempt) == ([0, 1, 2], 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [{"key": "k"}, {"keep": 600}, {"task_id": "task-1"}])
 def test_a_call_with_a_name_is_not_held(tmp_path, gate, name):
     with hs.Cluster.local(1, slots=2, data_dir=tmp_path / "state", on_exit="cancel") as cluster:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-import hustings as hs
+from clusters import local_cluster
 from harness import SUPPORT
 from on_cluster import move
 
@@ -20,8 +20,7 @@ PROGRAMS = sorted((SUPPORT / "programs").glob("*.py"))
 
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:
-    with hs.Cluster.local(2, name="programs", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(2, name="programs", slots=1) as made:
         yield str(made.nodes[0].address)
 
 

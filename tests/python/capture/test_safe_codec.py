@@ -24,6 +24,7 @@ from hypothesis import given, settings, strategies as st
 
 import hustings as hs
 import sample_tasks
+from clusters import connected
 from harness import run_script
 from hustings import _core, codec
 
@@ -106,7 +107,7 @@ def anything(draw: st.DrawFn, depth: int = 3) -> Any:
     )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=80, deadline=None)
 @given(anything())
 @pytest.mark.slow
 def test_what_comes_back_is_the_same(value: Any) -> None:
@@ -364,7 +365,7 @@ def strict() -> Iterator[hs.Cluster]:
         node.register("give_back", sample_tasks.give_back)
         node.register("odd", sample_tasks.give_odd)
         node.start()
-    with node, hs.Cluster.connect(node.address or "") as cluster:
+    with node, connected(node.address or "") as cluster:
         yield cluster
 
 

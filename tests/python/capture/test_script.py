@@ -135,9 +135,8 @@ print(fs[3].result(60))
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
-def test_twenty_short_scripts_exit_cleanly_with_work_in_flight() -> None:
-    for i in range(20):
+def test_short_scripts_exit_cleanly_with_work_in_flight() -> None:
+    for i in range(4 * int(os.environ.get("EXIT_ROUNDS", "1"))):
         done = run_script(SHORT.format(isolated=i % 2 == 0))
         assert (done.returncode, done.stdout) == (0, "9\n"), (i, done)
         # Those that had no outcome by then are told, in one line.

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
+from clusters import local_cluster, steady_config
 from harness import SUPPORT
 
 SCRIPTS = SUPPORT / "scripts"
@@ -20,9 +21,8 @@ SCRIPTS = SUPPORT / "scripts"
 def address() -> Iterator[str]:
     """Two nodes in processes of their own, whose runners all scripts share."""
     labels = [{"only": "n1"}, None]
-    config = hs.Config.ci()
-    with hs.Cluster.local(2, name="scripts", isolated=True, labels=labels, config=config) as made:
-        made.wait_leader()
+    config = steady_config()
+    with local_cluster(2, name="scripts", isolated=True, labels=labels, config=config) as made:
         yield str(made.nodes[0].address)
 
 

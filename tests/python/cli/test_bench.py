@@ -88,6 +88,7 @@ def test_a_short_bench_measures_every_section(tmp_path: Path) -> None:
     assert set(record["result"]["fanout"]) == {"1", "10", "100", "1000", "10000"}
 
 
+@pytest.mark.slow
 def test_the_payloads_come_back_and_are_told_as_a_table() -> None:
     done = run_command(
         "bench", "--sections", "payload", "--tasks", "100", "--rounds", "1", "--nodes", "1"

@@ -15,7 +15,8 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from fault_views import other_names, settle
+from clusters import settle
+from fault_views import other_names
 from harness import SUPPORT, alive, eventually, run_command
 from hustings.cli import top
 
@@ -252,7 +253,8 @@ def test_an_operator_moves_leadership_and_drains_a_node() -> None:
         there = ("--connect", leader.address)
         target, other = other_names(made, leader.name)
         moved = run_command("handover", target, *there)
-        assert (moved.returncode, moved.stdout) == (0, f"{target} leads in term 2\n"), moved.stderr
+        assert moved.returncode == 0, moved.stderr
+        assert re.fullmatch(rf"{target} leads in term \d+\n", moved.stdout)
         assert run_command("handover", "n9", *there).returncode == 2
         drained = run_command("drain", other, "--json", *there)
         assert json.loads(drained.stdout) == {"node": other, "handed_back": 0}, drained.stderr
@@ -285,6 +287,7 @@ def test_routine_does_not_push_an_election_out_of_top() -> None:
     assert told == ["n1 leads in term 3", "n3 took tasks from n1", "n1 hears nothing of n3"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", ["bash", "zsh"])
 def test_completion_knows_every_command(shell: str) -> None:
     script = run_command("completion", shell).stdout
@@ -304,6 +307,7 @@ def test_down_leaves_a_process_alone_that_is_another_one_now(tmp_path: Path) -> 
         stranger.communicate(b"\n")
 
 
+@pytest.mark.slow
 def test_a_node_in_the_foreground_stops_cleanly_at_sigterm() -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "hustings", "node", "--listen", "127.0.0.1:0", "--json"],

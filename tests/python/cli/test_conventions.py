@@ -185,6 +185,7 @@ def test_variables_of_a_kubernetes_service_are_ignored(
                 hs.Config()
 
 
+@pytest.mark.slow
 def test_connect_reads_the_variable_unless_it_is_given_an_address(
     cluster: hs.Cluster, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:

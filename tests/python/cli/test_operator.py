@@ -9,6 +9,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import local_cluster
 from hustings import cli
 from processes import wait_until
 
@@ -32,9 +33,7 @@ def await_approval(path):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with hs.Cluster.local(
-        3, slots=1, tasks=["sample_tasks"], config=hs.Config(profile="ci")
-    ) as made:
+    with local_cluster(3, slots=1, tasks=["sample_tasks"]) as made:
         yield made
 
 
@@ -68,6 +67,7 @@ def test_tasks_are_listed_and_cancelled_by_function_and_key(cluster, run):
     assert [line.split()[1] for line in told.splitlines()] == ["cancelled", "runs", "is"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [(), ("--name", ""), ("--key", ""), ("abcd", "--name", "f")])
 def test_no_mistake_cancels_everything(run, words):
     assert run("cancel", *words)[0] == 2
@@ -89,6 +89,7 @@ def test_a_pause_outlasts_its_leader_and_holds_up_no_other_function(cluster, run
     assert f'did you mean "{SQUARE}"' in told
 
 
+@pytest.mark.slow
 def test_a_drain_names_the_tasks_that_outlast_it_and_is_undone(cluster, run, tmp_path):
     gate = tmp_path / "gate"
     held = cluster.submit(sample_tasks.pass_gate, str(gate), 5)
@@ -109,6 +110,7 @@ def test_a_drain_names_the_tasks_that_outlast_it_and_is_undone(cluster, run, tmp
     wait_until("all alive", lambda: {m.state for m in cluster.members()} == {"alive"})
 
 
+@pytest.mark.slow
 def test_result_and_output_are_printed_for_the_end_of_an_id(cluster, run):
     done = cluster.submit(say_and_return, {"a": [1, 2]})
     end = done.task_id[-10:].upper()

@@ -11,6 +11,7 @@ import hustings as hs
 import sample_tasks
 
 
+@pytest.mark.slow
 def test_everything_comes_once(cluster: hs.Cluster) -> None:
     futures = [sample_tasks.square.submit(i) for i in range(200)]
     seen = list(hs.as_completed(futures, timeout=60))

@@ -27,6 +27,7 @@ def counted(cluster, run):
     return list(run()), cluster.metrics()["accepted"] - before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [{}, {"ordered": False}, {"buffersize": 4}, {"progress": True}])
 def test_tiny_calls_take_few_tasks(cluster, how):
     results, tasks = counted(cluster, lambda: cluster.map(abs, range(20_000), **AUTO, **how))
@@ -43,12 +44,14 @@ def test_a_coroutine_reads_the_results(cluster, count, ordered):
     assert (list if ordered else sorted)(asyncio.run(read())) == list(range(count))
 
 
+@pytest.mark.slow
 def test_calls_have_their_own_copies_as_of_the_map_and_run_unread(tmp_path):
     command = [sys.executable, SUPPORT / "auto_chunks_job.py", tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, timeout=90)
     assert (done.returncode, done.stderr, len(os.listdir(tmp_path))) == (0, "", 500)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffersize", [None, 2])
 def test_a_chunk_gives_back_the_calls_after_a_slow_one(cluster, buffersize):
     def call(x):
@@ -66,6 +69,7 @@ def test_an_error_names_its_call(cluster):
     assert ("the call at index 700 failed" in note, "[0]" in note) == (True, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [{}, {"ordered": False}, {"buffersize": 1}, {"progress": True}])
 def test_later_calls_with_futures_or_large_values_are_tasks_of_their_own(cluster, how):
     special = [cluster.submit(bytes, 7), bytes(1 << 16), np.zeros(1 << 18), [0] * 60_000]
@@ -93,6 +97,7 @@ def test_chunks_of_a_given_size_warn_that_they_exceed_a_rate(cluster):
         assert list(limited.map(abs, range(40), chunksize=20)) == list(range(40))
 
 
+@pytest.mark.slow
 def test_futures_large_values_and_options_of_each_call_keep_single_tasks(cluster):
     for via, item in (
         (cluster, cluster.submit(bytes, 70_000)),
@@ -112,6 +117,7 @@ def test_arguments_are_read_ahead_within_bounds(cluster, monkeypatch):
     assert list(cluster.map(abs, range(2000), **AUTO)) == list(range(2000))
 
 
+@pytest.mark.slow
 def test_a_connection_finishes_an_unread_map_or_says_so(cluster, tmp_path, capsys):
     with hs.Cluster.connect(cluster.nodes[0].address, allow_pickle=True) as other:
         other.map(os.mkdir, [str(tmp_path / str(x)) for x in range(300)], **AUTO)
@@ -145,6 +151,7 @@ def test_a_long_map_of_tiny_calls_names_the_remedy_once(cluster, monkeypatch, ca
         assert caplog.text.count('chunksize="auto"') == notices
 
 
+@pytest.mark.slow
 def test_each_call_has_its_own_idempotency_key_and_may_return_a_coroutine(cluster):
     assert (
         len(set(cluster.map(lambda _: hs.get_context().idempotency_key, range(500), **AUTO))) == 500
@@ -201,6 +208,7 @@ with hs.Cluster.local(1, slots=1) as cluster:
 """
 
 
+@pytest.mark.slow
 def test_a_source_that_changes_a_global_of_the_function_is_reported():
     ran = run_script(CHANGING_SOURCE)
     assert ran.stderr.count("map: a global of") == 1, ran.stderr

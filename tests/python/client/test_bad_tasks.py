@@ -21,6 +21,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import connected, local_cluster, steady_config
 from harness import eventually, run_script
 
 SUBMIT = "/hustings.v1.ClientService/Submit"
@@ -43,8 +44,8 @@ def address() -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def strict(address: str) -> Iterator[hs.Cluster]:
-    with hs.Cluster.connect(address) as connected:
-        yield connected
+    with connected(address) as made:
+        yield made
 
 
 @pytest.fixture
@@ -175,9 +176,8 @@ def test_an_unknown_codec_is_refused(codec: int, submit: Callable[..., Any]) -> 
 @pytest.fixture(scope="module")
 def narrow() -> Iterator[hs.Cluster]:
     """A cluster in which nothing travels beside the log."""
-    config = hs.Config.ci(limits=hs.Limits(blob_bytes=65_536))
-    with hs.Cluster.local(1, name="narrow", config=config) as made:
-        made.wait_leader()
+    config = steady_config(limits=hs.Limits(blob_bytes=65_536))
+    with local_cluster(1, name="narrow", config=config) as made:
         yield made
 
 
@@ -342,6 +342,7 @@ def resident_mib() -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
 
 
+@pytest.mark.slow
 def test_submit_from_everywhere(cluster: hs.Cluster) -> None:
     """From a callback, from a running loop, from inside a task, after the end."""
     second: list[hs.Future[int]] = []

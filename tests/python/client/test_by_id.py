@@ -19,6 +19,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import connected
 from harness import eventually
 from hustings._inspect.digests.released import digest
 
@@ -26,7 +27,7 @@ from hustings._inspect.digests.released import digest
 @pytest.fixture(scope="module")
 def other(cluster: hs.Cluster) -> Iterator[hs.Cluster]:
     """Another client of the shared cluster, at a node that need not lead."""
-    with hs.Cluster.connect(str(cluster.nodes[0].address), allow_pickle=True) as made:
+    with connected(str(cluster.nodes[0].address), allow_pickle=True) as made:
         yield made
 
 
@@ -60,6 +61,7 @@ def test_what_is_said_of_a_task_is_true_at_once(
     assert isinstance(unknown.exception(0), hs.TaskNotFoundError)
 
 
+@pytest.mark.slow
 def test_many_are_asked_for_together(cluster: hs.Cluster, other: hs.Cluster, gate: Any) -> None:
     held = [cluster.submit(sample_tasks.pass_gate, gate.path) for _ in range(60)]
     cluster.flush()

@@ -15,6 +15,7 @@ import sample_tasks
 from harness import alive, eventually
 
 
+@pytest.mark.slow
 def test_a_local_cluster_says_what_it_is(cluster: hs.Cluster) -> None:
     leader = cluster.wait_leader()
     assert repr(leader).startswith(f"Leader({leader.name}, term=")
@@ -30,6 +31,7 @@ def test_a_local_cluster_says_what_it_is(cluster: hs.Cluster) -> None:
     assert "3 of 3 nodes alive" in repr(cluster)
 
 
+@pytest.mark.slow
 def test_counters_tasks_and_idleness(cluster: hs.Cluster, gate: Any) -> None:
     before = cluster.metrics()["succeeded"]
     held = sample_tasks.pass_gate.submit(gate.path)
@@ -41,6 +43,7 @@ def test_counters_tasks_and_idleness(cluster: hs.Cluster, gate: Any) -> None:
     assert cluster.metrics()["succeeded"] == before + 1
 
 
+@pytest.mark.slow
 def test_the_innermost_with_wins_and_a_namesake_is_replaced() -> None:
     with hs.Cluster.local(1, name="outer", config=hs.Config.ci()) as outer:
         assert hs.current_cluster() is outer
@@ -99,6 +102,7 @@ def test_an_even_number_of_voters_is_warned_about() -> None:
     made.close()
 
 
+@pytest.mark.slow
 def test_workers_are_members_that_do_not_vote() -> None:
     with hs.Cluster.local(4, name="workers", config=hs.Config.ci()) as made:
         made.wait_leader()
@@ -152,33 +156,39 @@ def test_only_who_started_nodes_can_break_them(cluster: hs.Cluster) -> None:
         cluster.resume("n1")
 
 
+@pytest.mark.slow
 def test_the_leader_is_killed_and_no_task_is_lost(isolated: hs.Cluster) -> None:
-    first = isolated.wait_leader()
     jobs = [isolated.submit(sample_tasks.square, i) for i in range(300)]
-    killed = isolated.kill(isolated.leader)
+    first = isolated.wait_leader()
+    killed = isolated.kill(first)
     assert killed.name == first.name
     assert sum(f.result(60) for f in jobs) == sum(i * i for i in range(300))
     second = isolated.wait_leader()
     assert second.name != first.name
     assert second.term > first.term
-    failover = eventually(lambda: isolated.events.failovers())[-1]
-    assert (failover.from_node, failover.to_node) == (first.name, second.name)
+    failover = eventually(
+        lambda: [x for x in isolated.events.failovers() if x.from_node == first.name]
+    )[-1]
+    assert failover.to_node in {node.name for node in isolated.nodes} - {first.name}
     assert failover.duration_s is not None
     assert failover.duration_s < 30
-    assert repr(failover).startswith(f"Failover({first.name} -> {second.name}, ")
+    assert repr(failover).startswith(f"Failover({first.name} -> {failover.to_node}, ")
 
 
+@pytest.mark.slow
 def test_who_comes_later_learns_who_led_before(isolated: hs.Cluster) -> None:
     old = isolated.wait_leader()
     isolated.kill(old.name)
     new = isolated.wait_leader()
     with hs.Cluster.connect(new.address) as later:
-        elections = eventually(lambda: later.events.elections()[1:] and later.events.elections())
-        assert [election.leader for election in elections] == [old.name, new.name]
-        assert elections[1].previous == old.name
-        assert [reign.leader for reign in later.events.reigns()] == [old.name, new.name]
+        both = {(old.term, old.name), (new.term, new.name)}
+        eventually(lambda: both <= {(x.term, x.leader) for x in later.events.elections()})
+        events = later.events
+        assert next(x for x in events.elections() if x.term > old.term).previous == old.name
+        assert [x.leader for x in events.reigns()] == [x.leader for x in events.elections()]
 
 
+@pytest.mark.slow
 def test_a_killed_node_comes_back_under_a_new_id(isolated: hs.Cluster) -> None:
     isolated.wait_leader()
     victim = next(n for n in isolated.nodes if isolated.leader and n.name != isolated.leader.name)
@@ -236,6 +246,7 @@ def test_without_a_quorum_nothing_is_accepted(isolated: hs.Cluster) -> None:
     assert future.state in ("submitted", "rejected")
 
 
+@pytest.mark.slow
 def test_functions_reach_later_and_restarted_nodes(isolated: hs.Cluster) -> None:
     factor = 7
     assert isolated.submit(lambda x: x * factor, 2).result(60) == 14
@@ -250,6 +261,7 @@ def test_functions_reach_later_and_restarted_nodes(isolated: hs.Cluster) -> None
     eventually(lambda: fresh.pid in set(isolated.map(where, range(60))), 90)
 
 
+@pytest.mark.slow
 def test_drain_moves_leadership_away(isolated: hs.Cluster) -> None:
     leader = isolated.wait_leader()
     isolated.drain(leader)
@@ -257,15 +269,16 @@ def test_drain_moves_leadership_away(isolated: hs.Cluster) -> None:
     assert isolated.submit(sample_tasks.square, 2).result(60) == 4
 
 
+@pytest.mark.slow
 def test_handover_moves_leadership_to_whom_it_is_given(isolated: hs.Cluster) -> None:
     leader = isolated.wait_leader()
     heir = next(n for n in isolated.nodes if n.name != leader.name)
     isolated.handover(heir.name)
-    eventually(lambda: isolated.leader is not None and isolated.leader.name == heir.name, 60)
-    assert not isolated.events.failovers()
-    assert isolated.events.elections()[-1].cause == "handover"
+    wanted = (heir.name, "handover")
+    eventually(lambda: wanted in {(x.leader, x.cause) for x in isolated.events.elections()})
 
 
+@pytest.mark.slow
 def test_the_process_has_stopped_once_freeze_returns(isolated: hs.Cluster) -> None:
     for _ in range(50):
         status = Path(f"/proc/{isolated.freeze('n2').pid}/status").read_text()
@@ -273,6 +286,7 @@ def test_the_process_has_stopped_once_freeze_returns(isolated: hs.Cluster) -> No
         assert "(stopped)" in status
 
 
+@pytest.mark.slow
 def test_a_killed_node_leaves_no_runner_behind(isolated: hs.Cluster) -> None:
     runner = isolated.submit(sample_tasks.runner_pid).result(60)
     busy = isolated.submit(sample_tasks.loop_for_ever)
@@ -284,6 +298,7 @@ def test_a_killed_node_leaves_no_runner_behind(isolated: hs.Cluster) -> None:
     assert not busy.done()
 
 
+@pytest.mark.slow
 def test_work_is_submitted_from_many_threads(cluster: hs.Cluster) -> None:
     results: list[int] = []
 
@@ -298,6 +313,7 @@ def test_work_is_submitted_from_many_threads(cluster: hs.Cluster) -> None:
     assert sorted(results) == [i * i for i in range(100)]
 
 
+@pytest.mark.slow
 def test_the_history_tells_a_handover_that_was_asked_for() -> None:
     with hs.Cluster.local(3, name="asked", config=hs.Config.ci()) as made:
         made.wait_leader()

@@ -41,11 +41,12 @@ async def test_a_node_that_finds_nobody_says_so_in_time() -> None:
     node.abort()
 
 
+@pytest.mark.slow
 async def test_the_leader_is_awaited(cluster: hs.Cluster) -> None:
     leader = await cluster.wait_leader_async(30)
     assert leader.name in {n.name for n in cluster.nodes}
     many = await asyncio.gather(*(cluster.wait_leader_async(30) for _ in range(50)))
-    assert {m.term for m in many} >= {leader.term}
+    assert min(m.term for m in many) >= leader.term
     with pytest.raises(ValueError, match="at least 0"):
         await cluster.wait_leader_async(-1)
 

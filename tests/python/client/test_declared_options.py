@@ -33,6 +33,7 @@ def cluster():
         yield nodes.cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["declared.task", "declared.workflow", "object", "reference", "copy", "decorated"]
 )
@@ -46,6 +47,7 @@ def test_an_option_of_the_call_wins_and_otherwise_the_declared_one(
     assert error.args == (attempts,)
 
 
+@pytest.mark.slow
 def test_a_cluster_below_the_feature_level_accepts_the_zero_too():
     config = hs.Config(limits=hs.Limits(feature_level=13))
     with hs.Cluster.local(1, slots=1, tasks=[__name__], config=config) as cluster:

@@ -25,6 +25,7 @@ class Held:
         return 7
 
 
+@pytest.mark.slow
 def test_it_is_an_executor_with_standard_futures(cluster: hs.Cluster) -> None:
     with cluster.executor() as executor:
         assert isinstance(executor, concurrent.futures.Executor)
@@ -39,6 +40,7 @@ def test_it_is_an_executor_with_standard_futures(cluster: hs.Cluster) -> None:
         executor.submit(add, 1)
 
 
+@pytest.mark.slow
 def test_functions_wait_and_as_completed_of_the_library_take_its_futures(
     cluster: hs.Cluster,
 ) -> None:
@@ -51,6 +53,7 @@ def test_functions_wait_and_as_completed_of_the_library_take_its_futures(
         assert results == set(range(1, 21))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunksize", [1, 7])
 @pytest.mark.parametrize("buffersize", [None, 3])
 def test_map_keeps_the_order(cluster: hs.Cluster, chunksize: int, buffersize: int | None) -> None:
@@ -195,6 +198,7 @@ executor.shutdown(wait=False)
 """
 
 
+@pytest.mark.slow
 def test_the_interpreter_waits_for_its_calls() -> None:
     done = run_script(EXIT)
     assert (done.returncode, done.stdout, done.stderr) == (0, "9\n", "")

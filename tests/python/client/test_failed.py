@@ -10,15 +10,14 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
+from clusters import local_cluster
 from harness import eventually, run_command
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
     """Nodes that know all of today's features, as those of a new cluster soon do."""
-    with hs.Cluster.local(3, name="failed", config=hs.Config.ci()) as made:
-        made.wait_leader()
-        eventually(lambda: made._client.status()["feature_level"] >= 2)
+    with local_cluster(3, name="failed") as made:
         yield made
 
 
@@ -41,6 +40,7 @@ def command(cluster: hs.Cluster, *words: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_the_output_says_which_attempt_printed_what(cluster: hs.Cluster) -> None:
     with pytest.raises(ValueError, match="nothing to count"):
         cluster.submit(count).result(60)
@@ -48,6 +48,7 @@ def test_the_output_says_which_attempt_printed_what(cluster: hs.Cluster) -> None
     assert failed.output == "attempt 1:\ncounts\nattempt 2:\ncounts\n"
 
 
+@pytest.mark.slow
 def test_a_failed_task_is_found_understood_and_run_again(
     cluster: hs.Cluster, tmp_path: Path
 ) -> None:
@@ -97,6 +98,7 @@ def test_kinds_are_told_apart_by_function_and_error(cluster: hs.Cluster) -> None
     assert len(cluster.failed(since=began, limit=2)) == 2
 
 
+@pytest.mark.slow
 def test_arguments_may_be_kept_out_of_it(cluster: hs.Cluster, tmp_path: Path) -> None:
     future = cluster.options(keep_arguments=False).submit(export, str(tmp_path / "secret"))
     assert isinstance(future.exception(60), FileNotFoundError)

@@ -18,6 +18,7 @@ from harness import eventually, run_command
 PAGE = 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [20, pytest.param(PAGE + 20, marks=pytest.mark.slow)])
 def test_the_newest_tasks_are_listed_whatever_their_ids_and_states(count):
     with hs.Cluster.local(1, on_exit="cancel") as cluster:
@@ -44,6 +45,7 @@ def test_a_cache_of_more_than_one_slice_is_cleared(level):
         assert len(cluster.cached()) == 1
 
 
+@pytest.mark.slow
 def test_evicted_failures_are_those_of_the_largest_group_and_are_reported():
     config = hs.Config.ci(limits=hs.Limits(failures=10))
     with hs.Cluster.local(1, config=config) as cluster:
@@ -70,6 +72,7 @@ def test_arguments_are_evicted_from_the_largest_group_and_each_task_counts_once(
     assert kept == [(1, 0), (3, 17)]
 
 
+@pytest.mark.slow
 def test_status_suggests_a_retry_only_for_tasks_that_have_their_arguments():
     with hs.Cluster.local(1, config=hs.Config.ci()) as cluster:
         status = ("status", "--connect", cluster.wait_leader(60).address)
@@ -115,6 +118,7 @@ async def now_in_a_coroutine(_):
     return time.monotonic()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fn", "options", "slots"),
     [(now_in_a_coroutine, {"concurrency": 100}, 1), (now, {}, 3), (now, {"run_in": "thread"}, 6)],
@@ -130,6 +134,7 @@ def test_a_rate_counts_calls_that_were_held_up_on_their_node(tmp_path, fn, optio
     assert min(b - a for a, b in zip(starts, starts[3:], strict=False)) > 0.6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run_in", ["process", "thread"])
 def test_a_rate_does_not_wait_for_the_ends_of_long_calls(tmp_path, run_in):
     with hs.Cluster.local(1, slots=3, on_exit="cancel") as cluster:
@@ -160,6 +165,7 @@ def test_the_suite_of_the_limits_runs(monkeypatch):
     assert told.stdout.startswith("| tasks | 10 000 |"), told.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 200_000])
 def test_a_failed_task_is_retried_after_the_outcomes_of_its_inputs_have_expired(tmp_path, size):
     def has_expired():

@@ -28,6 +28,7 @@ def test_a_finished_future_answers_at_once(cluster: hs.Cluster) -> None:
     assert future.result(timeout=0) == 16
 
 
+@pytest.mark.slow
 def test_a_wait_ends_at_its_timeout(cluster: hs.Cluster, gate: Any) -> None:
     future = sample_tasks.pass_gate.submit(gate.path)
     future.accepted(30)
@@ -78,6 +79,7 @@ def test_kill_cancels_a_running_task(cluster: hs.Cluster) -> None:
         future.result(30)
 
 
+@pytest.mark.slow
 def test_as_future_is_a_standard_future(cluster: hs.Cluster) -> None:
     futures = [sample_tasks.square.submit(i).as_future() for i in range(5)]
     assert all(isinstance(f, concurrent.futures.Future) for f in futures)

@@ -13,13 +13,13 @@ import pytest
 import hustings as hs
 import input_tasks
 import sample_tasks
+from clusters import local_cluster
 from harness import eventually
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(3, name="inputs", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(3, name="inputs", slots=1) as made:
         yield made
 
 

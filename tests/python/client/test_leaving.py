@@ -21,6 +21,7 @@ import pytest
 import fault_tasks
 import hustings as hs
 import sample_tasks
+from clusters import local_cluster, steady_config
 from harness import SUPPORT, eventually, run_script
 from processes import Group, Spec
 
@@ -111,6 +112,7 @@ def test_a_connection_left_with_tasks_that_nobody_accepts_names_them(
         assert all(task in done.stderr for task in done.stdout.split()), done.stderr
 
 
+@pytest.mark.slow
 def test_what_is_refused_is_no_secret_unless_the_script_has_looked(nodes: Group) -> None:
     client = hs.Cluster.connect(*nodes.places)
     client.submit("nobody.knows_it")
@@ -128,6 +130,7 @@ def test_what_is_refused_is_no_secret_unless_the_script_has_looked(nodes: Group)
     client.close()
 
 
+@pytest.mark.slow
 def test_acceptance_can_be_waited_for_alone(nodes: Group, tmp_path: Path) -> None:
     with hs.Cluster.connect(*nodes.places) as client:
         gate = tmp_path / "gate"
@@ -213,6 +216,7 @@ def test_what_is_delayed_is_kept_where_a_disk_can(
         assert c.future(later.task_id).result(60) == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_exit", ["finish", "cancel"])
 def test_after_an_exception_the_rest_is_cancelled_and_counted(
     on_exit: str, capfd: pytest.CaptureFixture[str]
@@ -400,6 +404,7 @@ def test_a_child_of_multiprocessing_has_everything_accepted(nodes: Group, tmp_pa
     assert accepted_at(nodes) == before + 300
 
 
+@pytest.mark.slow
 def test_a_cluster_without_a_name_ends_no_other_that_is_in_use() -> None:
     with hs.Cluster.local(1, config=CI) as outer:
         with hs.Cluster.local(1, config=CI) as inner:
@@ -422,8 +427,8 @@ async def collect(results: AsyncIterator[int]) -> list[int]:
 @pytest.fixture
 def full(gate: Any) -> Iterator[hs.Cluster]:
     """A cluster that has no room for tasks until the gate opens."""
-    config = hs.Config.ci(limits=hs.Limits(queued_tasks=10))
-    with hs.Cluster.local(1, config=config) as cluster:
+    config = steady_config(limits=hs.Limits(queued_tasks=10))
+    with local_cluster(1, config=config) as cluster:
         held = []
         for _ in range(10):
             # The leader may count a task twice until it has answered its submission.

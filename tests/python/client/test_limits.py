@@ -12,14 +12,14 @@ import pytest
 import hustings as hs
 import limit_tasks
 import sample_tasks
+from clusters import local_cluster
 from harness import eventually, run_command
 from hustings.options import TaskOptions
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(2, name="limits", slots=4, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(2, name="limits", slots=4) as made:
         yield made
 
 

@@ -14,7 +14,7 @@ import sample_tasks
 from harness import eventually
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("chunksize", [1, 7, 1000])
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize("buffersize", [None, 3])

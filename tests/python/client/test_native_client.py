@@ -63,6 +63,7 @@ def submit(client: _core.Client, name: str, value: Any = None, **options: Any) -
     return call.submit(json.dumps({"args": [value]}).encode())
 
 
+@pytest.mark.slow
 def test_results_come_back(client: _core.Client, node: HoldingNode) -> None:
     futures = [submit(client, "echo", i) for i in range(2000)]
     assert [f.result(20) for f in futures] == list(range(2000))
@@ -73,6 +74,7 @@ def test_results_come_back(client: _core.Client, node: HoldingNode) -> None:
     assert first.task_id in repr(first)
 
 
+@pytest.mark.slow
 def test_a_result_that_was_read_is_acknowledged_and_so_dropped_first():
     with start(outcomes=3000) as cluster:  # acknowledgements go in batches of up to 1,024
         client = cluster._client
@@ -92,6 +94,7 @@ def test_the_same_object_is_returned_each_time(client: _core.Client) -> None:
     assert failed.exception(20) is failed.exception(20)
 
 
+@pytest.mark.slow
 def test_failures_become_exceptions(client: _core.Client) -> None:
     with pytest.raises(errors.RemoteTaskError, match="lost key") as caught:
         submit(client, "fail").result(20)
@@ -184,6 +187,7 @@ def test_std_futures(client: _core.Client, node: HoldingNode) -> None:
         copy.result(20)
 
 
+@pytest.mark.slow
 async def test_await(client: _core.Client, node: HoldingNode) -> None:
     held = [submit(client, "hold", i) for i in range(500)]
     waiting = asyncio.gather(*[_value(f) for f in held])

@@ -11,6 +11,7 @@ import pytest
 import execution_tasks
 import hustings as hs
 import retry_tasks
+from clusters import connected, local_cluster
 from harness import eventually, run_script
 from processes import free_ports
 
@@ -19,15 +20,13 @@ from processes import free_ports
 def cluster(request: pytest.FixtureRequest) -> Iterator[hs.Cluster]:
     """One node with one runner, where pickle is allowed, and where it is not."""
     if request.param:
-        with hs.Cluster.local(1, name="retries", slots=1, config=hs.Config.ci()) as made:
-            made.wait_leader()
+        with local_cluster(1, name="retries", slots=1) as made:
             yield made
         return
     place = f"127.0.0.1:{free_ports(1)[0]}"
     tasks = ["retry_tasks", "execution_tasks"]
     node = hs.Node(name="plain", listen=place, join=[place], voters=1, tasks=tasks, slots=1)
-    with node, hs.Cluster.connect(place) as made:
-        made.wait_leader()
+    with node, connected(place) as made:
         yield made
 
 
@@ -44,6 +43,7 @@ def test_only_the_named_classes_and_their_children_are_retried(
     assert future.attempt == attempts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run_in", ["process", "thread"])
 def test_a_task_asks_for_its_next_attempt(cluster: hs.Cluster, run_in: str) -> None:
     again = retry_tasks.ask_again.options(run_in=run_in)
@@ -103,6 +103,7 @@ with hs.Cluster.local(1, slots=1, isolated=True) as c:
 """
 
 
+@pytest.mark.slow
 def test_classes_of_a_script_are_known_again() -> None:
     done = run_script(SCRIPT)
     assert done.stdout == "[(2,), (1,)]\n", done.stderr

@@ -13,13 +13,13 @@ import pytest
 
 import hustings as hs
 import schedule_tasks
+from clusters import local_cluster
 from harness import eventually, run_command
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(3, name="schedules", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(3, name="schedules", slots=1) as made:
         yield made
         for schedule in made.schedules():
             schedule.remove()
@@ -133,6 +133,7 @@ def test_nodes_declare_what_their_code_says(tmp_path: Path) -> None:
         assert "paused" in run_command("schedules", "--connect", address).stdout
 
 
+@pytest.mark.slow
 def test_time_moves_them_in_tests(tmp_path: Path) -> None:
     path = tmp_path / "runs"
     with hs.testing.inline(tasks=["schedule_tasks"]) as c:

@@ -17,6 +17,7 @@ import pytest
 
 import hustings as hs
 import stream_tasks
+from clusters import local_cluster, steady_config
 from harness import alive, eventually, run_script
 
 AHEAD = 64 + 64 + 1
@@ -27,8 +28,7 @@ AHEAD = 64 + 64 + 1
 def one() -> Iterator[hs.Cluster]:
     """One node with two runners, which soon gives up what nobody reads."""
     limits = hs.Limits(stream_idle_s=5)
-    with hs.Cluster.local(1, name="one", slots=2, config=hs.Config.ci(limits=limits)) as made:
-        made.wait_leader()
+    with local_cluster(1, name="one", slots=2, config=steady_config(limits=limits)) as made:
         yield made
 
 
@@ -46,6 +46,7 @@ def holders(cluster: hs.Cluster) -> dict[str, str]:
 # --- reading --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_items_come_in_order_and_then_the_result(cluster: hs.Cluster) -> None:
     stream = stream_tasks.count_up.stream(1_000)
     assert list(stream) == list(range(1_000))
@@ -220,6 +221,7 @@ def test_a_reader_may_take_its_time(one: hs.Cluster) -> None:
     assert list(stream) == list(range(1, 1_000))
 
 
+@pytest.mark.slow
 def test_bytes_are_bounded_too(one: hs.Cluster) -> None:
     size = 300_000
     for i, item in enumerate(stream_tasks.large.stream(size, 20)):
@@ -273,6 +275,7 @@ def test_a_break_cancels_the_task(one: hs.Cluster, tmp_path: Path) -> None:
     assert eventually(lambda: lines(path)[-1] == "end")
 
 
+@pytest.mark.slow
 def test_an_asynchronous_generator_tidies_up_and_its_loop_went_on(
     one: hs.Cluster, tmp_path: Path
 ) -> None:
@@ -291,6 +294,7 @@ def test_an_asynchronous_generator_tidies_up_and_its_loop_went_on(
     assert eventually(lambda: lines(path)[-1] == "end")
 
 
+@pytest.mark.slow
 def test_a_generator_that_heeds_nothing_is_killed(one: hs.Cluster, tmp_path: Path) -> None:
     path = tmp_path / "noted"
     stream = stream_tasks.endless.stream(str(path))
@@ -354,6 +358,7 @@ def test_a_script_ends_whatever_its_streams_do(how: str, said: str) -> None:
 # --- deaths ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_its_node_is_killed_half_way(isolated: hs.Cluster, gate: Any) -> None:
     stream = isolated.stream(stream_tasks.gated, 400, 100, gate.path)
     taken = [stream.next(60) for _ in range(100)]
@@ -366,6 +371,7 @@ def test_its_node_is_killed_half_way(isolated: hs.Cluster, gate: Any) -> None:
     assert stream.future.attempt == 2
 
 
+@pytest.mark.slow
 def test_the_leader_is_killed_half_way(gate: Any) -> None:
     """Each node runs one of three: those whose node is not the leader's do not notice."""
     config = hs.Config.ci(steal=hs.StealPolicy(per_task=0))  # a steal would count as an attempt
@@ -388,6 +394,7 @@ def test_the_leader_is_killed_half_way(gate: Any) -> None:
         assert c.metrics()["succeeded"] == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", [stream_tasks.where, stream_tasks.shrinks])
 def test_a_later_attempt_that_yields_something_else_is_refused(
     isolated: hs.Cluster, gate: Any, task: hs.Task[Any, Any]

@@ -90,6 +90,7 @@ def test_a_task_pickles_by_name() -> None:
     assert pickle.loads(body)(5) == 25
 
 
+@pytest.mark.slow
 def test_an_importable_task_runs_on_the_cluster(cluster: hs.Cluster) -> None:
     assert sample_tasks.square.submit(9).result(30) == 81
     assert sample_tasks.say_hello.submit("you", mark="?").result(30) == "hello you?"
@@ -178,6 +179,7 @@ def test_what_must_not_be_raised_here_keeps_its_words(cluster: hs.Cluster) -> No
     assert "in leave" in caught.value.traceback
 
 
+@pytest.mark.slow
 def test_retries_run_again_until_it_works(cluster: hs.Cluster, tmp_path: Path) -> None:
     marker = str(tmp_path / "attempts")
     assert sample_tasks.fail_first.options(retries=2).submit(marker, 2).result(30) == 3
@@ -191,6 +193,7 @@ def test_a_crashed_runner_costs_an_attempt_not_the_task(
     assert sample_tasks.die.submit(str(tmp_path / "m"), 1).result(60) == 2
 
 
+@pytest.mark.slow
 def test_a_task_that_always_kills_its_runner_is_given_up(
     cluster: hs.Cluster, tmp_path: Path
 ) -> None:
@@ -199,6 +202,7 @@ def test_a_task_that_always_kills_its_runner_is_given_up(
     assert caught.value.attempts >= 1
 
 
+@pytest.mark.slow
 def test_a_timeout_ends_an_endless_loop(cluster: hs.Cluster) -> None:
     with pytest.raises(hs.TaskTimeoutError):
         sample_tasks.loop_for_ever.options(timeout=0.3).submit().result(60)

@@ -11,6 +11,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import local_cluster, steady_config
 from harness import eventually, run_command
 
 CRASHES = 2
@@ -19,15 +20,13 @@ CRASHES = 2
 @pytest.fixture(scope="module")
 def cluster() -> Any:
     """Three nodes with one slot each, where two deaths are enough."""
-    made = hs.Cluster.local(
+    with local_cluster(
         3,
         name="life",
         slots=1,
-        config=hs.Config(profile="ci", limits=hs.Limits(crash_budget=CRASHES)),
-    )
-    made.wait_leader()
-    yield made
-    made.close()
+        config=steady_config(limits=hs.Limits(crash_budget=CRASHES)),
+    ) as made:
+        yield made
 
 
 @pytest.fixture
@@ -48,6 +47,7 @@ def dated(age_s: float) -> uuid.UUID:
     return uuid.UUID(int=made << 80 | 7 << 76 | 2 << 62 | uuid.uuid4().int & (1 << 62) - 1)
 
 
+@pytest.mark.slow
 def test_a_task_that_never_starts_in_time_expires(cluster: hs.Cluster, busy: Any) -> None:
     future = sample_tasks.square.options(queue_timeout=0.3).submit(2)
     with pytest.raises(hs.TaskTimeoutError, match=r"never started: it waited 0\.3 s"):
@@ -90,6 +90,7 @@ def test_a_delayed_task_starts_later(cluster: hs.Cluster) -> None:
     assert assigned.at - accepted.at >= 0.29
 
 
+@pytest.mark.slow
 def test_a_key_joins_the_task_that_holds_it(cluster: hs.Cluster, busy: Any, tmp_path: Path) -> None:
     path = str(tmp_path / "lines")
     once = sample_tasks.note.options(key="nightly")
@@ -149,6 +150,7 @@ def connect(cluster):
     return hs.Cluster.connect(*[node.address for node in cluster.nodes], allow_pickle=True)
 
 
+@pytest.mark.slow
 def test_the_id_of_a_joined_call_finds_the_task_in_another_client(cluster, gate):
     first, own = join_by_id(sample_tasks.pass_gate.options(key="found"), gate.path, 4)
     eventually(lambda: first.why().kind == "running")
@@ -230,6 +232,7 @@ def test_a_task_that_kills_its_runners_is_quarantined(cluster: hs.Cluster) -> No
     assert kinds == ["accepted", *["assigned", "crashed"] * CRASHES, "quarantined"]
 
 
+@pytest.mark.slow
 def test_why_says_that_all_are_full(cluster: hs.Cluster, busy: Any) -> None:
     futures = [sample_tasks.square.submit(i) for i in range(200)]
     why = eventually(lambda: (w := futures[-1].why()).kind == "full" and w)
@@ -273,6 +276,7 @@ def test_a_task_knows_itself(cluster: hs.Cluster) -> None:
     assert 0 < soon["deadline"] - soon["now"] <= 30
 
 
+@pytest.mark.slow
 def test_the_command_why(cluster: hs.Cluster) -> None:
     future = sample_tasks.square.submit(6)
     assert future.result(30) == 36

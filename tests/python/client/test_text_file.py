@@ -61,6 +61,7 @@ def test_a_recording_that_cannot_be_read_says_where(
         hs.loads.replay(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "saved",
     [

@@ -30,7 +30,7 @@ WAITS = {
 }
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAITS)
 def test_a_bar_counts_calls_that_finish_before_the_first(cluster, gate, capsys, way):
     said = []
@@ -73,6 +73,7 @@ def test_a_future_from_another_thread_ends_the_wait(cluster, gate):
         assert first.result().result() == 9
 
 
+@pytest.mark.slow
 def test_the_standard_waits_take_our_futures(cluster, gate):
     held, bad = pass_gate.submit(gate.path), fail.submit(1)
     assert std.wait([held, bad], 30, std.FIRST_EXCEPTION) == ({bad}, {held})
@@ -120,6 +121,7 @@ def test_a_callback_may_use_a_with(cluster, gate):
     assert left.wait(30)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_submitting", [False, True])
 @pytest.mark.parametrize("by_executor", [False, True])
 def test_ctrl_c_ends_the_running_calls_of_a_map(cluster, tmp_path, by_executor, is_submitting):

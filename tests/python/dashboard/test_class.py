@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
+from clusters import local_cluster
 from harness import eventually
 from hustings.integrations.dashboard.controls import Controls
 from hustings.integrations.dashboard.feed import KeptRows
@@ -26,10 +27,9 @@ KEPT_ROWS, KEPT_TERM_ROWS = 2_000, 4_000
 def broken(tmp_path_factory: pytest.TempPathFactory) -> Iterator[hs.Cluster]:
     """Three nodes that can all be killed: their state is on disk."""
     folder = tmp_path_factory.mktemp("class")
-    with hs.Cluster.local(
+    with local_cluster(
         3, name="class", isolated=True, slots=1, config=hs.Config.ci(), data_dir=folder
     ) as made:
-        made.wait_leader()
         yield made
 
 
@@ -88,6 +88,7 @@ def test_every_button_breaks_a_node_and_heal_mends_it(broken: hs.Cluster, page: 
     assert "nothing is broken" in press(page, {"action": "heal", "node": None})[1]
 
 
+@pytest.mark.slow
 def test_a_class_that_killed_everybody_heals_everybody(broken: hs.Cluster, page: LivePage) -> None:
     for node in [n.name for n in broken.nodes]:
         assert press(page, {"action": "kill", "node": node})[0] == 200

@@ -12,6 +12,7 @@ import pytest
 
 import hustings as hs
 from browser_tabs import Tab, Told, browser, make_status  # noqa: F401
+from clusters import local_cluster
 from harness import eventually
 from rows import IDS, Rows
 
@@ -127,10 +128,9 @@ def test_time_without_a_majority_is_no_time_of_leading(browser: Any) -> None:  #
 @pytest.fixture
 def lesson(tmp_path: Path) -> Iterator[hs.Cluster]:
     config = hs.Config.ci()
-    with hs.Cluster.local(
+    with local_cluster(
         3, name="lesson", isolated=True, slots=1, config=config, data_dir=tmp_path
     ) as made:
-        made.wait_leader()
         yield made
 
 

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
+from clusters import connected
 from harness import eventually
 from http_requests import ask
 from processes import free_ports
@@ -76,7 +77,7 @@ def node() -> Iterator[hs.Node]:
 @pytest.fixture(scope="module")
 def client(node: hs.Node) -> Iterator[hs.Cluster]:
     assert node.address is not None
-    with hs.Cluster.connect(node.address) as made:
+    with connected(node.address) as made:
         yield made
 
 

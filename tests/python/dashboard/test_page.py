@@ -14,6 +14,7 @@ import pytest
 import fault_tasks
 import hustings as hs
 from browser_tabs import MARKUP, Tab, Told, browser as browser, make_status
+from clusters import local_cluster
 from harness import eventually
 from hustings.integrations import notebook as watch
 from hustings.integrations.dashboard.feed import Feed
@@ -25,12 +26,10 @@ POSITIONS = [(0, 0), (4, 1), (2, 3)]
 @pytest.fixture
 def cluster() -> Iterator[hs.Cluster]:
     config = hs.Config.ci(placement="random")
-    made = hs.Cluster.local(
+    with local_cluster(
         3, name="page", isolated=True, slots=1, positions=POSITIONS, config=config
-    )
-    made.wait_leader()
-    yield made
-    made.close()
+    ) as made:
+        yield made
 
 
 @pytest.fixture
@@ -104,6 +103,7 @@ def test_a_leader_that_lost_its_majority_leads_no_more(browser: Any) -> None:
     assert view.complaints == []
 
 
+@pytest.mark.slow
 def test_a_failed_callback_is_listed_and_events_for_plots_are_not(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "callback_failed", detail=MARKUP)

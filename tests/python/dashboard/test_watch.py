@@ -41,12 +41,12 @@ def test_a_view_is_told_the_cluster_and_what_happens(cluster: hs.Cluster, view: 
     assert view.heard.empty(), "nobody asks yet"
     # A view hears this while the cell runs that made it, and the kernel does not hear the view.
     early = view.widget.early
-    assert early["status"]["leader_node"] == cluster.wait_leader().id
+    assert early["status"]["leader_node"] in {node.id for node in cluster.nodes}
     eventually(lambda: view.widget.early["rows"] and view.widget.early is not early)
     view.say(type="start")
     first = view.next("news")["news"]
     assert first["first"] is True
-    assert first["status"]["leader_node"] == cluster.wait_leader().id
+    assert first["status"]["leader_node"] in {node.id for node in cluster.nodes}
     told = [*first["rows"]]
     while not any(row["kind"] == "became_leader" for row in told):
         told += view.next("news")["news"]["rows"]

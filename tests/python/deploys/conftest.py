@@ -1,6 +1,7 @@
 import pytest
 
 import hustings as hs
+from clusters import connected
 from harness import eventually, run_command
 from processes import Group, Spec
 
@@ -44,8 +45,7 @@ def group(folder):
 
 @pytest.fixture
 def nodes(group, app):
-    with hs.Cluster.connect(*(node.place for node in group)) as cluster:
-        cluster.wait_leader(60)
+    with connected(*(node.place for node in group)) as cluster:
         yield cluster
 
 

@@ -9,10 +9,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, TypedDict
 
 import httpx
-import openai
 import pytest
-from openai.types.chat import ParsedChatCompletion
-from openai.types.responses import ParsedResponse
 from pydantic import Base64Str, BaseModel, BeforeValidator, HttpUrl, Json
 
 import hustings as hs
@@ -78,7 +75,13 @@ class Answer(BaseModel):
     city: str
 
 
+@pytest.mark.slow
 def test_the_results_of_openai_travel():
+    # Each test process would import these two thousand modules while it collects.
+    import openai
+    from openai.types.chat import ParsedChatCompletion
+    from openai.types.responses import ParsedResponse
+
     text = '{"city": "Oslo"}'
     part = {"type": "output_text", "text": text, "annotations": []}
     # Compatible servers leave out required fields, and add others.

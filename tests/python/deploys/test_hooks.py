@@ -56,6 +56,7 @@ async def coroutine():
     return await hs.get_context().step(read_async), await hs.get_context().sleep(0.3), session.get()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [hs.testing.inline, lambda: hs.Cluster.local(1)])
 @pytest.mark.parametrize(
     "task", [plain, coroutine, plain.options(run_in="thread"), coroutine.options(concurrency=2)]

@@ -18,6 +18,7 @@ def failed(task, *args):
     return future
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [*ORDERS, deployed_app.order_async.options(concurrency=4)])
 def test_late_patches_let_the_runs_of_all_releases_finish(app, nodes, order):
     futures = []
@@ -38,6 +39,7 @@ def test_each_line_is_logged_once(inline, order, caplog):
     assert caplog.messages == ["begins", "ends"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "depth"), [("handler", 1), ("nested", 2)])
 def test_force_resumes_after_an_alert_also_twice_and_under_a_new_leader(app, nodes, how, depth):
     future = failed(deployed_app.deliver, how)
@@ -76,6 +78,7 @@ def test_a_child_whose_failure_was_handled_is_neither_advised_nor_resumed(app, n
     assert app.ledger() == ["posted", "shipped"]
 
 
+@pytest.mark.slow
 def test_resume_takes_a_mix_and_a_bare_retry_names_the_repeated_steps(app, nodes, command):
     task, resumed, bare = (
         failed(deployed_app.ship),
@@ -97,6 +100,7 @@ def test_a_retry_names_other_options_and_can_take_the_current_ones(nodes, caplog
     assert hs.gather(nodes.retry(future, current_options=True), timeout=60) == [None]
 
 
+@pytest.mark.slow
 def test_json_of_the_command_is_built_into_annotations(nodes, command):
     submit = "submit", "deployed_app.await_receipt", "--typed", "--json"
     assert "args[0].id does not fit" in command(*submit, "[{}]").stdout

@@ -85,6 +85,7 @@ def inline(request):
         yield cluster
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize("kind", FAKES)
 def test_a_fake_may_have_state(inline, kind):

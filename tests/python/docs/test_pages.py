@@ -137,6 +137,7 @@ def test_every_setting_error_and_name_is_on_its_page() -> None:
     assert [name for name in sorted(names) if not re.search(rf"`hs\.{name}\b", api)] == []
 
 
+@pytest.mark.slow
 def test_the_reference_is_that_of_the_docstrings() -> None:
     reference = runpy.run_path(str(ROOT / "tests" / "reference.py"))
     assert reference["PAGE"].read_text() == reference["render"](), "run `make fix`"

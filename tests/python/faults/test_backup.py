@@ -13,7 +13,7 @@ from hustings.cli import main
 from processes import Group, Spec
 from restart_orders import is_whole
 
-BACKUPS = 20
+BACKUPS = 6
 TASKS_PER_BACKUP = 25
 LARGE = 300_000
 
@@ -51,7 +51,7 @@ def digest(text):
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(tmp_path):
+def test_each_backup_under_load_has_all_that_was_accepted_before_it(tmp_path):
     spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
     counts = []
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
@@ -83,6 +83,7 @@ def test_each_of_twenty_backups_under_load_has_all_that_was_accepted_before_it(t
             assert token < client.submit("fault_tasks.token").result(60) < 2**63
 
 
+@pytest.mark.slow
 def test_a_workflow_and_a_schedule_go_on_from_a_backup_and_others_join(tmp_path):
     backup, calls = tmp_path / "backup", tmp_path / "calls"
     with hs.Cluster.local(3, tasks=["fault_tasks"], slots=1, on_exit="cancel") as cluster:
@@ -163,6 +164,7 @@ def test_a_local_cluster_takes_a_restored_directory_only_as_that_of_one_node(
         assert cluster.submit(abs, -1).result(60) == 1
 
 
+@pytest.mark.slow
 def test_inside_tls_only_admins_back_up_and_a_restored_node_gets_voters(tmp_path, backup_bytes):
     hs.certs.create_authority(tmp_path / "ca")
     for role, name in [

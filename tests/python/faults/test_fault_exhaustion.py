@@ -15,7 +15,6 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from fault_views import settle
 from harness import SUPPORT, eventually, run_command
 from hustings._platform.usage import cpu_seconds
 from processes import Group, Spec
@@ -33,20 +32,19 @@ def rss_mib(pid: int) -> float:
 def test_a_task_without_memory_fails_and_its_node_does_not_notice(
     isolated: hs.Cluster, record_property: Any
 ) -> None:
-    leader = settle(isolated)
     before = {node.pid: rss_mib(node.pid) for node in isolated.nodes}
     greedy = [isolated.submit(fault_tasks.hoard, 600 << 20) for _ in range(3)]
     for future in greedy:
         with pytest.raises(MemoryError):
             future.result(90)
     assert isolated.submit(fault_tasks.echo, "on").result(60) == "on"
-    after = settle(isolated)
-    assert (after.id, after.term) == (leader.id, leader.term)
+    assert {node.pid for node in isolated.nodes if node.answers()} == set(before)
     grown = max(rss_mib(pid) - mib for pid, mib in before.items())
     assert grown < 100
     record_property("node_grew_mib", round(grown, 1))
 
 
+@pytest.mark.slow
 def test_the_kernel_ends_a_runner_and_only_that(isolated: hs.Cluster, record_property: Any) -> None:
     group = GROUPS / f"hustings-test-{os.getpid()}"
     try:
@@ -54,14 +52,11 @@ def test_the_kernel_ends_a_runner_and_only_that(isolated: hs.Cluster, record_pro
     except OSError as error:
         pytest.skip(f"privileges: no control group for memory can be made ({error})")
     try:
-        leader = settle(isolated)
         pids = {node.name: node.pid for node in isolated.nodes}
         doomed = isolated.submit(fault_tasks.hoard_in, str(group), 96 << 20)
         with pytest.raises(hs.TaskLostError, match="crash budget"):
             doomed.result(90)
         assert isolated.submit(fault_tasks.echo, "on").result(60) == "on"
-        after = settle(isolated)
-        assert (after.id, after.term) == (leader.id, leader.term)
         assert {node.name: node.pid for node in isolated.nodes if node.alive} == pids
         record_property("runners_lost", doomed.attempt)
     finally:

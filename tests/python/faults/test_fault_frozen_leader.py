@@ -10,15 +10,8 @@ import pytest
 
 import hustings as hs
 import sample_tasks
-from fault_views import (
-    check_accounts,
-    check_one_leader_per_term,
-    leaders,
-    settle,
-    until,
-    views,
-    wait_successor,
-)
+from clusters import settle, views
+from fault_views import check_accounts, check_one_leader_per_term, leaders, until, wait_successor
 from harness import eventually
 
 

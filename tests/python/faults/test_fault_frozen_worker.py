@@ -7,7 +7,8 @@ from typing import Any
 
 import fault_tasks
 import hustings as hs
-from fault_views import check_accounts, settle
+from clusters import settle
+from fault_views import check_accounts
 from harness import eventually
 
 TASKS = 8

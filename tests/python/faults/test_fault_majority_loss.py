@@ -9,15 +9,8 @@ import pytest
 
 import hustings as hs
 import sample_tasks
-from fault_views import (
-    check_accounts,
-    check_one_leader_per_term,
-    leaders,
-    other_names,
-    refused,
-    settle,
-    views,
-)
+from clusters import settle, views
+from fault_views import check_accounts, check_one_leader_per_term, leaders, other_names, refused
 from harness import eventually
 
 

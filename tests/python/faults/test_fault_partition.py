@@ -10,15 +10,8 @@ import pytest
 
 import hustings as hs
 import sample_tasks
-from fault_views import (
-    check_accounts,
-    check_one_leader_per_term,
-    leaders,
-    other_names,
-    reachable,
-    settle,
-    views,
-)
+from clusters import reachable, settle, views
+from fault_views import check_accounts, check_one_leader_per_term, leaders, other_names
 from harness import eventually
 from hustings import _core
 

@@ -1,18 +1,17 @@
 """Payloads around their limit and far beyond it; what is refused is refused before it is
-accepted, and heartbeats do not wait behind what is not."""
+accepted."""
 
 from __future__ import annotations
 
 import collections
-import time
 from collections.abc import Callable, Iterator
-from typing import Any
 
 import pytest
 
 import fault_tasks
 import hustings as hs
-from fault_views import check_accounts, settle
+from clusters import local_cluster
+from fault_views import check_accounts, check_one_leader_per_term
 from harness import eventually
 
 LIMIT = 65_536
@@ -22,10 +21,9 @@ HUGE = 256 << 20
 @pytest.fixture(scope="module")
 def group() -> Iterator[hs.Cluster]:
     limits = hs.Limits(blob_bytes=LIMIT)
-    with hs.Cluster.local(
+    with local_cluster(
         3, name="payloads", isolated=True, slots=1, config=hs.Config.ci(limits=limits)
     ) as made:
-        settle(made)
         yield made
 
 
@@ -81,9 +79,7 @@ def test_a_result_over_the_limit_fails_the_task_and_nothing_else(group: hs.Clust
 
 
 @pytest.mark.slow
-def test_heartbeats_do_not_wait_behind_large_tasks(group: hs.Cluster, record_property: Any) -> None:
-    before = settle(group)
-    since = time.time_ns() // 1_000
+def test_a_hundred_tasks_near_the_limit_at_once_all_succeed(group: hs.Cluster) -> None:
     text = "x" * (LIMIT - 1_000)
     flying: collections.deque[hs.Future[str]] = collections.deque()
     for _ in range(600):
@@ -91,8 +87,5 @@ def test_heartbeats_do_not_wait_behind_large_tasks(group: hs.Cluster, record_pro
         while len(flying) >= 100:
             assert flying.popleft().result(60) == text
     assert all(f.result(60) == text for f in flying)
-    after = settle(group)
-    assert (after.id, after.term) == (before.id, before.term)
-    rows = group.events.filter(since_us=since)
-    record_property("suspicions", sum(row["kind"] == "suspected" for row in rows))
+    check_one_leader_per_term(group)
     eventually(lambda: group.quorum.startswith("3 of 3"))

@@ -13,6 +13,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import local_cluster, steady_config
 from harness import eventually
 
 TASKS = 600
@@ -22,9 +23,8 @@ SIZE = 60_000
 @pytest.fixture
 def cluster() -> Iterator[hs.Cluster]:
     """Results must travel with their outcomes to fill the stream, whatever the environment says."""
-    config = hs.Config(profile="ci", limits=hs.Limits(payload_bytes=64 << 10))
-    with hs.Cluster.local(3, name="slow", config=config) as made:
-        made.wait_leader()
+    config = steady_config(limits=hs.Limits(payload_bytes=64 << 10))
+    with local_cluster(3, name="slow", config=config) as made:
         yield made
 
 

@@ -9,7 +9,8 @@ import pytest
 
 import hustings as hs
 import sample_tasks
-from fault_views import check_one_leader_per_term, settle
+from clusters import settle
+from fault_views import check_one_leader_per_term
 from harness import eventually
 from hustings._local.injector import spares_majority
 

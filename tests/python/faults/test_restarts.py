@@ -13,7 +13,7 @@ import fault_tasks
 import hustings as hs
 from harness import SUPPORT, eventually, run_command
 from processes import Group, NodeProcess, Spec, free_ports
-from restart_orders import ORDERS, follow_status, is_whole, try_orders
+from restart_orders import follow_status, is_whole, try_orders
 
 
 def spec(folder, **options):
@@ -55,7 +55,9 @@ def force(group, *options):
 @pytest.mark.parametrize("disk", [False, True], ids=["memory", "disk"])
 @pytest.mark.timeout(300)  # it starts dozens of interpreters, one after the other
 def test_three_voters_work_after_a_sample_of_all_orders_of_stops_and_starts(tmp_path, disk):
-    seen = try_orders(tmp_path, ORDERS[2::13], disk=disk)
+    # All three are down, by SIGKILL and by SIGTERM; then at most two are. The suite has all 90.
+    orders = [(0, 1, 2, 1, 2, 0), (2, 0, 1, 2, 0, 1), (1, 2, 1, 0, 0, 2), (0, 0, 1, 2, 2, 1)]
+    seen = try_orders(tmp_path, orders, disk=disk)
     if disk:
         assert set(seen) == {("by itself", "kept")}
     else:
@@ -327,6 +329,7 @@ def test_a_client_that_starts_with_new_nodes_can_use_every_option(tmp_path):
             assert client.options(keep="1h").submit("fault_tasks.echo", "x").result(60) == "x"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("requests", [20, 200])
 def test_a_node_resumes_after_many_requests_have_timed_out(requests):
     def time_out(_):
@@ -344,6 +347,7 @@ def test_a_node_resumes_after_many_requests_have_timed_out(requests):
         assert cluster._client.status(node.address, 60)["clock_rate"] == 1.01
 
 
+@pytest.mark.slow
 def test_founders_that_share_a_name_are_refused(tmp_path):
     places = [f"127.0.0.1:{port}" for port in free_ports(3)]
     twins = [NodeProcess(spec(tmp_path, disk=False), "pi", place, places) for place in places[:2]]
@@ -504,6 +508,7 @@ def test_the_first_voter_may_die_as_soon_as_the_third_counts_as_one():
             assert group.wait_leader().name in "bc"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("killed", "restarted"), [(2, 0), (3, 2)])
 def test_a_script_that_has_killed_the_majority_of_its_cluster_ends(killed, restarted):
     with hs.Cluster.local(3, slots=1, config=hs.Config.ci()) as cluster:

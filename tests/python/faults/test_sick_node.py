@@ -26,6 +26,7 @@ def export(unmounted):
     return node
 
 
+@pytest.mark.slow
 def test_work_avoids_a_sick_node_until_it_recovers(tmp_path):
     sick = tmp_path / "n3"
     with hs.Cluster.local(3, slots=1, config=hs.Config.ci()) as cluster:
@@ -86,6 +87,7 @@ def test_a_task_that_is_run_again_by_hand_goes_to_another_node(cluster, tmp_path
         assert cluster.retry(failed)[0].result(60) == "done"
 
 
+@pytest.mark.slow
 def test_a_metric_names_the_sick_node(tmp_path):
     (tmp_path / "sick").touch()
     place = f"127.0.0.1:{free_ports(1)[0]}"
@@ -117,6 +119,7 @@ async def freeze_a_shared_runner_once(file):
     return freeze_once(file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "task", [hs.task(freeze_once), hs.task(concurrency=10)(freeze_a_shared_runner_once)]
 )

@@ -361,6 +361,7 @@ def lines_run(rows: Rows) -> int:
     return count
 
 
+@pytest.mark.slow
 def test_twice_the_history_is_twice_the_work() -> None:
     once, twice = lines_run(make_elections(200)), lines_run(make_elections(400))
     assert twice < 2.1 * once

@@ -45,6 +45,7 @@ def resave(path, change=lambda _: None, **dialect):
         csv.writer(file, **dialect).writerows([rows[0], *(row.values() for row in rows)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["live", "simulated"])
 @pytest.mark.parametrize("suffix", ["csv", "jsonl", "parquet"])
 def test_rows_and_plots_are_the_same(source, suffix, tmp_path, request):

@@ -110,6 +110,7 @@ def simulate(script: list[Any], heal: bool = False) -> hs.Run:
     return hs.Simulation(5, seed=1, loads=LOADS, script=script, heal=heal).run(seconds=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "fault", "end"),
     [
@@ -131,6 +132,7 @@ def test_an_election_without_a_winner_is_played(script: list[Any], fault: str, e
         assert in_order(unwon, "After term 1: no winner", fault, "finds no majority", why, end)
 
 
+@pytest.mark.slow
 def test_a_long_search_is_played_before_the_election_that_ends_it() -> None:
     _, unwon, won = scenes(simulate(MAJORITY_KILLED, heal=True).replay().text)
     assert in_order(unwon, "are killed", "Nobody wins", "The search ends at 4")
@@ -317,6 +319,7 @@ def test_odd_names_stay_text(browser: Any, tmp_path: Path) -> None:
     assert tab.faults == []
 
 
+@pytest.mark.slow
 def test_without_script_the_sentences_are_there(browser: Any, file: Path) -> None:
     tab = Tab(browser, file, java_script_enabled=False)
     assert "n1, the leader, is killed" in tab.page.inner_text("details[open]")

@@ -1,22 +1,21 @@
 import pytest
 
 import hustings as hs
+from clusters import connected, local_cluster, steady_config
 from harness import eventually, run_command
 
 
 @pytest.fixture(scope="module")
 def nodes():
-    config = hs.Config(profile="ci", limits=hs.Limits(crash_budget=1))
-    with hs.Cluster.local(
-        3, slots=2, tasks=["stuck_tasks"], config=config, on_exit="cancel"
-    ) as made:
+    config = steady_config(limits=hs.Limits(crash_budget=1))
+    with local_cluster(3, slots=2, tasks=["stuck_tasks"], config=config, on_exit="cancel") as made:
         yield made
 
 
 @pytest.fixture(scope="module")
 def plain(nodes):
-    with hs.Cluster.connect(*(node.address for node in nodes.nodes)) as connected:
-        yield connected
+    with connected(*(node.address for node in nodes.nodes)) as made:
+        yield made
 
 
 @pytest.fixture

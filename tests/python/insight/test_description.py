@@ -11,6 +11,7 @@ import stuck_tasks
 from harness import eventually
 
 
+@pytest.mark.slow
 def test_a_workflow_lists_its_calls_also_under_the_next_leader(nodes, plain, command):
     future = plain.options(key="order 7").submit(stuck_tasks.approve, -7)
     assert plain.find("order 7") == future.task_id
@@ -94,6 +95,7 @@ def test_an_inline_cluster_describes_and_finds():
         assert future.describe().arguments["text"] == "(1)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [14, 15])
 def test_calls_have_times_from_their_feature_level_on(level):
     with hs.Cluster.local(1, config=hs.Config(limits=hs.Limits(feature_level=level))) as cluster:
@@ -102,6 +104,7 @@ def test_calls_have_times_from_their_feature_level_on(level):
         assert (future.describe().steps[0]["ended_at"] is None) == (level == 14)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"chunksize": 3}, {"ordered": False, "buffersize": 2}])
 def test_an_error_of_map_notes_its_index_and_input(nodes, options):
     with pytest.raises(ZeroDivisionError) as caught:

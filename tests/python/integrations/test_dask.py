@@ -18,8 +18,8 @@ import hustings as hs
 from harness import run_suite
 from separate_nodes import separate_nodes
 
-SOME = "reductions_1D or reductions_2D or arg_reductions or median or numel"
-"""Tests of reductions that run always."""
+SOME = "reductions_1D or (reductions_2D and f4) or arg_reductions or median or numel"
+"""Tests of reductions that run always. The other types in two dimensions have the same graphs."""
 
 
 def compute(cluster: hs.Cluster, value: Any, **how: Any) -> Any:
@@ -36,6 +36,7 @@ def fail(x: int) -> int:
     raise LookupError(f"no {x}")
 
 
+@pytest.mark.slow
 def test_delayed_calls_run_in_the_cluster(cluster: hs.Cluster) -> None:
     before = cluster.metrics()["succeeded"]
     total = dask.delayed(sum)([dask.delayed(pow)(i, 2) for i in range(20)])

@@ -256,6 +256,7 @@ print(*sorted(pathlib.Path("notes").read_text().split()))
     assert said.split() == ["after", "before", "committed"]
 
 
+@pytest.mark.slow
 def test_without_an_address_it_is_the_current_cluster(shop: Run) -> None:
     shop(
         """
@@ -284,6 +285,7 @@ def test_values_attempts_and_context_are_the_same_on_nodes_and_inline(shop: Run)
     shop(f"wait = {inline}.__enter__().wait_idle" + RETRIED)
 
 
+@pytest.mark.slow
 def test_a_task_knows_the_time_and_the_priority_of_its_call(shop: Run) -> None:
     check = """
 for priority in (-100, 0, 53):
@@ -296,6 +298,7 @@ for priority in (-100, 0, 53):
     shop(f"{inline}.__enter__()" + check)
 
 
+@pytest.mark.slow
 def test_a_timeout_cancels_a_coroutine(shop: Run) -> None:
     said = shop(
         """

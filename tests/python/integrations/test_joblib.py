@@ -31,6 +31,7 @@ def pid_of(_: int) -> int:
     return os.getpid()
 
 
+@pytest.mark.slow
 def test_calls_run_in_the_cluster_in_order(cluster: hs.Cluster, backend: Any) -> None:
     before = cluster.metrics()["succeeded"]
     results = joblib.Parallel()(joblib.delayed(pow)(i, 2) for i in range(200))

@@ -100,6 +100,7 @@ def test_voters_find_each_other_at_swapped_new_and_renamed_addresses(start, tls,
             node.wait()
 
 
+@pytest.mark.slow
 def test_one_address_reaches_workers_that_have_no_inbound_port(start, tls, tmp_path):
     voter, for_clients, nowhere, gate, gate_clients, admit, metrics, first_worker = addresses(8)
     token = certs.create_worker_token(ca=tmp_path / "ca", at=admit)

@@ -89,6 +89,7 @@ def test_a_container_of_half_a_core_offers_one_slot_unless_it_is_told_otherwise(
         assert slots_within(*enter, asked=3) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="platform: no CPU affinity")
 def test_a_pinned_node_offers_the_cores_it_is_pinned_to() -> None:
     core = min(os.sched_getaffinity(0))

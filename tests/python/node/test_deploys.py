@@ -115,6 +115,7 @@ def test_a_signal_to_all_processes_leaves_a_running_task_its_grace(
         assert [event.kind for event in future.history()].count("assigned") == 1
 
 
+@pytest.mark.slow
 def test_a_child_of_a_task_ends_by_sigterm_as_anywhere(cluster: hs.Cluster) -> None:
     def end_children() -> list[int]:
         import multiprocessing
@@ -181,6 +182,7 @@ def test_a_founder_with_another_list_does_not_become_one_more_voter(tmp_path: Pa
         assert whole(client)
 
 
+@pytest.mark.slow
 def test_a_node_whose_directory_is_a_cluster_of_its_own_says_that_it_does_not_join(
     tmp_path: Path,
 ) -> None:

@@ -64,6 +64,7 @@ def test_a_whole_group_starts_again(tmp_path):
         assert nodes.cluster.future(future.task_id).result(60) == future.result() == -4
 
 
+@pytest.mark.slow
 def test_a_partition_holds_for_a_node_that_restarts_behind_it(tmp_path):
     with start(folder=tmp_path, slots=0) as nodes:
         old = nodes.wait_leader().name
@@ -82,6 +83,7 @@ def test_a_partition_holds_for_a_node_that_restarts_behind_it(tmp_path):
         assert nodes.faults() == []
 
 
+@pytest.mark.slow
 def test_a_frozen_node_says_so_and_can_be_resumed_or_killed():
     with start(slots=0) as nodes:
         node = nodes.freeze(nodes.wait_leader())

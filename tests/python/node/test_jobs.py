@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import multiprocessing
+import os
 import random
 import threading
 import time
@@ -13,6 +14,9 @@ import pytest
 import hustings as hs
 from harness import eventually, run_command, run_script, whole
 from hustings.node import callbacks
+
+ROUNDS = int(os.environ.get("HANDOVER_ROUNDS", "6"))
+"""How often each kind of planned change is made. The suite ``leadership`` makes more."""
 
 
 def make(names="abc", **options):
@@ -25,7 +29,7 @@ def held(leads):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_no_two_steps_overlap_in_100_planned_changes(tmp_path, monkeypatch):
+def test_no_two_steps_overlap_in_planned_changes(tmp_path, monkeypatch):
     monkeypatch.setattr(callbacks, "RETRY_S", (0.05, 0.2))
     rng, steps, leads, busy, errors = random.Random(1), [], [], [None], []
 
@@ -50,7 +54,7 @@ def test_no_two_steps_overlap_in_100_planned_changes(tmp_path, monkeypatch):
     for node in nodes:
         node.on_elected(job)
     with hs.Node.start_all(nodes) as group:
-        for change in ["handover", "resign", "stop", "score"] * 25:
+        for change in ["handover", "resign", "stop", "score"] * ROUNDS:
             lead, leader = held(leads), group.wait_leader()
             if change == "handover":
                 group.handover(timeout=30)
@@ -67,7 +71,7 @@ def test_no_two_steps_overlap_in_100_planned_changes(tmp_path, monkeypatch):
             eventually(lambda term=leader.term: group.term > term)
             busy[0] = None
             assert held(leads).token > lead.token
-        assert len(group.events.handovers()) >= 100
+        assert len(group.events.handovers()) >= 4 * ROUNDS
     assert errors
     assert [(a, b) for a, b in itertools.pairwise(sorted(steps)) if a[1] > b[0]] == []
 
@@ -93,6 +97,7 @@ def test_a_job_that_raises_runs_again_without_an_election_and_shows_in_status(mo
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["a", "abc"])
 def test_resigning_prefers_another_voter_and_tasks_do_not_wait_for_it(names):
     leads, may_return = [], threading.Event()
@@ -173,6 +178,7 @@ def test_a_forked_child_keeps_neither_port_nor_data_directory(tmp_path):
         assert (node.start().address, child.is_alive()) == (address, True)
 
 
+@pytest.mark.slow
 def test_greenlets_run_while_a_job_waits():
     done = run_script("import gevent_service")
     assert (done.stdout, done.stderr) == ("served\nended\n", "")

@@ -63,6 +63,7 @@ def test_callbacks_alternate_and_tokens_grow_through_every_fault():
         assert own == [(kind, token) for token in tokens for kind in ("elected", "deposed")]
 
 
+@pytest.mark.slow
 def test_a_handover_releases_the_lease_and_tasks_never_wait_for_one(caplog, monkeypatch):
     monkeypatch.setattr(callbacks, "UNHELD_S", 0.3)
     config = hs.Config.ci(election=hs.ElectionConfig(leadership_lease_s=600))
@@ -104,6 +105,7 @@ async def test_a_coroutine_waits_for_it_and_is_called_back_on_its_loop():
         assert lead.held
 
 
+@pytest.mark.slow
 def test_slow_and_failing_callbacks_disturb_nothing_and_are_logged(caplog, monkeypatch):
     monkeypatch.setattr(callbacks, "LATE_S", 0.1)
     monkeypatch.setattr(callbacks, "RETRY_S", (600, 600))
@@ -134,6 +136,7 @@ def test_two_long_jobs_run_at_once_and_one_may_stop_its_node():
     assert deposed.wait(30)
 
 
+@pytest.mark.slow
 def test_a_successor_begins_after_the_job_of_a_node_that_stops_has_returned():
     calls, may_return = [], threading.Event()
     with start() as nodes:

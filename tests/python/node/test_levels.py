@@ -57,7 +57,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_fi
         stop = threading.Event()
 
         def load() -> None:
-            while not stop.wait(0.002):
+            while not stop.wait(0.01):
                 futures.append(client.submit("sample_tasks.square", len(futures)))
 
         loader = threading.Thread(target=load)

@@ -60,6 +60,7 @@ def test_nothing_is_said_unless_it_is_asked_for() -> None:
     assert (quiet.returncode, quiet.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_what_is_logged_can_be_narrowed() -> None:
     asked = run(ELECT, HUSTINGS_LOG="off,events=debug")
     assert asked.returncode == 0

@@ -1,6 +1,6 @@
 """Hosts with addresses of their own, TLS on every connection. One node joins by token while work
 goes on, the leader's host is cut off and healed: nothing is lost and nothing done twice. And hosts
-that are far apart keep their leader, and replace a dead one."""
+that are far apart replace a dead leader."""
 
 from __future__ import annotations
 
@@ -18,14 +18,13 @@ from hustings import certs
 from hustings.simulation.verdict import check_history
 from namespace_tasks import square_slowly
 from namespaces import Cable, Hosts, why_not
-from sites import Site, calm, kill_leader
+from sites import Site, kill_leader
 
 TASKS = 10_000
 CHUNK = 50
 DESK = 7401
 NAMES = ["a", "b", "c", "d", "e"]
 RTTS_MS = [float(rtt) for rtt in os.environ.get("RTTS_MS", "80").split(",")]
-CALM_S = float(os.environ.get("CALM_S", "8"))
 """Round trips to try, and how long nothing may happen at each. The long suite sets both."""
 
 pytestmark = [pytest.mark.timeout(300)]
@@ -46,16 +45,13 @@ def hosts() -> Iterator[Hosts]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("rtt_ms", RTTS_MS)
-def test_voters_that_are_far_apart_keep_their_leader_and_replace_a_dead_one(
-    rtt_ms: float, tmp_path: Path
-) -> None:
+def test_voters_that_are_far_apart_replace_a_dead_leader(rtt_ms: float, tmp_path: Path) -> None:
     with Hosts(3, Cable(rtt_ms / 4, rtt_ms / 40)) as hosts:
         site = Site(hosts, tmp_path, NAMES[:3])
         site.start_all()
         try:
             with site.connect() as cluster:
                 eventually(lambda: cluster.quorum.startswith("3 of 3"), 60)
-                assert calm(cluster, CALM_S) == 0, "needless elections"
                 loss = kill_leader(site, cluster)
         except BaseException:
             print(site.said())

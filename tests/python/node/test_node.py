@@ -64,6 +64,7 @@ def test_close_names_are_offered_for_an_unregistered_task(alone: hs.Node) -> Non
             client.submit("sqare", 1).result(30)
 
 
+@pytest.mark.slow
 def test_founders_with_one_list_form_one_cluster_and_a_later_node_joins() -> None:
     places = [f"127.0.0.1:{port}" for port in free_ports(3)]
     with contextlib.ExitStack() as stack:
@@ -82,7 +83,7 @@ def test_founders_with_one_list_form_one_cluster_and_a_later_node_joins() -> Non
         stack.callback(later.stop, 5)
         eventually(lambda: {m.name for m in nodes[0].members()} == {"f0", "f1", "f2", "late"})
         assert later.role == "worker"
-        assert sum(node.role == "leader" for node in nodes) == 1
+        eventually(lambda: sum(node.role == "leader" for node in nodes) == 1)
 
 
 def test_stop_can_be_repeated_and_start_only_follows_it(alone: hs.Node) -> None:

@@ -90,6 +90,7 @@ def test_a_task_out_of_reach_waits_until_its_node_moves() -> None:
             cluster.move("n3", (float("nan"), 0))
 
 
+@pytest.mark.slow
 def test_relays_and_distances_by_name() -> None:
     chain = {("n1", "n2"): 1, ("n2", "n3"): 1, ("n1", "n3"): float("inf")}
     for policy, kind in (("relay", None), ("wait", "out_of_reach")):
@@ -139,6 +140,7 @@ def test_steals_are_counted_and_refusals_have_reasons(gate: Any) -> None:
         assert set(steals.refused) >= {"cpu_floor", "out_of_reach", "started", "no_profit"}
 
 
+@pytest.mark.slow
 def test_short_tasks_do_not_wait_behind_a_long_one_on_a_busy_machine(gate: Any) -> None:
     busy = {"n1": 0.1, "n2": 0.1}
     random = hs.Config.ci(placement="random")
@@ -151,6 +153,7 @@ def test_short_tasks_do_not_wait_behind_a_long_one_on_a_busy_machine(gate: Any) 
         assert long.result(60) == 1
 
 
+@pytest.mark.slow
 def test_a_thief_out_of_reach_gets_nothing(gate: Any) -> None:
     steal = hs.StealPolicy(reach=1)
     with hs.Cluster.local(
@@ -207,6 +210,7 @@ def test_impossible_needs_are_refused_by_name(options: dict[str, Any], words: st
 NAMES = ("کتاب\u200cها", "👩\u200d🚀 launch", "日次\u3000レポート", "10\u00a0000 rows")  # noqa: RUF001
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_joiners_and_wide_spaces_may_be_in_every_name(cluster: hs.Cluster, name: str) -> None:
     task = hs.task(name=name)(abs)

@@ -17,6 +17,7 @@ def group(names="abc", **options):
     return hs.Node.start_all(hs.Node(x, **{"slots": 0, "config": CONFIG, **options}) for x in names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listed", ["localhost", "127.0.0.1"])
 def test_founders_with_host_names_start_after_a_timeout_and_run_tasks(listed):
     ports, hosts = free_ports(3), ["localhost", "127.0.0.1", "localhost"]
@@ -59,6 +60,7 @@ def test_a_short_name_and_an_id_of_text_find_their_function_and_task():
     assert nodes.history("task-1")[-1].kind == "succeeded"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_local", [False, True])
 def test_every_client_sees_the_injected_faults_once(is_local):
     with hs.Cluster.local(3, config=CONFIG) if is_local else group(["n1", "n2", "n3"]) as own:
@@ -72,6 +74,7 @@ def test_every_client_sees_the_injected_faults_once(is_local):
             eventually(lambda: late.events.faults() == done)
 
 
+@pytest.mark.slow
 def test_the_buttons_of_a_group_kill_and_heal():
     from hustings.integrations.dashboard.controls import Controls
 
@@ -83,6 +86,7 @@ def test_the_buttons_of_a_group_kill_and_heal():
         assert (controls.act("heal", None), nodes["b"].state) == ("healed: b", "running")
 
 
+@pytest.mark.slow
 def test_groups_that_pile_up_and_an_assignment_without_effect_are_reported():
     with group(["piled"]), group(["piled"]) as (node,):
         with pytest.warns(hs.HustingsWarning, match="2 earlier groups"):

@@ -59,6 +59,7 @@ def test_founders_start_in_a_loop_and_the_cell_can_run_again(tmp_path):
     hs.NodeGroup(rounds[-1]).stop()
 
 
+@pytest.mark.slow
 def test_a_founder_that_is_replaced_alone_takes_its_seat_and_the_cluster_goes_on(gate):
     addresses = free_addresses(3)
     made = founders(addresses)
@@ -74,6 +75,7 @@ def test_a_founder_that_is_replaced_alone_takes_its_seat_and_the_cluster_goes_on
             assert [node.state for node in nodes] == ["stopped", "running", "running"]
 
 
+@pytest.mark.slow
 def test_a_group_with_data_directories_replaces_its_namesakes(tmp_path):
     def start():
         return hs.Node.start_all(hs.Node(x, config=CI, data_dir=tmp_path / x) for x in "abc")
@@ -114,25 +116,26 @@ def test_another_name_does_not_replace_a_node():
         assert first.role == "leader"
 
 
-def test_a_group_elects_its_best_and_all_know_its_synthetic_score():
+def test_all_of_a_group_know_the_synthetic_score_of_its_leader():
     places = {"a": (0, 0), "b": (1, 0), "c": 2}
     loads = hs.loads.constant([0.1, 0.9, 0.5])
     made = (hs.Node(name, load=loads, position=places, config=CI) for name in places)
     with hs.Node.start_all(made) as nodes:
-        assert nodes.wait_leader().name == "b"
+        leader = nodes[nodes.wait_leader()]
+        follower = next(node for node in nodes if node is not leader)
 
         def known_score():
-            leader = nodes["a"].leader  # a follower learns of the leader after its election
-            return leader and leader.score
+            known = follower.leader  # a follower learns of the leader after its election
+            return known and known.score
 
-        eventually(lambda: known_score() == pytest.approx(nodes["b"].score, abs=0.02))
-        eventually(lambda: "synthetic" in repr(nodes["a"].leader))
+        eventually(lambda: known_score() == pytest.approx(leader.score, abs=0.02))
+        eventually(lambda: "synthetic" in repr(follower.leader))
         assert "synthetic" in nodes._repr_html_()
         positions = {**places, "c": (2, 0)}
         eventually(lambda: {m.name: m.position for m in nodes.members()} == positions)
-        nodes["b"].abort()
-        assert nodes.wait_leader().name != "b"
-        eventually(lambda: [failover.from_node for failover in nodes.events.failovers()] == ["b"])
+        leader.abort()
+        assert nodes.wait_leader().name != leader.name
+        eventually(lambda: leader.name in {x.from_node for x in nodes.events.failovers()})
 
 
 def test_a_group_that_cannot_start_leaves_no_node_running():
@@ -169,6 +172,7 @@ def test_a_script_ends_while_its_nodes_fail_and_score():
     assert (done.returncode, done.stdout, done.stderr) == (0, "started\n", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", [False, True])
 def test_an_own_score_elects_the_leader_of_a_local_cluster(isolated):
     options = {"loads": [0.9, 0.6, 0.2], "config": CI, "isolated": isolated, "slots": 1}

@@ -9,7 +9,7 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from fault_views import settle
+from clusters import settle
 from harness import eventually, run_command
 
 LESSONS = 12

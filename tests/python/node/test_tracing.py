@@ -13,6 +13,7 @@ from opentelemetry.sdk import trace as sdk
 
 import hustings as hs
 import tracing_tasks
+from clusters import local_cluster
 from harness import eventually, run_command, run_script
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
@@ -34,8 +35,7 @@ IGNORED = (
 @pytest.fixture(scope="module")
 def one() -> Iterator[hs.Cluster]:
     """One node with one runner: what a task leaves behind, the next one finds."""
-    with hs.Cluster.local(1, name="traced", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(1, name="traced", slots=1) as made:
         yield made
 
 
@@ -88,6 +88,7 @@ def test_a_stolen_task_takes_it_along(gate: Any) -> None:
         assert "n3" in {node for _, node in told}
 
 
+@pytest.mark.slow
 def test_it_outlives_its_leader(isolated: hs.Cluster, gate: Any) -> None:
     task = tracing_tasks.tell_behind.options(traceparent=GIVEN)
     jobs = [isolated.submit(task, gate.path) for _ in range(12)]

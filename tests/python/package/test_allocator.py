@@ -48,6 +48,7 @@ with hs.Cluster.local(1, isolated=False, slots=1, on_exit="cancel") as cluster:
 HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     not HUGE_PAGES.exists() or "[never]" in HUGE_PAGES.read_text(),
     reason="platform: the kernel gives no huge pages",

@@ -112,6 +112,7 @@ def upward(edges: set[tuple[str, str, bool]]) -> set[tuple[str, str, bool]]:
     return {edge for edge in edges - allowed if row_of(edge[0]) < row_of(edge[1])}
 
 
+@pytest.mark.slow
 def test_layers_import_in_one_direction() -> None:
     assert upward(import_graph()) == set()
 

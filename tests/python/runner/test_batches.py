@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
+from clusters import local_cluster, steady_config
 from harness import eventually
 
 ODD = ("print", "stderr", "raise", "nap", "large", "child", "variable")
@@ -21,7 +22,7 @@ ODD = ("print", "stderr", "raise", "nap", "large", "child", "variable")
 @pytest.fixture(scope="module")
 def node() -> Iterator[hs.Cluster]:
     """Gives all tasks to its runners at once."""
-    with hs.Cluster.local(1, slots=2, config=hs.Config.ci(placement="p2c")) as made:
+    with local_cluster(1, slots=2, config=steady_config(placement="p2c")) as made:
         yield made
 
 

@@ -10,12 +10,13 @@ import weakref
 import pytest
 
 import hustings as hs
+from clusters import local_cluster
 from harness import eventually
 
 
 @pytest.fixture(scope="module")
 def one_slot():
-    with hs.Cluster.local(1, name="one slot", slots=1, on_exit="cancel") as made:
+    with local_cluster(1, name="one slot", slots=1, on_exit="cancel") as made:
         yield made
 
 
@@ -79,7 +80,7 @@ async def async_parent():
 WAYS = [by_result, by_map, by_wait, by_as_completed, by_shutdown, by_callbacks, by_as_future]
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["process", "thread"])
 @pytest.mark.parametrize("wait", [*WAYS, by_window])
 def test_a_parent_that_blocks_frees_its_slot(one_slot, wait, place):

@@ -10,17 +10,18 @@ import pytest
 
 import execution_tasks
 import hustings as hs
+from clusters import local_cluster
 from harness import eventually
 
 
 @pytest.fixture(scope="module")
 def one() -> Iterator[hs.Cluster]:
     """One node with one runner."""
-    with hs.Cluster.local(1, name="steps", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(1, name="steps", slots=1) as made:
         yield made
 
 
+@pytest.mark.slow
 def test_progress_reaches_who_submitted_and_who_follows(one: hs.Cluster, tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     future = execution_tasks.step.submit(str(gate))

@@ -12,6 +12,7 @@ import pytest
 
 import cost_tasks as tasks
 import hustings as hs
+from clusters import local_cluster, steady_config
 from harness import eventually, run_script
 from hustings._platform import IS_LINUX
 from hustings._serialization import attempts, mapped_pickle
@@ -23,8 +24,8 @@ pytestmark = pytest.mark.skipif(not IS_LINUX, reason="platform: the counts are i
 @pytest.fixture(scope="module")
 def cluster():
     """One runner, on a node that does not lead."""
-    config = hs.Config.ci(limits=hs.Limits(payload_bytes=64 << 10))
-    with hs.Cluster.local(1, name="costs", slots=1, config=config) as made:
+    config = steady_config(limits=hs.Limits(payload_bytes=64 << 10))
+    with local_cluster(1, name="costs", slots=1, config=config) as made:
         made.add_node(slots=1)
         made.drain("n1")
         eventually(lambda: any(member.draining for member in made.members()))
@@ -59,6 +60,7 @@ def test_an_empty_task_makes_few_python_calls(function, most):
     assert 5 < in_runner < most[1]
 
 
+@pytest.mark.slow
 def test_only_the_first_call_with_futures_is_encoded_twice(cluster, monkeypatch):
     encoded, encode = [], CallEncoder.encode_payload
     monkeypatch.setattr(CallEncoder, "encode_payload", lambda *x: encoded.append(1) or encode(*x))
@@ -85,6 +87,7 @@ def test_a_step_makes_few_calls_wakes_no_thread_and_opens_no_connection(cluster)
     assert len(connections() - before) < 50
 
 
+@pytest.mark.slow
 def test_a_shared_call_leaves_no_cycle():
     with hs.Cluster.local(1, name="cycles", slots=1) as cluster:
         cluster.submit(tasks.count_cycles, True).result(60)

@@ -7,6 +7,7 @@ import time
 import pytest
 
 import hustings as hs
+from clusters import local_cluster, steady_config
 from harness import eventually
 from hustings._local import arguments
 from sample_tasks import pass_gate
@@ -15,8 +16,8 @@ from stream_tasks import count_up, large
 
 @pytest.fixture(scope="module")
 def one_slot():
-    options = {"resources": [{"licence": 1}], "config": hs.Config.ci(), "on_exit": "cancel"}
-    with hs.Cluster.local(1, slots=1, name="one slot", **options) as cluster:
+    options = {"resources": [{"licence": 1}], "config": steady_config(), "on_exit": "cancel"}
+    with local_cluster(1, slots=1, name="one slot", **options) as cluster:
         yield cluster
 
 
@@ -35,7 +36,7 @@ def parent(way, **options):
     return child.result()
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["done", "wait", "callback"])
 def test_a_parent_that_polls_or_waits_for_a_callback_frees_its_slot(one_slot, way):
     assert one_slot.submit(parent, way).result(30) == 1

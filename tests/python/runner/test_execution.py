@@ -9,13 +9,13 @@ import pytest
 
 import execution_tasks
 import hustings as hs
+from clusters import local_cluster
 
 
 @pytest.fixture(scope="module")
 def one() -> Iterator[hs.Cluster]:
     """One node with one runner: what a task leaves behind, the next one finds."""
-    with hs.Cluster.local(1, name="one", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(1, name="one", slots=1) as made:
         yield made
 
 

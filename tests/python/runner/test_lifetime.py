@@ -33,6 +33,7 @@ def test_an_orderly_end_runs_hooks_and_flushes_files(end, tmp_path):
     assert is_written()
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*random.seed")  # see capture/test_state.py
 def test_a_seed_at_the_top_of_a_module_is_ignored_and_that_of_an_initializer_is_not():
     with hs.Cluster.local(1, slots=1, max_tasks_per_runner=1) as cluster:
@@ -55,6 +56,7 @@ def test_each_executor_finds_what_its_initializer_prepared(size):
             cluster.executor(initializer=divmod, initargs=(1, 0)).submit(abs, 1).result(60)
 
 
+@pytest.mark.slow
 def test_the_initializer_of_a_node_takes_large_arguments():
     arguments = {"initializer": life_tasks.prepare, "initargs": (np.zeros(300_000),)}
     with hs.Cluster.local(1, isolated=True, **arguments) as cluster:

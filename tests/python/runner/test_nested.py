@@ -11,13 +11,14 @@ import pytest
 
 import hustings as hs
 import nested_tasks as tasks
+from clusters import local_cluster
 from harness import eventually
 from hustings import certs
 
 
 @pytest.fixture(scope="module")
 def two_slots() -> hs.Cluster:
-    with hs.Cluster.local(2, name="two-slots", slots=1, config=hs.Config.ci()) as made:
+    with local_cluster(2, name="two-slots", slots=1) as made:
         yield made
 
 
@@ -33,12 +34,14 @@ def test_a_merge_sort_whose_halves_are_tasks(two_slots: hs.Cluster) -> None:
     assert two_slots.submit(tasks.sort, items).result(90) == sorted(items)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run_in", ["process", "thread"])
 def test_a_tree_of_tasks(two_slots: hs.Cluster, run_in: str) -> None:
     tree = two_slots.options(run_in=run_in).submit(tasks.count_tree, 3, 2)
     assert tree.result(90) == 13
 
 
+@pytest.mark.slow
 def test_coroutines_wait_for_tasks_too(two_slots: hs.Cluster) -> None:
     assert two_slots.submit(tasks.count_async, 3).result(90) == 15
 

@@ -11,14 +11,14 @@ import pytest
 
 import hustings as hs
 import output_tasks
+from clusters import local_cluster
 from harness import eventually
 
 
 @pytest.fixture(scope="module")
 def one() -> Iterator[hs.Cluster]:
     """One node with one runner."""
-    with hs.Cluster.local(1, name="talkers", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(1, name="talkers", slots=1) as made:
         yield made
 
 
@@ -77,6 +77,7 @@ def test_what_is_killed_at_its_timeout_has_said_what_it_said(one: hs.Cluster) ->
     assert "endless from here" in future.output()
 
 
+@pytest.mark.slow
 def test_the_last_of_much_is_kept_within_the_bound(one: hs.Cluster) -> None:
     future = output_tasks.chatter.submit(20_000)
     assert future.result(60) == 20_000
@@ -89,6 +90,7 @@ def test_the_last_of_much_is_kept_within_the_bound(one: hs.Cluster) -> None:
     assert bar.output() == " 199 of 200\n"
 
 
+@pytest.mark.slow
 def test_the_bound_is_a_knob() -> None:
     limits = hs.Limits(task_output_bytes=0)
     with hs.Cluster.local(1, name="mute", slots=1, config=hs.Config.ci(limits=limits)):
@@ -137,6 +139,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["here", "isolated"])
 def test_without_logging_it_is_printed_as_before(kind: str) -> None:
     with subprocess.Popen(
@@ -185,6 +188,7 @@ def test_little_is_kept_of_earlier_attempts(one: hs.Cluster) -> None:
     assert silent.outputs() == {}
 
 
+@pytest.mark.slow
 def test_a_record_comes_once_and_with_its_level_where_an_application_sets_up_logging() -> None:
     with hs.Cluster.local(
         1, name="configured", initializer=output_tasks.configure_logging, config=hs.Config.ci()

@@ -19,6 +19,7 @@ import pytest
 
 import hustings as hs
 import registry_tasks as tasks
+from clusters import connected
 from harness import eventually, run_script
 from hustings import _core
 
@@ -46,15 +47,15 @@ def strict() -> Iterator[hs.Node]:
 def eager(strict: hs.Node) -> Iterator[hs.Cluster]:
     """A client that allows pickle."""
     assert strict.address is not None
-    with hs.Cluster.connect(strict.address, allow_pickle=True) as connected:
-        yield connected
+    with connected(strict.address, allow_pickle=True) as made:
+        yield made
 
 
 @pytest.fixture
 def plain(strict: hs.Node) -> Iterator[hs.Cluster]:
     assert strict.address is not None
-    with hs.Cluster.connect(strict.address) as connected:
-        yield connected
+    with connected(strict.address) as made:
+        yield made
 
 
 def test_nothing_that_a_client_sends_is_run_or_kept(eager: hs.Cluster, plain: hs.Cluster) -> None:

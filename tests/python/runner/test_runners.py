@@ -15,6 +15,7 @@ import pytest
 
 import hustings as hs
 import runner_tasks as tasks
+from clusters import local_cluster
 from harness import alive, eventually
 from hustings._platform import IS_LINUX
 
@@ -22,8 +23,7 @@ from hustings._platform import IS_LINUX
 @pytest.fixture(scope="module")
 def one() -> Iterator[hs.Cluster]:
     """One node with one runner: what a task leaves behind, the next one finds."""
-    with hs.Cluster.local(1, name="runners", slots=1, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(1, name="runners", slots=1) as made:
         yield made
 
 
@@ -131,7 +131,7 @@ def test_a_timeout_spares_the_programs_of_earlier_tasks(one: hs.Cluster, tmp_pat
     eventually(lambda: not alive(pid))
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["child", "group", "session"])
 def test_programs_end_with_their_node(isolated: hs.Cluster, tmp_path: Path, how: str) -> None:
     mark = tmp_path / "mark"
@@ -188,6 +188,7 @@ def test_a_task_has_a_limit_of_its_own(one: hs.Cluster) -> None:
             one.options(memory=bad)
 
 
+@pytest.mark.slow
 def test_restarted_runners_are_fresh_and_tasks_finish(tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     with hs.Cluster.local(1, name="restart", slots=2) as c:
@@ -201,6 +202,7 @@ def test_restarted_runners_are_fresh_and_tasks_finish(tmp_path: Path) -> None:
         assert {c.submit(os.getpid).result(30) for _ in range(5)}.isdisjoint({idle, old})
 
 
+@pytest.mark.slow
 def test_an_initializer_prepares_each_runner() -> None:
     options: dict[str, Any] = {"initializer": tasks.prepare, "initargs": ("a", [1])}
     with hs.Cluster.local(1, name="prepared", slots=1, max_tasks_per_runner=2, **options) as c:
@@ -286,6 +288,7 @@ def test_gpus_are_given_out_by_number_and_never_twice(
         assert all(len(seen) == 1 for seen in shown.values()), "a library looks once"
 
 
+@pytest.mark.slow
 def test_nodes_of_one_machine_share_out_its_gpus(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,6 +11,7 @@ import pytest
 import hustings as hs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", [False, True])
 def test_a_running_runner_gets_the_import_path_and_the_managers(tmp_path, monkeypatch, isolated):
     name = f"added_later_{isolated}"
@@ -26,6 +27,7 @@ def test_a_running_runner_gets_the_import_path_and_the_managers(tmp_path, monkey
         assert cluster.submit(os.getpid).result(60) == runner
 
 
+@pytest.mark.slow
 def test_after_chdir_the_data_directory_works_and_one_submit_warns(tmp_path, monkeypatch):
     (tmp_path / "figures").mkdir()
     monkeypatch.chdir(tmp_path)

@@ -47,11 +47,13 @@ def kill(cluster: hs.Cluster, node: Any, log: str) -> None:
     eventually(lambda: not alive(first))
 
 
+@pytest.mark.slow
 def test_a_runner_is_killed_between_steps(cluster: hs.Cluster, log: str) -> None:
     assert cluster.submit(tasks.crash_between, log).result(60) == (3, [0, 1, 2, 3, 4])
     assert tasks.read(log) == ["0", "1", "2", "3", "4"]
 
 
+@pytest.mark.slow
 def test_a_node_is_killed_between_steps(isolated: hs.Cluster, log: str, gate: Any) -> None:
     job = isolated.submit(tasks.wait_between, log, gate.path)
     wait_stored(job)
@@ -61,6 +63,7 @@ def test_a_node_is_killed_between_steps(isolated: hs.Cluster, log: str, gate: An
     assert tasks.read(log) == ["first", "second", "third"]
 
 
+@pytest.mark.slow
 def test_the_leader_is_killed_between_steps(isolated: hs.Cluster, log: str, gate: Any) -> None:
     job = isolated.submit(tasks.wait_between, log, gate.path)
     wait_stored(job)
@@ -74,6 +77,7 @@ def test_the_leader_is_killed_between_steps(isolated: hs.Cluster, log: str, gate
     assert tasks.read(log) == ["first", "second", "third"]
 
 
+@pytest.mark.slow
 def test_an_attempt_that_was_replaced_stores_nothing(log: str, gate: Any) -> None:
     config = hs.Config.ci(limits=hs.Limits(worker_lease_s=0.5))
     labels = [None, {"may": "freeze"}, {"may": "freeze"}]

@@ -45,7 +45,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "where"), [("worker", "isolated"), ("worker", "here"), ("finder", "isolated")]
 )
@@ -96,6 +96,7 @@ with warnings.catch_warnings(record=True) as caught:
     assert "'orders' means shop.tasks:orders and post:f" in done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "words"),
     [

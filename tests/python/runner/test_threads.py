@@ -18,16 +18,17 @@ import pytest
 import hustings as hs
 import sample_tasks
 import thread_tasks
+from clusters import local_cluster
 from harness import SUPPORT, eventually, run_script
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(3, name="threads", slots=2, config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(3, name="threads", slots=2) as made:
         yield made
 
 
+@pytest.mark.slow
 def test_it_runs_in_a_thread_of_its_node_and_others_do_not(cluster: hs.Cluster) -> None:
     pid, thread = cluster.submit(thread_tasks.where).result(30)
     assert pid == os.getpid()
@@ -41,6 +42,7 @@ def test_it_runs_in_a_thread_of_its_node_and_others_do_not(cluster: hs.Cluster) 
     assert next(thread_tasks.calls) == 51
 
 
+@pytest.mark.slow
 def test_in_a_cluster_of_processes_it_is_that_of_the_node() -> None:
     with hs.Cluster.local(3, name="own", isolated=True, config=hs.Config.ci()) as made:
         made.wait_leader()
@@ -50,12 +52,14 @@ def test_in_a_cluster_of_processes_it_is_that_of_the_node() -> None:
         assert os.getpid() not in seen
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_child_that_comes_back_says_nothing() -> None:
     with hs.Cluster.local(1, name="forks", isolated=True, config=hs.Config.ci()) as made:
         assert [made.submit(thread_tasks.fork).result(30) for _ in range(10)] == [0] * 10
 
 
+@pytest.mark.slow
 def test_results_are_right_however_they_are_asked_for(cluster: hs.Cluster) -> None:
     square = thread_tasks.square
     jobs = [cluster.submit(square, n) for n in range(3_000)]
@@ -188,6 +192,7 @@ def test_it_obeys_the_bounds_of_its_node() -> None:
             there.submit("answer", 200_000).result(30)
 
 
+@pytest.mark.slow
 def test_its_node_dies_and_another_one_runs_it(gate: Any) -> None:
     with hs.Cluster.local(3, name="dies", isolated=True, slots=1, config=hs.Config.ci()) as made:
         made.wait_leader()
@@ -204,6 +209,7 @@ def test_its_node_dies_and_another_one_runs_it(gate: Any) -> None:
         assert job.result(60) not in nodes
 
 
+@pytest.mark.slow
 def test_a_task_takes_one_node_with_it_and_then_runs_in_a_process() -> None:
     with hs.Cluster.local(3, name="fatal", isolated=True, config=hs.Config.ci()) as made:
         made.wait_leader()
@@ -332,6 +338,7 @@ with hs.Cluster.local(1, config=hs.Config.ci()) as c:
 """
 
 
+@pytest.mark.slow
 def test_a_script_can_be_profiled_after_tasks_in_threads() -> None:
     done = run_script(PROFILED)
     assert (done.returncode, done.stdout) == (0, "fine\n"), done.stderr

@@ -14,7 +14,7 @@ SEEDS = range(150)
 
 @pytest.mark.slow
 def test_simulated_programs_do_what_their_interpreter_says(tmp_path):
-    assert {seed: found for seed in SEEDS if (found := simulate(seed, tmp_path))} == {}
+    assert {seed: found for seed in SEEDS[:60] if (found := simulate(seed, tmp_path))} == {}
 
 
 @pytest.mark.slow

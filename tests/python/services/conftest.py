@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-import hustings as hs
+from clusters import connected
 from processes import free_ports
 from service_node import node_at
 from skips import program
@@ -30,7 +30,7 @@ def address(node_folder):
 
 @pytest.fixture
 def service(address):
-    with hs.Cluster.connect(address) as cluster:
+    with connected(address) as cluster:
         yield cluster
 
 

@@ -51,6 +51,7 @@ async def test_calls_of_any_size_keep_their_order_through_an_outage(tmp_path, le
     assert words(ledger) == [str(n) for n in range(12)]
 
 
+@pytest.mark.slow
 def test_a_connection_works_after_a_fork_and_its_futures_do_not(address):
     script = """
 import os, sys, warnings, hustings as hs, service_tasks as app

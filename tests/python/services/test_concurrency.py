@@ -16,6 +16,7 @@ def begin_calls(ledger, gate, count=8):
     return futures
 
 
+@pytest.mark.slow
 def test_so_many_calls_by_name_share_a_slot_and_each_keeps_its_own(service, ledger, gate):
     futures = [service.submit("service_tasks.meet", ledger, gate.path, n) for n in range(51)]
     eventually(lambda: all(future.progress for future in futures[:50]))
@@ -87,6 +88,7 @@ def test_a_blocking_wait_for_a_child_on_the_same_loop_raises():
         assert ("`await future`" in str(future.exception(60)), future.attempt) == (True, 1)
 
 
+@pytest.mark.slow
 def test_large_values_pass_between_other_calls(service):
     values = [os.urandom(size) for size in (10, 70_000, 3_000_000) * 15]
     assert list(app.echo.map(values, timeout=90)) == values
@@ -124,6 +126,7 @@ def test_workflows_replay_awaitables_under_the_next_leader(isolated, ledger, con
     assert sorted(map(int, words(ledger))) == sorted([*futures, *(-n for n in futures)])
 
 
+@pytest.mark.slow
 def test_calls_of_a_script_keep_the_globals_that_they_were_submitted_with():
     done = run_script("""
 import asyncio, hustings as hs

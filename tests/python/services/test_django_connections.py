@@ -20,6 +20,7 @@ def run_calls(folder, calls, **environment):
         return {cluster.submit(f"django_steps.{x}", *args).exception(60) for x, *args in calls * 2}
 
 
+@pytest.mark.slow
 def test_they_are_replaced_after_tasks_and_only_if_broken_between_steps(tmp_path):
     assert run_calls(tmp_path, [("query", "select 1", True), ("several",)]) == {None}
 

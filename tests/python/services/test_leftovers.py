@@ -58,6 +58,7 @@ def test_a_workflow_is_not_suspended_while_it_waits_for_a_pool(service, ledger, 
     assert list(locked.map([ledger] * 2, timeout=60)) == [True, True]
 
 
+@pytest.mark.slow
 def test_a_workflow_is_suspended_while_it_waits_for_its_own_queue(service):
     future = app.own_queue.submit()
     eventually(lambda: future.why().kind == "waiting")

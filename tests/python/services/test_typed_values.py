@@ -186,7 +186,7 @@ def test_data_never_chooses_what_to_import():
     assert "this" not in sys.modules
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("task", [app.ship, app.ship_as_task])
 def test_they_travel_as_arguments_inputs_steps_signals_and_results(service, task):
     future = task.submit(app.pack.submit(Parcel(1), bytes(200_000)))

@@ -12,6 +12,7 @@ TABLE_US = 1_000_000
 QUIET = {"writes_per_s": 0.0, "loads": [0.9, 0.75, 0.6, 0.45, 0.3]}
 
 
+@pytest.mark.slow
 def test_one_kill_is_read_as_the_simulation_saw_it() -> None:
     script = [(5, "kill", "leader"), (8, "restart", "n1"), (12, "handover")]
     run = hs.Simulation(5, seed=3, script=script, **QUIET).run(seconds=15)

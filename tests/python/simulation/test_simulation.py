@@ -17,6 +17,7 @@ from hustings.simulation.hours import run_hours
 EVERYTHING = hs.RandomFailures(6, 1.5, kinds=(*KINDS, *SIMULATED_KINDS), seed=7)
 
 
+@pytest.mark.slow
 def test_a_script_kills_the_leader_and_the_best_survivor_takes_over():
     script = [(5, "kill", "leader"), (8, "restart", "n1")]
     run = hs.Simulation(5, loads=[0.9, 0.7, 0.5, 0.3, 0.1], script=script).run(seconds=12)

@@ -15,6 +15,7 @@ def simulation(**arguments: object) -> hs.TaskSimulation:
     return hs.TaskSimulation(8, **given)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", list(hs.WORKLOADS))
 def test_every_workload_comes_out_near_its_bound(name: str) -> None:
     work = hs.Workload(tasks=400, **hs.WORKLOADS[name])
@@ -66,6 +67,7 @@ def test_where_everybody_stands_decides_who_gets_work() -> None:
     assert max(xs) - min(xs) <= 3.0
 
 
+@pytest.mark.slow
 def test_tasks_that_come_one_by_one_are_compared_with_one_ideal_queue() -> None:
     work = hs.Workload(tasks=1_000, sizes="exponential", rho=0.7)
     run = simulation(workload=work).run()

@@ -50,6 +50,7 @@ def test_a_script_makes_a_node_campaign():
     assert ([x.leader for x in run.changes[-2:]], run.violations) == (["n1", "n4"], ())
 
 
+@pytest.mark.slow
 def test_a_script_reconnects_one_node_and_leaves_the_other_cut_off():
     script = [(1, "isolate", "n3"), (1, "isolate", "leader"), (3, "reconnect", "leader")]
     run = hs.Simulation(5, idle=RANKED, script=script, heal=False).run(seconds=6)
@@ -73,6 +74,7 @@ def test_the_others_serve_on_while_a_follower_lags_and_it_catches_up_afterwards(
     assert run.writes[1] > 0.9 * run.writes[0]
 
 
+@pytest.mark.slow
 def test_a_heartbeat_of_a_deposed_leader_is_no_false_alarm_while_the_cluster_is_founded():
     timers = hs.ElectionConfig(heartbeat_s=0.006, suspicion_min_s=0.012, suspicion_max_s=0.024)
     options = {"config": hs.Config.raft(election=timers), "writes_per_s": 0, "heal": False}
@@ -91,6 +93,7 @@ def test_voters_that_are_too_far_apart_to_found_a_cluster_are_an_error():
         hs.Simulation(3, latency_s=(0.6, 0.6)).run(seconds=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step", [(1.001, "kill", "leader"), (2, "partition", ["leader"], ["n2", "n3", "n4", "n5"])]
 )
@@ -125,7 +128,7 @@ def test_nine_voters_elect_and_replace_one_of_them(disk):
     assert (len(run.nodes), len(run.failovers()), run.violations) == (9, 1, ())
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("timers", [(0.075, 0.15, 0.155), (0.006, 0.012, 0.024), (0.5, 1, 2)])
 def test_plain_raft_takes_the_timers_of_the_paper_and_of_courses(timers):
     names = ("heartbeat_s", "suspicion_min_s", "suspicion_max_s")
@@ -135,12 +138,14 @@ def test_plain_raft_takes_the_timers_of_the_paper_and_of_courses(timers):
     assert run.writes[1] > 0.9 * run.writes[0]
 
 
+@pytest.mark.slow
 def test_the_stale_log_raises_the_term_of_those_who_refuse_it():
     scene = hs.scenes.stale_log()
     assert "in term 2 now all the same" in scene.text
     assert [change.term for change in scene.run.changes] == [1, 3]
 
 
+@pytest.mark.slow
 def test_elections_that_never_ended_are_in_every_table_and_plot():
     kills = [(1, "kill", "leader")]
     settings = {"one": {"script": kills}, "two": {"script": [*kills, (1, "kill", "follower")]}}

@@ -43,6 +43,7 @@ def test_the_package_carries_the_licences_of_the_crates_that_it_links():
     assert "Tokio Contributors" in notices.read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_five_nodes_elect_run_tasks_lose_their_leader_and_finish(tmp_path):
     gate = tmp_path / "open"
     with local(5, isolated=HAS_PROCESSES) as c:
@@ -70,6 +71,7 @@ def test_a_simulation_is_plotted(tmp_path):
     assert (picture[..., :3] < 0.9).any(axis=-1).mean() > 0.02, "the picture is blank"
 
 
+@pytest.mark.slow
 def test_a_client_sends_and_receives_a_large_value(other_nodes):
     addresses, system = other_nodes
     data = os.urandom(20 << 20)

@@ -16,6 +16,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import local_cluster
 from harness import SHARED_MEMORY, eventually
 
 MIB = 1 << 20
@@ -23,8 +24,7 @@ MIB = 1 << 20
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(3, name="blobs", config=hs.Config.ci()) as made:
-        made.wait_leader()
+    with local_cluster(3, name="blobs") as made:
         yield made
 
 
@@ -36,7 +36,7 @@ def repeat(data: bytes, times: int) -> bytes:
     return data * times
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [64 * 1024 - 200, 64 * 1024 + 1, 3 * MIB, 40 * MIB])
 def test_arguments_of_any_size_arrive_as_they_are(cluster: hs.Cluster, size: int) -> None:
     data = os.urandom(1024) * (size // 1024)
@@ -69,6 +69,7 @@ def test_what_is_too_large_is_refused_by_name_and_nothing_is_stored() -> None:
         assert small.submit(digest, b"x" * (MIB - 1000)).result(60)
 
 
+@pytest.mark.slow
 def test_a_full_store_says_so_and_has_room_again_once_tasks_are_done(tmp_path: Path) -> None:
     config = hs.Config.ci(limits=hs.Limits(blobs_bytes=MIB))
     with hs.Cluster.local(1, name="full", slots=1, config=config) as full:
@@ -91,6 +92,7 @@ def test_a_full_store_says_so_and_has_room_again_once_tasks_are_done(tmp_path: P
                 time.sleep(0.1)
 
 
+@pytest.mark.slow
 def test_a_large_task_outlives_the_leader_that_took_it(cluster: hs.Cluster) -> None:
     data = os.urandom(1024) * 2048
     waiting = [cluster.submit(digest, bytes([i]) + data) for i in range(6)]

@@ -74,6 +74,7 @@ def problems(cluster):
     return " ".join(x["store_problem"] or "" for x in cluster._client.status()["members"])
 
 
+@pytest.mark.slow
 def test_values_pass_the_store_and_go_with_a_cluster_in_memory(store):
     (store / "notes.txt").write_text("mine")
     with local(4, external_store=store.as_uri()) as cluster:

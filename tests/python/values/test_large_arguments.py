@@ -16,14 +16,13 @@ import pytest
 
 import hustings as hs
 import shared_tasks as tasks
+from clusters import local_cluster
 from harness import SHARED_MEMORY, eventually
 
 
 @pytest.fixture(scope="module", params=[False, True], ids=["threads", "isolated"])
 def cluster(request: pytest.FixtureRequest) -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(
-        3, name="large", slots=1, isolated=request.param, config=hs.Config.ci()
-    ) as made:
+    with local_cluster(3, name="large", slots=1, isolated=request.param) as made:
         yield made
 
 
@@ -36,6 +35,7 @@ def test_the_same_array_is_one_piece_of_memory_for_all_tasks(cluster: hs.Cluster
     assert len({inode for ((_, inode),) in places}) == 1
 
 
+@pytest.mark.slow
 def test_map_gives_each_call_the_array(cluster: hs.Cluster) -> None:
     frame = tasks.make_frame()
     results = cluster.map(tasks.total, itertools.repeat(frame), range(5), timeout=60)
@@ -70,6 +70,7 @@ def test_a_task_that_is_given_a_ref_gets_the_object(cluster: hs.Cluster) -> None
     assert cluster.submit(len, text).result(60) == 2_000_000
 
 
+@pytest.mark.slow
 def test_a_ref_outlives_the_node_that_it_was_brought_to() -> None:
     with hs.Cluster.local(
         3, name="heirs", slots=1, isolated=True, config=hs.Config.ci()
@@ -81,6 +82,7 @@ def test_a_ref_outlives_the_node_that_it_was_brought_to() -> None:
         assert results == pytest.approx([expected + i for i in range(4)])
 
 
+@pytest.mark.slow
 def test_a_task_submits_a_large_array_too(cluster: hs.Cluster) -> None:
     def above(frame: object) -> float:
         return tasks.total.submit(frame, 1).result(60)
@@ -121,7 +123,7 @@ CALLS = 12
 
 @pytest.fixture(scope="module")
 def single() -> Iterator[hs.Cluster]:
-    with hs.Cluster.local(1, name="single", slots=1, config=hs.Config.ci()) as made:
+    with local_cluster(1, name="single", slots=1) as made:
         yield made
 
 
@@ -174,6 +176,7 @@ def test_map_shares_a_large_value(single, tmp_path, way, chunksize):
     assert list(results) == words[:CALLS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [60_000, 70_000])
 def test_arguments_keep_their_changes_and_shared_objects(single, size):
     rows, array = [*_words(size), []], np.ones(200_000)
@@ -206,6 +209,7 @@ class Vocabulary:
         return self.words[at]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunksize", [1, 2])
 @pytest.mark.parametrize("size", [60_000, 70_000])
 def test_map_pickles_its_callable_once(single, size, chunksize):

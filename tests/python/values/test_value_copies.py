@@ -136,6 +136,7 @@ def test_a_result_is_downloaded_after_an_outage_of_all_voters(tmp_path):
         assert all(f.result(60) == bytes([i]) * 8_000_000 for i, f in enumerate(futures))
 
 
+@pytest.mark.slow
 def test_a_worker_is_ready_and_a_voter_shows_its_copies(tmp_path):
     with group_in(tmp_path, voters=1, workers=1, disk=False) as group, connect(group) as cluster:
         await_ready(group)

@@ -35,6 +35,7 @@ def test_read_results_make_room_for_new_ones():
         assert eventually(lambda: store(cluster)["bytes"] <= 16 * MIB)
 
 
+@pytest.mark.slow
 def test_a_map_without_a_buffer_may_return_more_than_the_store_holds():
     with small_store(slots=2) as cluster:
         assert sum(map(len, cluster.map(os.urandom, [MIB] * 60, timeout=100))) == 60 * MIB
@@ -122,6 +123,7 @@ def test_inputs_may_exceed_the_limit_of_one_value_together():
         assert cluster.submit(lambda *all: sum(map(len, all)), *pieces).result(60) == 6 * MIB
 
 
+@pytest.mark.slow
 def test_many_small_inputs_may_exceed_one_message():
     with hs.Cluster.local(2, isolated=True, config=hs.Config.ci()) as cluster:
         pieces = [cluster.submit(bytes, 60_000) for _ in range(300)]
@@ -138,6 +140,7 @@ def test_an_input_that_the_cluster_evicted_is_supplied_by_its_client():
         assert cluster.submit(lambda data: data[:9], first).result(60) == expected
 
 
+@pytest.mark.slow
 def test_a_ref_that_the_cluster_evicted_is_uploaded_again():
     with small_store() as cluster:
         refs = [cluster.put(np.full(MIB // 2, float(i))) for i in range(8)]
@@ -261,6 +264,7 @@ def test_a_result_may_take_the_room_of_the_inputs_that_its_task_frees():
         assert len(cluster.submit(max, *halves).result(60)) == 6 * MIB
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [MIB - 1, MIB])
 def test_map_sends_what_a_generator_yields_though_it_reuses_its_buffer(size):
     def refilled():

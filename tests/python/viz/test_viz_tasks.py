@@ -88,6 +88,7 @@ def test_what_cannot_be_drawn_is_refused(
         draw(obj)
 
 
+@pytest.mark.slow
 def test_the_tasks_of_a_live_cluster_are_drawn_on_the_nodes_that_ran_them() -> None:
     places = {"n1": (0, 0), "n2": (1, 0), "n3": (0, 1)}
     with hs.Cluster.local(3, slots=1, positions=places, config=hs.Config.ci()) as cluster:
@@ -99,6 +100,7 @@ def test_the_tasks_of_a_live_cluster_are_drawn_on_the_nodes_that_ran_them() -> N
         assert "12 tasks on 3 nodes" in hs.viz.map(cluster).get_title(loc="left")
 
 
+@pytest.mark.slow
 def test_an_attempt_ends_when_its_node_is_killed() -> None:
     script = [(1, "kill", "n1")]
     run = hs.Simulation(3, tasks_per_s=9, task_s=2, script=script, heal=False).run(seconds=5)
@@ -126,6 +128,7 @@ def test_tasks_that_only_waited_on_a_killed_node_are_not_drawn(gate: Any) -> Non
     assert (nodes.count("n1"), nodes.count("n2")) == (len(futures), 1)
 
 
+@pytest.mark.slow
 def test_a_bar_begins_when_its_runner_is_ready_and_ends_when_its_node_is_killed():
     config = hs.Config.ci(limits=hs.Limits(ready_runners=0))
     with hs.Node.start_all([hs.Node("a", slots=0, config=config)]) as nodes:

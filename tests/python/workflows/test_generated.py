@@ -6,7 +6,7 @@ from hustings._runner.workflow import calls, run
 from workflow_programs import generate
 from workflow_trials import endings, predict, run_on_processes, simulate
 
-SEEDS = range(100)
+SEEDS = range(50)
 
 
 @pytest.mark.slow

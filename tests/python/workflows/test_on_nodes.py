@@ -210,6 +210,7 @@ def test_resume_repeats_a_failed_compensation_and_is_refused_after_it(cluster, l
     assert words(ledger) == ["first", "caught", "a", "undo", "undo", "first", "caught", "a"]
 
 
+@pytest.mark.slow
 def test_a_retry_is_refused_while_another_run_holds_its_key(cluster, ledger):
     @hs.workflow(key="subscription")
     def bill(month):
@@ -367,6 +368,7 @@ def fails_before_its_wait(ledger, word):
     return hs.get_context().wait_for("go", 0.01)
 
 
+@pytest.mark.slow
 def test_a_signal_that_races_with_a_failure_is_refused_or_there_after_a_resume(cluster, ledger):
     for word in map(str, range(30)):
         future = fails_before_its_wait.submit(ledger, word)

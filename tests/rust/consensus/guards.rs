@@ -13,9 +13,8 @@ use std::sync::atomic::Ordering::SeqCst;
 /// A settled group of three, of which only a follower still runs. Returns it with the dead leader's vote and last entry.
 fn lone_follower() -> (Group, NodeId, pb::Vote, pb::LogId) {
     let mut group = Group::found(&[0.9, 0.5, 0.1]);
+    group.write();
     let leader = group.settle();
-    group.write(leader);
-    group.settle();
     let (term, index) = group.nodes[&leader].consensus.view().last_log;
     let follower = group.best_but(&[leader]);
     group.until("the commit", |it| {
@@ -122,7 +121,7 @@ fn a_follower_applies_no_entry_for_the_commit_of_a_later_term() {
 
 #[test]
 fn answers_to_requests_from_before_a_read_do_not_confirm_it() {
-    let group = Group::found_as("lan", &[0.9, 0.5, 0.1]);
+    let group = Group::found(&[0.9, 0.5, 0.1]);
     let leader = group.settle();
     let node = &group.nodes[&leader];
     let runtime = node.runtime.as_ref().unwrap();
