@@ -4,11 +4,14 @@
 include tests/environment.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help demo optimised verify fix programs suite bench notebooks figures site wheels clean
+.PHONY: help demo optimised verify verify-python verify-rust fix programs suite bench notebooks figures site wheels clean
 
 # Chosen on the command line; a variable of the environment with such a common name must not count.
 NAME :=
 ONLY :=
+
+# clippy shares the build scripts and macros of this profile.
+CLIPPY_PROFILE ?= dev
 
 CHECKED := python benches tests docs/site examples
 
@@ -29,20 +32,25 @@ optimised: $(VENV)/.optimised  ## replace the build of the demo by one that runs
 
 include tests/tests.mk
 
-verify: $(ANY_BUILD) $(TOOLS)/.installed  ## format, lints, types, stubs, licences, the hosted workflow; needs micromamba
-	$(CARGO) fmt --all --check
+verify: verify-python verify-rust  ## format, lints, types, stubs, licences, the hosted workflow; needs micromamba
+
+# With all other checks that compile nothing.
+verify-python: $(ANY_BUILD) $(TOOLS)/.installed
 	$(BIN)/ruff check --no-cache $(CHECKED)
 	$(BIN)/ruff format --no-cache --check $(CHECKED)
 	$(BIN)/mypy --cache-dir=/dev/null
 	MYPYPATH=python $(BIN)/python -m mypy.stubtest hustings._core
-	$(CARGO) deny --locked check --hide-inclusion-graph bans licenses sources
 	$(BIN)/python tests/release/notices.py --check
 	actionlint
 	@# The files of the page are one module.
 	mkdir -p target/lint && cp tests/biome.json target/lint
 	cat $(patsubst %,src/node/dashboard/page/%.js,trouble task work classroom view) >target/lint/page.js
 	cd target/lint && biome lint --error-on-warnings
-	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --profile $(RUST_LIBRARIES) --all-targets --features python -- \
+
+verify-rust: $(BIN)/python $(TOOLS)/.installed
+	$(CARGO) fmt --all --check
+	$(CARGO) deny --locked check --hide-inclusion-graph bans licenses sources
+	PYO3_PYTHON=$(abspath $(BIN)/python) $(CARGO) clippy --locked --profile $(CLIPPY_PROFILE) --all-targets --features python -- \
 	-D warnings
 
 fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of settings, docs/reference.md and LICENSE-THIRD-PARTY
@@ -68,7 +76,7 @@ programs: $(TOOLS)/.installed  ## install the programs that some tests need, fro
 # $(call by_name,FILES): runs those named, or all, also after a failure.
 by_name = $(if $(filter list,$(NAME)),@$(call list,) $(1),$(MAKE) --no-print-directory --keep-going -f $(firstword $(1)) $(or $(NAME),all))
 
-suite:  ## the suites that CI does not run, for hours; NAME=ssh runs one, NAME=list lists them
+suite:  ## the suites that CI does not run; NAME=ssh runs one, NAME=list lists them, FULL=1 is for a release
 	$(call by_name,tests/suites.mk tests/platforms/suites.mk)
 
 bench:  ## the benchmarks of docs/performance.md; NAME=tasks runs one, NAME=list lists them

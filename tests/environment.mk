@@ -28,6 +28,11 @@ PYTEST := $(IN_VENV) $(BIN)/python -m pytest
 # Most tests wait for nodes much of the time, so there are more test processes than cores.
 JOBS ?= 4
 IN_PARALLEL = --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder
+# A test program or the bindings need no optimisation themselves, which saves four fifths of their compilation.
+ON_OPTIMISED_LIBRARIES := --profile optimised \
+	$(patsubst %,--config profile.optimised.package.hustings.%,opt-level=0 debug-assertions=true)
+# How the extension of the target `optimised` is built.
+OPTIMISED_FLAGS ?= --profile optimised
 # With the least `limits.payload_bytes`, ordinary tests take the path of large values.
 ALL_LARGE := HUSTINGS_LIMITS__PAYLOAD_BYTES=16
 
@@ -63,13 +68,13 @@ $(VENV)/.zig: $(VENV)/.maturin
 # $(call install_extras,EXTRAS)
 install_extras = $(BIN)/python tests/extras.py $(1) | $(PIP_INSTALL) -r /dev/stdin
 
-# $(call develop,PROFILE): builds the extension into $(VENV). While the compiler leaves a core free, pip fetches what the
+# $(call develop,FLAGS): builds the extension into $(VENV). While the compiler leaves a core free, pip fetches what the
 # demo needs, and matplotlib makes its caches. If pip fails, the last command tries again, and says why it cannot.
 define develop
 	rm -f $(VENV)/.built $(VENV)/.optimised
-	$(IN_VENV) $(BIN)/maturin develop --skip-install --profile $(1) --locked & build=$$!; \
+	$(IN_VENV) $(BIN)/maturin develop --skip-install $(1) --locked & build=$$!; \
 	nice -n 19 $(SHELL) -c '$(call install_extras,viz) && $(BIN)/python -c "import matplotlib.pyplot"' || true; wait $$build
-	$(IN_VENV) PIP_QUIET=1 $(BIN)/maturin develop --profile $(1) --locked --extras viz
+	$(IN_VENV) PIP_QUIET=1 $(BIN)/maturin develop $(1) --locked --extras viz
 endef
 
 # `pip install .` replaces the link to this checkout by a copy, which later edits would not reach.
@@ -78,11 +83,11 @@ BUILD_INPUTS := $(VENV)/.maturin $(SOURCES) $(if $(wildcard $(VENV)/lib/*/site-p
 
 # Any build of the current sources: an optimised one stays until they change.
 $(VENV)/.built: $(BUILD_INPUTS)
-	$(call develop,dev)
+	$(call develop,--profile dev)
 	touch $@
 
 $(VENV)/.optimised: $(BUILD_INPUTS)
-	$(call develop,optimised)
+	$(call develop,$(OPTIMISED_FLAGS))
 	touch $(VENV)/.built $@
 
 $(VENV)/.test-packages: $(BIN)/python pyproject.toml

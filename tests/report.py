@@ -15,6 +15,9 @@ from collections import Counter
 from pathlib import Path
 
 RESULTS = "results.jsonl"
+COSTS = "costs.jsonl"
+"""The times of each test, which ``support/costs.py`` and ``rust_runner.py`` write."""
+MOST_EXPENSIVE = 10
 KINDS = {
     "passed": "passed",
     "failed": "failed",
@@ -34,22 +37,15 @@ def read_pytest(output: str) -> tuple[list[str], list[str]]:
 
 
 def read_cargo(output: str) -> tuple[list[str], list[str]]:
-    """Return the line of counts of each test program, and the tests that failed or did not end."""
-    counts, failed = [], []
-    for program in re.split(r"^ +Running .*$", output, flags=re.M)[1:]:
-        if ends := re.findall(r"^test result: (.*)", program, re.M):
-            counts.append(ends[-1])
-            failed += "".join(re.findall(r"^failures:\n((?:    \S+\n)+)", program, re.M)).split()
-        else:
-            failed += re.findall(r"test (\S+) \.\.\. FAILED", program)
-            long = re.findall(r"test (\S+) has been running for ", program)
-            failed += [f"{name} did not end" for name in long if f"test {name} ..." not in program]
-    return counts, failed
+    """Return the lines of counts and the failed tests, as ``rust_runner.py`` prints them."""
+    counts = re.findall(r"^all tests: (.*)", output, re.M)
+    return counts, re.findall(r"^FAILED (.*)", output, re.M)
 
 
 def run(folder: Path, name: str, command: list[str]) -> None:
     """Run a command, pass its output on, and add its result to those in the folder."""
     print(f"\n== {name}", flush=True)
+    folder.mkdir(parents=True, exist_ok=True)
     began, output = time.monotonic(), bytearray()
     with subprocess.Popen(command, 0, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         assert process.stdout is not None
@@ -66,13 +62,25 @@ def run(folder: Path, name: str, command: list[str]) -> None:
         failed = failed or [f"{name}: exit code {process.returncode}; see its output above"]
         counts["failed"] = max(counts["failed"], len(failed))
     result = {"name": name, "counts": counts, "failed": failed, "s": time.monotonic() - began}
-    folder.mkdir(parents=True, exist_ok=True)
     with (folder / RESULTS).open("a") as file:
         print(json.dumps(result), file=file)
 
 
+def print_costs(path: Path) -> None:
+    """Print the tests that took most time. The cores and the test processes both limit a run, so
+    processor time and wall time both count."""
+    rows = [json.loads(line) for line in path.read_text().splitlines()]
+    rows.sort(key=lambda row: -row["processor_s"] - row["wall_s"])
+    total = {key: sum(row[key] for row in rows) for key in ("processor_s", "wall_s")}
+    print(f"\n== The most expensive tests; {path} has all\nprocessor    wall")
+    for row in [*rows[:MOST_EXPENSIVE], {**total, "test": f"seconds in all {len(rows)}"}]:
+        print(f"{row['processor_s']:9.1f} {row['wall_s']:7.1f} {row['test']:.150}")
+
+
 def summary(folder: Path) -> int:
-    """Print a row for each part, the failed tests and the totals; return the exit code."""
+    """Print the costs, a row for each part, the failures and the totals; return the exit code."""
+    if (folder / COSTS).exists():
+        print_costs(folder / COSTS)
     results = [json.loads(line) for line in (folder / RESULTS).read_text().splitlines()]
     total: Counter[str] = Counter()
     print(f"\n{'== Summary':26} passed failed skipped seconds")

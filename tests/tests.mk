@@ -1,98 +1,91 @@
-# The tests that CI runs: part of the Makefile. Each test belongs either to `make test` or to `make test-slow`.
+# The tests that CI runs: part of the Makefile. Each test is either short or slow.
 
-.PHONY: test test-slow test-versions test-rust test-core compile-tests compile-slow-tests version-environments version-builds
+.PHONY: test test-slow test-versions test-rust test-core compile-tests version-environments version-builds
+
+# `short`, `slow` or `all`.
+TESTS := short
+ifeq ($(filter short slow all,$(TESTS)),)
+$(error TESTS=$(TESTS): give short, slow or all)
+endif
+IS_SHORT := $(filter short,$(TESTS))
+# $(call choose,SHORT,SLOW): the argument that selects the tests; none for `all`.
+choose = $(if $(IS_SHORT),$(1),$(if $(filter slow,$(TESTS)),$(2)))
+
+# --- Rust ---
+
+# Parts of the names of slow tests. Those in virtual time need no core at any particular moment.
+SLOW_IN_VIRTUAL_TIME := in_every_order instructions:: simulated_ simulation:: storage::power:: storage::rot:: \
+	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts \
+	with_deaths_and_new_leaders_every_task limits_hold_under_deaths tasks_with_terms_have_one_outcome \
+	a_liar_gets_the_leadership a_freeze_at_any_phase no_decoder_panics two_lists_are_never_held
+SLOW_IN_REAL_TIME := storage::bounds:: storage::suite:: passes_the_librarys_own_suite a_leader_whose_task_loop_is_stuck \
+	at_expiry_a_worker_ends a_black_hole_is_noticed_by_keep_alive
+# The count of instructions fails without valgrind. Outside of CI it is left out then, with a message.
+NEEDS_VALGRIND := $(if $(IS_SHORT)$(CI)$(shell command -v valgrind),,tasks_cost_no_more_instructions)
+
+# The test programs link the libraries that the extension was built from.
+SHORT_PROGRAMS := --profile dev --workspace --lib --test integration
+ALL_PROGRAMS := $(ON_OPTIMISED_LIBRARIES) --config 'build.rustc-wrapper = "tests/unoptimised_units.sh"' \
+	--workspace --lib --test integration --test every_order
+PROGRAMS := $(if $(IS_SHORT),$(SHORT_PROGRAMS),$(ALL_PROGRAMS))
+
+# The time limit of each test in Rust.
+RUST_TEST_S ?= 900
+RUNNER = "$(PYTHON)", "$(abspath tests/rust_runner.py)", "--jobs=$(1)", "--timeout=$(RUST_TEST_S)", "--costs=$(COSTS)"
+# $(call rust,PROGRAMS,JOBS,FILTERS)
+rust = $(CARGO) test --locked --no-fail-fast $(1) --config 'target."cfg(unix)".runner = [$(call RUNNER,$(2))]' -- $(3)
+skip = $(patsubst %,--skip %,$(1))
+
+REAL_TIME_FILTERS := $(call choose,$(call skip,$(SLOW_IN_REAL_TIME)),$(SLOW_IN_REAL_TIME)) $(call skip,$(SLOW_IN_VIRTUAL_TIME))
+RUST_PARTS = $(call part,Rust,$(call rust,$(PROGRAMS),2,$(REAL_TIME_FILTERS)))$(if $(IS_SHORT),,; \
+	nice -n 19 $(call part,Rust simulations,$(call rust,$(PROGRAMS),2,$(SLOW_IN_VIRTUAL_TIME) $(call skip,$(NEEDS_VALGRIND)))))
+
+# --- Python ---
 
 ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
+PYTHON_PARTS = $(call part,Python,$(PYTEST) $(IN_PARALLEL) --costs $(COSTS) $(call choose,-m "not slow",-m slow))$(if $(IS_SHORT),,; \
+	$(call part,Python with large values,env $(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) --costs $(COSTS) $(ALL_LARGE_SAMPLE)); \
+	$(call part,Notebooks,$(RUN_NOTEBOOKS) --costs $(COSTS)))
 
-# Parts of the names of slow tests in tests/rust.
-SLOW_IN_VIRTUAL_TIME := instructions:: simulated_ simulation:: storage::power:: storage::rot:: \
-	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts
-SLOW_IN_REAL_TIME := storage::bounds:: storage::suite::
-SLOW_RUST_TESTS := $(SLOW_IN_VIRTUAL_TIME) $(SLOW_IN_REAL_TIME)
-# The count of instructions fails without valgrind. Outside of CI it is left out then, with a message.
-NEEDS_VALGRIND := $(if $(CI)$(shell command -v valgrind),,tasks_cost_no_more_instructions)
-
-# The test programs link the libraries that the extension was built from. A second package beside the core keeps the
-# features of all dependencies as they are in the extension.
-UNIT_TESTS := --package hustings-core --package hustings-node --package hustings-sim --lib
-INTEGRATION_TESTS := --package hustings --test integration
-SEARCH := --package hustings-core --package hustings --test every_order --profile optimised
-# A test program or the bindings need no optimisation themselves, which saves four fifths of their compilation.
-ON_OPTIMISED_LIBRARIES := --profile optimised \
-	$(patsubst %,--config profile.optimised.package.hustings.%,opt-level=0 debug-assertions=true)
-SLOW_INTEGRATION_TESTS := $(INTEGRATION_TESTS) $(ON_OPTIMISED_LIBRARIES)
-COMPILE := $(CARGO) test --locked --no-run
-
-# The profile of the libraries for the short Rust tests and clippy. With `optimised`, .ci/run compiles them only once.
-RUST_LIBRARIES ?= dev
-ifeq ($(RUST_LIBRARIES),dev)
-SHORT_UNIT_TESTS := --profile dev $(UNIT_TESTS)
-SHORT_INTEGRATION_TESTS := --profile dev $(INTEGRATION_TESTS)
-COMPILE_SHORT_TESTS := $(COMPILE) --profile dev --workspace --lib --test integration
-else
-SHORT_UNIT_TESTS := --profile optimised $(UNIT_TESTS) $(foreach crate,core node sim,\
-	$(patsubst %,--config profile.optimised.package.hustings-$(crate).%,opt-level=0 overflow-checks=true))
-SHORT_INTEGRATION_TESTS := $(SLOW_INTEGRATION_TESTS)
-COMPILE_SHORT_TESTS := $(COMPILE) $(SHORT_UNIT_TESTS)
-endif
-
-# Rust's tests have no time limit of their own, so a program that hangs is ended. The summary names its open tests.
-RUST_TESTS_S ?= 1200
-TIME_LIMIT = --config 'target."cfg(unix)".runner = "timeout --foreground $(RUST_TESTS_S)"'
-# $(call rust,PROGRAMS,FILTERS). Output is not captured, so that a panic stands beside the name of its test in any
-# excerpt of a log. macOS has no `timeout`.
-rust = $(CARGO) test --locked --no-fail-fast $(1) $(if $(shell command -v timeout || true),$(TIME_LIMIT)) -- \
-	--test-threads $(JOBS) --nocapture $(2)
-skip = $(patsubst %,--skip %,$(1))
+# --- both ---
 
 # $(call part,NAME,COMMAND) never fails, so that one run tells all that is wrong. $(SUMMARY) fails instead.
 REPORTS = target/reports/$@
+COSTS = $(abspath $(REPORTS))/costs.jsonl
 part = $(PYTHON) tests/report.py run $(REPORTS) '$(1)' $(2)
 SUMMARY = $(PYTHON) tests/report.py summary $(REPORTS)
 
-test: $(VENV)/.built  ## the short tests of Python and of Rust, with at least one of each promise and feature
-	@rm -rf $(REPORTS)
-	@# An error of the compiler shows again below. One collection writes the bytecode that all test processes need.
-	@$(COMPILE_SHORT_TESTS) & \
-	$(MAKE) --no-print-directory --silent $(VENV)/.test-packages; \
-	test -d tests/python/__pycache__ || $(PYTEST) --collect-only >/dev/null || true; wait
-	@$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m "not slow")
-	@$(call part,Rust units,$(call rust,$(SHORT_UNIT_TESTS)))
-	@$(call part,Rust integration,$(call rust,$(SHORT_INTEGRATION_TESTS),$(call skip,$(SLOW_RUST_TESTS))))
-	@$(SUMMARY)
-
-SLOW_PYTHON_PARTS = \
-	$(call part,Python,$(PYTEST) $(IN_PARALLEL) -m slow); \
-	$(call part,Python with large values,env $(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) $(ALL_LARGE_SAMPLE)); \
-	$(call part,Notebooks,$(RUN_NOTEBOOKS))
-# These depend on no real clock, so they can use the cores while the Python tests wait for nodes.
-idle_part = nice -n 19 $(call part,$(1),$(call rust,$(2),$(3) $(call skip,$(NEEDS_VALGRIND))))
-SLOW_RUST_PARTS = \
-	$(call idle_part,Rust search,$(SEARCH)); \
-	$(call idle_part,Rust integration,$(SLOW_INTEGRATION_TESTS),$(SLOW_IN_VIRTUAL_TIME))
-
-# A program of low priority may last as long as all Python tests.
-test-slow: RUST_TESTS_S = 3000
-test-slow: $(OPTIMISED_BUILD)  ## all other tests, on an optimised build: faults, searches, long simulations, notebooks
+test: $(VENV)/$(if $(IS_SHORT),.built,.optimised)  ## the short tests, with at least one of each promise and feature; TESTS=all runs the slow ones too
 	@rm -rf $(REPORTS) && mkdir -p $(REPORTS)
+	@# No test starts before the compiler has ended. An error of the compiler shows again below.
+	@$(MAKE) --no-print-directory --silent compile-tests & \
+	$(MAKE) --no-print-directory --silent $(VENV)/.test-bytecode; wait
 	@# Both sides of a pipe run at once. Unlike a background job, both end at Ctrl-C.
-	@{ $(SLOW_RUST_PARTS); } >$(REPORTS)/output 2>&1 | { $(SLOW_PYTHON_PARTS); }
+	@{ $(RUST_PARTS); } >$(REPORTS)/output 2>&1 | { $(PYTHON_PARTS); }
 	@cat $(REPORTS)/output
-	@$(call part,Rust storage,$(call rust,$(SLOW_INTEGRATION_TESTS),$(SLOW_IN_REAL_TIME)))
 	@$(if $(NEEDS_VALGRIND),echo "SKIPPED $(NEEDS_VALGRIND): valgrind is missing; install the package valgrind")
 	@$(SUMMARY)
 
-# The Rust programs of `test` and of `test-slow`. These targets leave $(VENV) alone, so .ci/run makes them beside others.
+test-slow:  ## all other tests, on an optimised build: faults, searches, long simulations, notebooks
+	@$(MAKE) --no-print-directory test TESTS=slow
+
 compile-tests:
-	$(COMPILE_SHORT_TESTS)
+	$(CARGO) test --locked --no-run $(PROGRAMS)
 
-compile-slow-tests:
-	$(COMPILE) $(SLOW_INTEGRATION_TESTS)
-	$(COMPILE) $(SEARCH)
+# One collection writes the bytecode that all test processes need. An error shows again in the tests.
+$(VENV)/.test-bytecode: $(VENV)/.test-packages
+	$(PYTEST) --collect-only >/dev/null || true
+	touch $@
 
-# The oldest and the newest Python, for the code that depends on the version.
+# --- other versions of Python ---
+
 OUTER_VERSIONS = $(firstword $(VERSIONS)) $(lastword $(VERSIONS))
-VERSION_TESTS := $(patsubst %,tests/python/%,capture cache deploys/test_check.py deploys/test_unit_tests.py insight runner workflows)
+# The files about bytecode, pickles, digests, stacks and the patches of the interpreter.
+VERSION_TESTS := $(patsubst %,tests/python/%.py,cache/test_data_files cache/test_keys \
+	$(addprefix capture/test_,codec digests safe_codec script scripts shipping state syntax) deploys/test_check \
+	$(addprefix insight/test_,debug failure_reports stacks) \
+	$(addprefix runner/test_,interpreter journal programs_of_users registry runner) \
+	$(addprefix workflows/test_,compared_calls finally_blocks new_fields rules))
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
 	matplotlib pandas polars psutil pyarrow scikit-learn sentry-sdk tqdm uvloop
 
@@ -114,17 +107,17 @@ version-builds: $(OUTER_VERSIONS:%=target/python/%/.built)
 target/python/ci/bin/python:
 	$(call conda_forge,$(abspath target/python/ci),python=3.11)
 
-test-versions: version-builds  ## capture, cache, stacks, runners and workflows on the oldest and the newest Python; needs micromamba
+test-versions: version-builds  ## the tests that depend on the version, on the oldest and the newest Python; needs micromamba
 	@rm -rf $(REPORTS)
 	@$(foreach version,$(OUTER_VERSIONS),PATH="$(abspath target/python/$(version)/bin):$$PATH" \
-	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) -m "not slow" $(VERSION_TESTS));)
+	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) --costs $(COSTS) -m "not slow" $(VERSION_TESTS));)
 	@$(SUMMARY)
 
-test-rust:  ## the Rust tests of both targets; ONLY=storage chooses by name
+# --- shorter loops ---
+
+test-rust:  ## the Rust tests, short and slow; ONLY=storage chooses by name
 	@rm -rf $(REPORTS)
-	@$(call part,Rust units,$(call rust,--profile dev $(UNIT_TESTS),$(ONLY)))
-	@$(call part,Rust search,$(call rust,$(SEARCH),$(ONLY)))
-	@$(call part,Rust integration,$(call rust,$(SLOW_INTEGRATION_TESTS),$(ONLY)))
+	@$(call part,Rust,$(call rust,$(ALL_PROGRAMS),$(JOBS),$(ONLY)))
 	@$(SUMMARY)
 
 test-core:  ## the short tests of the core: the quick check after an edit there

@@ -12,6 +12,7 @@ import argparse
 import glob
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -57,7 +58,7 @@ def main(words: list[str]) -> int:
             print(build(version, python), flush=True)
             continue
         notebooks = version in chosen.notebooks
-        results.append(check(version, python, notebooks, chosen.pytest.split()))
+        results.append(check(version, python, notebooks, shlex.split(chosen.pytest)))
     if chosen.only_build:
         return 0 if _built else 1
     print("\n| Python | wheel | tests | notebooks |\n|---|---|---|---|")

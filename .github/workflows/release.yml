@@ -49,7 +49,7 @@ jobs:
           [exhaustive, values, exits, leadership, restarts, cloudpickle, otel, upgrade, workflows, namespaces, ssh, slurm,
            embeddings, limits, portable]
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 350
     steps:
       - uses: actions/checkout@v5
         with:
@@ -65,7 +65,31 @@ jobs:
       - name: The suite, as root for its network namespaces
         env:
           SUITE: ${{ matrix.suite }}
-        run: sudo --preserve-env env PATH="$PATH" make programs suite NAME="$SUITE"
+        run: sudo --preserve-env env PATH="$PATH" make programs suite NAME="$SUITE" FULL=1
+
+  # .ci/run repeats only the tests that depend on the version.
+  versions:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.10", "3.11", "3.12", "3.13", "3.14", "3.15"]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: rustup update stable
+      - name: All tests, as root for their network namespaces
+        env:
+          VERSIONS: ${{ matrix.python }}
+        run: sudo --preserve-env env PATH="$PATH" make programs suite NAME=versions FULL=1
 
   linux-wheels:
     strategy:
@@ -160,7 +184,7 @@ jobs:
 
   publish:
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [tests, suites, sdist, test-wheels, site]
+    needs: [tests, suites, versions, sdist, test-wheels, site]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:

@@ -63,6 +63,7 @@ def fill_the_queue(slurm: SlurmHosts, seconds: int) -> str:
     return job
 
 
+@pytest.mark.slow
 def test_a_workload_outlasts_three_time_limits_a_cancelled_job_and_a_full_queue(slurm):
     with hs.Cluster.slurm(3, 5, time=LIMIT_S, idle_timeout=10) as cluster:
         with pytest.raises(hs.ConfigError, match=r"no node has 41 s left, the most is 40 s"):
@@ -222,6 +223,7 @@ def test_the_script_hears_of_refused_successors_and_of_a_task_that_never_ends(
     assert sum("QOSMax" in str(x.message) and "successor" in str(x.message) for x in recwarn) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_it_has_a_leader_although_each_job_waits_for_a_third_of_its_limit(slurm):
     limit_s, since, led_s = 120, {}, 0.0

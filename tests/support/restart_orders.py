@@ -1,6 +1,6 @@
 """Stops and starts three voters in a given order, and does what `hustings status` then says.
 
-As a program it tries all 90 orders: `restart_orders.py memory` or `restart_orders.py disk`.
+`restart_orders.py memory 1` tries all 90 orders, and `restart_orders.py disk 7` every seventh.
 """
 
 import contextlib
@@ -93,6 +93,7 @@ def try_orders(folder, orders, *, disk, is_patient=False):
 
 
 if __name__ == "__main__":
+    orders, disk = ORDERS[:: int(sys.argv[2])], sys.argv[1] == "disk"
     for patient in (False, True):
         with tempfile.TemporaryDirectory() as place:
-            print(try_orders(Path(place), ORDERS, disk=sys.argv[1] == "disk", is_patient=patient))
+            print(try_orders(Path(place), orders, disk=disk, is_patient=patient))

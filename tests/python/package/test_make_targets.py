@@ -14,15 +14,16 @@ from harness import ROOT
 WORKFLOW = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())
 RELEASE_SUITES = WORKFLOW["jobs"]["suites"]["strategy"]["matrix"]["suite"]
 MAKEFILES = {"suite": "tests/suites.mk", "bench": "benches/benches.mk"}
+ENVIRONMENT = {"PATH": os.environ["PATH"]}
+"""Without the flags of the make that runs the tests."""
 
 
 @functools.cache
 def rules(makefile):
     """Return the prerequisites of each target, as make itself has read them."""
     command = ["make", "--print-data-base", "--no-builtin-rules", "--question", "-f", makefile]
-    environment = {"PATH": os.environ["PATH"]}  # without the flags of the make that runs the tests
     done = subprocess.run(
-        [*command, makefile], cwd=ROOT, env=environment, capture_output=True, text=True
+        [*command, makefile], cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True
     )
     assert done.returncode == 0, done.stderr
     found = {}
@@ -77,6 +78,22 @@ def test_the_workflow_calls_targets_that_exist():
 
 def test_a_release_runs_all_suites_but_those_that_emulate_a_system():
     assert {*RELEASE_SUITES, "arm64", "windows"} == set(rules(MAKEFILES["suite"])["all"])
+
+
+def test_a_release_runs_the_full_form_of_its_suites():
+    for job in ("suites", "versions"):
+        assert WORKFLOW["jobs"][job]["steps"][-1]["run"].endswith(" FULL=1")
+        assert job in WORKFLOW["jobs"]["publish"]["needs"]
+
+
+def test_each_suite_states_a_time_of_at_most_twenty_minutes():
+    listed = subprocess.check_output(
+        ["make", "--silent", "suite", "NAME=list"], cwd=ROOT, env=ENVIRONMENT, text=True
+    )
+    minutes = dict(re.findall(r"^ +(\S+) +(\d+) min: ", listed, re.M))
+    assert len(minutes) == len(listed.splitlines())
+    assert set(rules(MAKEFILES["suite"])["all"]) <= set(minutes)
+    assert max(map(int, minutes.values())) <= 20
 
 
 def test_the_manual_names_targets_that_exist():
