@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import importlib
 import logging
 import signal
@@ -35,8 +34,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if function in begun and item.get_closest_marker("matrix"):
             item.add_marker(pytest.mark.slow)
         begun.add(function)
-    # Collections would search all that the test files import, again and again.
-    gc.freeze()
 
 
 # The sum of repeated failures comes half a minute later, in the middle of another test.
