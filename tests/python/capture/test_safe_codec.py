@@ -107,7 +107,7 @@ def anything(draw: st.DrawFn, depth: int = 3) -> Any:
     )
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=80, deadline=None, derandomize=True)
 @given(anything())
 @pytest.mark.slow
 def test_what_comes_back_is_the_same(value: Any) -> None:
@@ -115,7 +115,7 @@ def test_what_comes_back_is_the_same(value: Any) -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.one_of(st.binary(), anything().map(dumps)), st.data())
 def test_bytes_that_are_anything_decode_or_are_refused(body: bytes, data: st.DataObject) -> None:
     cut = bytearray(body[: data.draw(st.integers(0, len(body)))])
@@ -304,7 +304,7 @@ def test_arrow_that_would_change_or_unfold_is_refused() -> None:
             _core.safe_loads(body)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.data())
 def test_a_damaged_stream_is_read_or_refused(data: st.DataObject) -> None:
     body = bytearray(dumps(TABLE))

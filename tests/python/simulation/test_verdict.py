@@ -206,7 +206,7 @@ def unfound(rows: list[Row], task: str) -> tuple[list[Row], str]:
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150, deadline=None, derandomize=True)
 @given(good_history())
 def test_a_good_history_is_good(rows: list[Row]) -> None:
     verdict = check_history(rows)
@@ -220,7 +220,7 @@ def test_a_good_history_is_good(rows: list[Row]) -> None:
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("break_it", [lose, split, invent, contradict, unfound])
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=80, deadline=None, derandomize=True)
 @given(data=st.data())
 def test_a_good_history_with_one_thing_changed_is_not(break_it: Any, data: st.DataObject) -> None:
     rows = data.draw(good_history())
@@ -235,7 +235,7 @@ def test_a_good_history_with_one_thing_changed_is_not(break_it: Any, data: st.Da
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150, deadline=None, derandomize=True)
 @given(data=st.data())
 def test_the_native_checker_agrees(data: st.DataObject) -> None:
     rows = data.draw(good_history())
