@@ -51,6 +51,9 @@ class _GroupDeployment(Deployment):
 
     @property
     def owns_nodes(self) -> bool:
-        names = {node.name for node in self._group.nodes}
+        nodes = self._group.nodes
         members = self._group.status(None).get("members", ())
-        return all(member["name"] in names for member in members if member["voter"])
+        if voters := {member["name"] for member in members if member["voter"]}:
+            return voters <= {node.name for node in nodes}
+        # A node that has just joined knows no members, and must not end the tasks of others.
+        return any(node._alone or 0 < len(node._founders) <= len(nodes) for node in nodes)

@@ -274,12 +274,17 @@ def test_the_history_goes_on_when_all_nodes_restart_empty():
     assert "4 elections" in draw_all(nodes)["elections"].get_title("left")
 
 
-def test_a_group_of_workers_leaves_the_tasks_of_its_cluster_alone():
+@pytest.mark.parametrize("knows_members", [True, False])
+def test_a_group_of_workers_leaves_the_tasks_of_its_cluster_alone(knows_members, monkeypatch):
     with start("a") as voters:
         voters.register("negate", "operator:neg")
         worker = hs.Node("w", join=[voters[0].address], config=CI, slots=0)
         with hs.Node.start_all([worker]) as workers:
             future = workers.cluster.options(delay=3600).submit("negate", 1)
+            if not knows_members:  # as in the moment after it has joined
+                assert future.accepted(60)
+                status = worker._single.last_status() | {"members": []}
+                monkeypatch.setattr(worker._single, "last_status", lambda: status)
         assert voters.cluster.why(future.task_id).kind == "delayed"
         voters.cluster.cancel(future.task_id)
 
