@@ -67,10 +67,9 @@ def run(folder: Path, name: str, command: list[str]) -> None:
 
 
 def print_costs(path: Path) -> None:
-    """Print the tests that took most time. The cores and the test processes both limit a run, so
-    processor time and wall time both count."""
+    """Print the tests that took most processor time, which is what limits a run."""
     rows = [json.loads(line) for line in path.read_text().splitlines()]
-    rows.sort(key=lambda row: -row["processor_s"] - row["wall_s"])
+    rows.sort(key=lambda row: -row["processor_s"])
     total = {key: sum(row[key] for row in rows) for key in ("processor_s", "wall_s")}
     print(f"\n== The most expensive tests; {path} has all\nprocessor    wall")
     for row in [*rows[:MOST_EXPENSIVE], {**total, "test": f"seconds in all {len(rows)}"}]:

@@ -1,7 +1,7 @@
 # The suites that .ci/run does not run. `make suite` runs those of `all`, and `make suite NAME=ssh` one.
 #
 # Each description begins with the time of the default form on two cores, without the build of this checkout. It is at
-# most 20 minutes. FULL=1 chooses the full form, which a release runs.
+# most 20 minutes; `~` marks an estimate. FULL=1 chooses the full form, which a release runs.
 
 include tests/environment.mk
 
@@ -24,7 +24,7 @@ ALL := exhaustive values exits leadership restarts limits cloudpickle otel upgra
 
 all: $(ALL)
 
-exhaustive:  ## 6 min: orders of events with more faults at once than CI tries, up to a budget of states for each search
+exhaustive:  ## 4 min: orders of events with more faults at once than CI tries, up to a budget of states for each search
 	SEARCH_STATES=$(call size,100000,2000000) $(CARGO) test --locked $(ON_OPTIMISED_LIBRARIES) \
 	--package hustings-core --package hustings --test every_order -- --ignored --nocapture
 
@@ -40,14 +40,14 @@ exits: $(OPTIMISED_BUILD)  ## 2 min: 200 scripts that end in every state: no abo
 	EXIT_ROUNDS=8 $(PYTEST) tests/python/client/test_exits.py \
 	tests/python/capture/test_script.py::test_short_scripts_exit_cleanly_with_work_in_flight
 
-leadership: $(OPTIMISED_BUILD)  ## 3 min: 30 faults of the holder (full: 200) and 100 planned changes: leaderships never overlap
+leadership: $(OPTIMISED_BUILD)  ## 2 min: 30 faults of the holder (full: 200) and 100 planned changes: leaderships never overlap
 	LEADERSHIP_FAULTS=$(call size,30,200) HANDOVER_ROUNDS=25 $(PYTEST) \
 	tests/python/node/test_leadership.py tests/python/node/test_jobs.py -k overlap
 
-restarts: $(OPTIMISED_BUILD)  ## 4 min: 13 orders (full: all 90) of stopping and starting three voters, in memory and on disk
+restarts: $(OPTIMISED_BUILD)  ## 2 min: 13 orders (full: all 90) of stopping and starting three voters, in memory and on disk
 	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where $(call size,7,1); done
 
-limits: $(OPTIMISED_BUILD)  ## 4 min: each limit on a count at 2 % (full: 90 %, hours), with a failover and a restart; LIMITS=keys
+limits: $(OPTIMISED_BUILD)  ## 3 min: each limit on a count at 2 % (full: 90 %, hours), with a failover and a restart; LIMITS=keys
 	$(MAKE) test-rust ONLY=a_thousand_workers
 	$(BIN)/python tests/limits.py --share $(call size,0.02,0.9) $(LIMITS)
 
@@ -56,34 +56,34 @@ cloudpickle: $(OPTIMISED_BUILD)  ## 3 min: functions by value with the oldest an
 	$(PIP_INSTALL) --upgrade --target $$folder $$wanted; \
 	$(IN_VENV) PYTHONPATH=$$folder $(BIN)/python -m pytest $(IN_PARALLEL) tests/python/capture; done
 
-otel:  ## 8 min: the build with the cargo feature otel: lints, and spans of real nodes reach a collector
+otel:  ## ~8 min: the build with the cargo feature otel: lints, and spans of real nodes reach a collector
 	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings
 	$(CARGO) test --profile dev --locked --features otel --package hustings --package hustings-node spans
 
-upgrade: $(OPTIMISED_BUILD)  ## 12 min: a cluster of the last release (full: of each) becomes one of today's under load, and back; FROM=COMMIT
+upgrade: $(OPTIMISED_BUILD)  ## ~9 min: a cluster of the last release (full: of each) becomes one of today's under load, and back; FROM=COMMIT
 	for commit in $(FROM); do $(IN_VENV) $(BIN)/python tests/upgrade.py $$commit; done
 
 workflows: $(OPTIMISED_BUILD)  ## 3 min: 1 000 generated programs (full: 10 000) under faults, as workflows and as tasks, some on real processes; SEED=7
 	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED) $(call size,--simulated 950 --real 50)
 
-embeddings: $(OPTIMISED_BUILD)  ## 3 min: the recipe with a real model, through a kill and a changed file; downloads 90 MB
+embeddings: $(OPTIMISED_BUILD)  ## 2 min: the recipe with a real model, through a kill and a changed file; downloads 90 MB
 	$(PIP_INSTALL) --upgrade --target target/embeddings/site-packages onnxruntime tokenizers huggingface_hub
 	PYTHONPATH=$(abspath target/embeddings/site-packages) $(BIN)/python tests/embeddings.py
 
-namespaces: $(OPTIMISED_BUILD)  ## 4 min: hosts that are cut off, far apart, moved, behind tunnels and NAT; needs root
+namespaces: $(OPTIMISED_BUILD)  ## 3 min: hosts that are cut off, far apart, moved, behind tunnels and NAT; needs root
 	@$(NEEDS_ROOT)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
 	RTTS_MS=1,30,80,200 $(PYTEST) -rA tests/python/node/test_namespaces.py tests/python/node/test_real_networks.py
 
-ssh: $(OPTIMISED_BUILD)  ## 8 min: Cluster.ssh against real sshd on three hosts (namespaces); needs root
+ssh: $(OPTIMISED_BUILD)  ## 6 min: Cluster.ssh against real sshd on three hosts (namespaces); needs root
 	@$(NEEDS_ROOT)
 	$(call debian,sshd,openssh-server)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
 	$(BIN)/python -m pytest -rA tests/launch/test_ssh.py tests/launch/test_project.py::test_{local,ssh}
 
-slurm: $(OPTIMISED_BUILD)  ## 15 min: Cluster.slurm against real Slurm on five hosts (full: also through several time limits); needs root
+slurm: $(OPTIMISED_BUILD)  ## 8 min: Cluster.slurm against real Slurm on five hosts (full: also through several time limits); needs root
 	@$(NEEDS_ROOT)
 	$(call debian,slurmctld,slurm-wlm munge)
 	$(call debian,ip,iproute2)
@@ -93,14 +93,14 @@ NEEDS_ROOT = test "$$(id -u)" = 0 || { echo "the suite $@ needs root, to make ne
 
 # --- only by name ---
 
-advisories: $(TOOLS)/.installed  ## 1 min: no crate has a known vulnerability or was withdrawn; needs the internet
+advisories: $(TOOLS)/.installed  ## ~1 min: no crate has a known vulnerability or was withdrawn; needs the internet
 	$(CARGO) deny --locked check advisories
 
-versions: $(VENV)/.zig  ## 20 min: a wheel, the short tests and the notebooks on the newest Python (full: all tests on each); VERSIONS="3.10 3.13"
+versions: $(VENV)/.zig  ## ~20 min: a wheel, the short tests and the notebooks on the newest Python (full: all tests on each); VERSIONS="3.10 3.13"
 	$(IN_VENV) $(BIN)/python tests/versions.py $(call size,$(lastword $(VERSIONS)),$(VERSIONS)) \
 	--pytest='$(IN_PARALLEL) $(call size,-m "not slow")'
 
-sdist: $(VENV)/.maturin  ## 12 min: the source distribution is installed and tested outside of the checkout
+sdist: $(VENV)/.maturin  ## ~12 min: the source distribution is installed and tested outside of the checkout
 	rm -rf target/sdist
 	$(IN_VENV) maturin sdist --out target/sdist
 	outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; \
@@ -113,12 +113,12 @@ sdist: $(VENV)/.maturin  ## 12 min: the source distribution is installed and tes
 soak: $(OPTIMISED_BUILD)  ## 3 min: kills, restarts, new voters, values up to 20 MB (full: 25 minutes); SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out target/bench $(call size,--seconds 60) $(SOAK)
 
-sim-hours: $(OPTIMISED_BUILD)  ## 1 min: schedules and waiting tasks for HOURS=1000 simulated hours of faults (full: 10 000); SEED=7
+sim-hours: $(OPTIMISED_BUILD)  ## 2 min: schedules and waiting tasks for HOURS=1000 simulated hours of faults (full: 10 000); SEED=7
 	$(BIN)/hustings sim --hours $(or $(HOURS),$(call size,1000,10000)) --seed $(SEED)
 
-sim-values:  ## 3 min: large values in a small store for HOURS=10 simulated hours of faults and rolling restarts (full: 1 000); SEED=7
+sim-values:  ## 1 min: large values in a small store for HOURS=10 simulated hours of faults and rolling restarts (full: 1 000); SEED=7
 	$(CARGO) bench --locked --profile optimised --bench value_hours -- $(SEED) $(or $(HOURS),$(call size,10,1000))
 
-fuzz:  ## 15 min: decoders and recovery get random bytes (full: an hour); needs nightly Rust and cargo-fuzz; FUZZ=60 seconds each
+fuzz:  ## ~15 min: decoders and recovery get random bytes (full: an hour); needs nightly Rust and cargo-fuzz; FUZZ=60 seconds each
 	for target in decoders recovery; do \
 	$(CARGO) +nightly fuzz run --fuzz-dir tests/fuzz $$target -- -max_total_time=$(FUZZ) -max_len=4096; done

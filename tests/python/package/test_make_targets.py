@@ -90,7 +90,7 @@ def test_each_suite_states_a_time_of_at_most_twenty_minutes():
     listed = subprocess.check_output(
         ["make", "--silent", "suite", "NAME=list"], cwd=ROOT, env=ENVIRONMENT, text=True
     )
-    minutes = dict(re.findall(r"^ +(\S+) +(\d+) min: ", listed, re.M))
+    minutes = dict(re.findall(r"^ +(\S+) +~?(\d+) min: ", listed, re.M))
     assert len(minutes) == len(listed.splitlines())
     assert set(rules(MAKEFILES["suite"])["all"]) <= set(minutes)
     assert max(map(int, minutes.values())) <= 20
