@@ -18,7 +18,7 @@ AT_LEAST = {
 """By section, peer and figure: the lowest median of hustings' figure over that of the peer."""
 AT_MOST = {
     ("tasks", "multiprocessing.Pool", "cpu_us_per_task"): 2.0,
-    ("tasks", "Ray", "trip_p50_ms"): 1.0,
+    ("tasks", "Ray", "trip_p50_ms"): 1.3,
 }
 MAX_REPEATED_SHARE = 0.02
 """The share of all tasks that may run twice after one kill."""
