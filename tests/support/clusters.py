@@ -24,7 +24,7 @@ def _running(cluster: hs.Cluster) -> list[Any]:
 
 
 def views(cluster: hs.Cluster) -> dict[str, hs.Snapshot]:
-    """What every node that answers says, by its name."""
+    """Return the snapshot of each node that answers, by its name."""
     found = {}
     for node in _running(cluster):
         with contextlib.suppress(hs.HustingsError):

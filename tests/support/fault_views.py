@@ -1,4 +1,4 @@
-"""Who leads in a broken cluster, and what must hold in it."""
+"""The leaders of a broken cluster, and checks of the promises that must hold in it."""
 
 from __future__ import annotations
 
