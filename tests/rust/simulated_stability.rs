@@ -1,5 +1,5 @@
-//! Who leads after a fault, and how many terms pass. Tests on real processes assert neither, because a busy machine may
-//! cause an election at any time.
+//! Asserts the leader after a fault, and the number of terms that pass. Tests of faults on real processes cannot,
+//! because a busy machine may cause an election at any time.
 
 use crate::simulated_faults::{at, check, cut, named, reigns_after, spec};
 use crate::simulation::secs;
