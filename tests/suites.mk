@@ -56,11 +56,11 @@ cloudpickle: $(OPTIMISED_BUILD)  ## 3 min: functions by value with the oldest an
 	$(PIP_INSTALL) --upgrade --target $$folder $$wanted; \
 	$(IN_VENV) PYTHONPATH=$$folder $(BIN)/python -m pytest $(IN_PARALLEL) tests/python/capture; done
 
-otel:  ## ~8 min: the build with the cargo feature otel: lints, and spans of real nodes reach a collector
+otel:  ## 3 min: the build with the cargo feature otel: lints, and spans of real nodes reach a collector
 	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings
 	$(CARGO) test --profile dev --locked --features otel --package hustings --package hustings-node spans
 
-upgrade: $(OPTIMISED_BUILD)  ## ~9 min: a cluster of the last release (full: of each) becomes one of today's under load, and back; FROM=COMMIT
+upgrade: $(OPTIMISED_BUILD)  ## 8 min: a cluster of the last release (full: of each) becomes one of today's under load, and back; FROM=COMMIT
 	for commit in $(FROM); do $(IN_VENV) $(BIN)/python tests/upgrade.py $$commit; done
 
 workflows: $(OPTIMISED_BUILD)  ## 3 min: 1 000 generated programs (full: 10 000) under faults, as workflows and as tasks, some on real processes; SEED=7
@@ -100,7 +100,7 @@ versions: $(VENV)/.zig  ## ~20 min: a wheel, the short tests and the notebooks o
 	$(IN_VENV) $(BIN)/python tests/versions.py $(call size,$(lastword $(VERSIONS)),$(VERSIONS)) \
 	--pytest='$(IN_PARALLEL) $(call size,-m "not slow")'
 
-sdist: $(VENV)/.maturin  ## ~12 min: the source distribution is installed and tested outside of the checkout
+sdist: $(VENV)/.maturin  ## 8 min: the source distribution is installed and tested outside of the checkout
 	rm -rf target/sdist
 	$(IN_VENV) maturin sdist --out target/sdist
 	outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; \

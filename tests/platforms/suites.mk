@@ -24,7 +24,7 @@ $(CROSS)/rust/.done:
 
 # --- macOS ---
 
-macos: $(VENV)/.zig $(CROSS)/rust/.done  ## ~6 min: cargo check and clippy for macOS on arm64; nothing is run
+macos: $(VENV)/.zig $(CROSS)/rust/.done  ## 3 min: cargo check and clippy for macOS on arm64; nothing is run
 	$(PIP_INSTALL) cargo-zigbuild
 	$(IN_CROSS) cargo-zigbuild clippy --locked --workspace --features abi3 --target aarch64-apple-darwin -- -D warnings
 	$(IN_CROSS) cargo-zigbuild check --locked --workspace --features abi3 --target aarch64-apple-darwin
@@ -51,7 +51,7 @@ $(ARM)/.python: | $(BIN)/python
 	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),$(GUEST_PACKAGES))
 	touch $@
 
-arm64: $(VENV)/.built $(CROSS)/rust/.done $(ARM)/.python  ## ~20 min: a wheel for Linux on arm64, tested under qemu
+arm64: $(VENV)/.built $(CROSS)/rust/.done $(ARM)/.python  ## 9 min: a wheel for Linux on arm64, tested under qemu
 	$(call debian,qemu-aarch64,qemu-user)
 	$(call debian,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
 	export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc; \
@@ -76,7 +76,7 @@ $(WINDOWS)/.python: tests/platforms/process_prng.c | $(BIN)/python $(CROSS)/rust
 	x86_64-w64-mingw32-gcc -shared $< -ladvapi32 -o $(WINDOWS)/wine/drive_c/windows/system32/bcryptprimitives.dll
 	touch $@
 
-windows: $(VENV)/.built $(CROSS)/rust/.done $(WINDOWS)/.python  ## ~15 min: a wheel for Windows, tested under Wine
+windows: $(VENV)/.built $(CROSS)/rust/.done $(WINDOWS)/.python  ## 5 min: a wheel for Windows, tested under Wine
 	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel,dev)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
 	@# Python under Wine needs pipes as its standard streams.
