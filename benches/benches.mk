@@ -12,7 +12,7 @@ INSTALLED := $(PEERS)/installed/.built
 MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
-ALL := tasks tiny kill failover leadership values machines workflows coroutines cache footprint
+ALL := tasks tiny kill failover slow leadership values machines workflows coroutines cache footprint
 .PHONY: all $(ALL) peers builds check memory election sim makespan runners ssh
 
 all: $(ALL)
@@ -33,6 +33,11 @@ kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the s
 failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
 	$(MEASURE) benches/full_failover.py
 	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
+
+slow: $(INSTALLED) $(PEERS)/etcd/bin/etcd  ## failover with slow disks, proxies and throttled voters, beside etcd; the chart
+	$(call debian,strace,strace)
+	PATH="$(abspath $(PEERS)/etcd/bin):$$PATH" $(MEASURE) benches/slow/voters.py --out $(OUT)
+	$(MEASURE) benches/slow/chart.py $(OUT)/slow.json $(OUT)/slow.png
 
 leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its successor, beside etcd
 	$(call debian,etcd,etcd-server etcd-client)
@@ -105,6 +110,9 @@ $(INSTALLED): $(SOURCES) $(shell find python -name '*.py')
 	$(PYTHON) -m venv $(@D)
 	env -u RUSTFLAGS -u PIP_COMPILE $(MEASURE) -m pip install --quiet '.[viz]'
 	touch $@
+
+$(PEERS)/etcd/bin/etcd:
+	$(call conda_forge,$(abspath $(PEERS)/etcd),etcd)
 
 PACKAGES_ray := ray numpy
 PACKAGES_dask := distributed numpy

@@ -9,6 +9,9 @@
 //! successor was elected. The log has that length. Only a leader that has waited it out claims, so each claim proves
 //! that all earlier leases are over.
 //!
+//! A leadership keeps the length that its claim committed. If the voters become too slow for that, it ends, and the
+//! leader claims a longer one.
+//!
 //! All times are of a clock that runs through pauses of the process and of the machine.
 
 use crate::MonotonicTime;
@@ -21,8 +24,6 @@ use std::time::Duration;
 pub const MAX_DRIFT: f64 = 0.1;
 /// Renewals within one length of the lease.
 const RENEWALS: u32 = 8;
-/// A claim that is not in the log after this time counts as lost. It is far longer than a slow disk takes.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last leadership, as the log has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +56,8 @@ pub struct Situation<'a> {
     pub voters: &'a [Vec<NodeId>],
     /// The length of a new lease.
     pub length: Duration,
+    /// A new claim that is not in the log after this time counts as lost.
+    pub claim_timeout: Duration,
     /// Milliseconds since 1970. Tokens start there, so that they also grow in a cluster that has lost its log.
     pub wall_ms: u64,
 }
@@ -242,7 +245,12 @@ impl Leadership {
             (Phase::Claimed { record, until }, logged) => {
                 if let Some(until) = end(record.length()).filter(|_| logged == Some(record)) {
                     tenure.phase = Phase::Held { record, until };
-                } else if now >= until && logged != Some(record) {
+                } else if logged == Some(record) {
+                    // The voters may have become too slow to renew a lease of that length.
+                    if situation.length >= record.length() * 2 {
+                        tenure.phase = Phase::Waiting;
+                    }
+                } else if now >= until {
                     tenure.phase = Phase::Waiting;
                 }
             }
@@ -254,7 +262,8 @@ impl Leadership {
                     self.last_token = situation.wall_ms.max(earlier.token.max(self.last_token) + 1);
                     let length_ms = situation.length.as_millis() as u64;
                     let record = LeaseRecord { token: self.last_token, length_ms };
-                    tenure.phase = Phase::Claimed { record, until: now.after(CLAIM_TIMEOUT) };
+                    tenure.phase =
+                        Phase::Claimed { record, until: now.after(situation.claim_timeout) };
                     tenure.has_claimed = true;
                     actions.propose = Some(record);
                 }
@@ -297,10 +306,21 @@ mod tests {
         logged: LeaseRecord,
         sets: &[&[u64]],
     ) -> Option<LeaseRecord> {
+        tick_for(node, (ms, 800), logged, sets)
+    }
+
+    fn tick_for(
+        node: &mut Leadership,
+        (ms, length_ms): (u64, u64),
+        logged: LeaseRecord,
+        sets: &[&[u64]],
+    ) -> Option<LeaseRecord> {
         let voters: Vec<_> =
             sets.iter().map(|set| set.iter().map(|n| NodeId(*n)).collect()).collect();
-        let (logged, length) = (Some(logged), Duration::from_millis(800));
-        let situation = Situation { term: TERM, logged, voters: &voters, length, wall_ms: 50 };
+        let (logged, length) = (Some(logged), Duration::from_millis(length_ms));
+        let (voters, claim_timeout) = (&voters, Duration::from_secs(5));
+        let situation =
+            Situation { term: TERM, logged, voters, length, claim_timeout, wall_ms: 50 };
         node.tick(at(ms), &situation)?.propose
     }
 
@@ -356,6 +376,29 @@ mod tests {
         assert_eq!(node.held(at(1_000)), None);
         tick(&mut node, 1_010, next);
         assert_eq!(node.held(at(1_010)), Some(claim.token + 1));
+    }
+
+    #[test]
+    fn a_leadership_keeps_its_length_and_a_longer_one_needs_a_new_claim() {
+        let slow = |node: &mut Leadership, ms, log| tick_for(node, (ms, 5_000), log, &[&[1, 2, 3]]);
+        let (mut node, claim) = holder();
+        assert_eq!((slow(&mut node, 899, claim), node.held(at(899))), (None, Some(claim.token)));
+        assert_eq!(node.held(at(900)), None);
+        let longer = slow(&mut node, 901, claim).unwrap();
+        assert_eq!((longer.length_ms, node.held(at(901))), (5_000, None));
+        slow(&mut node, 2_000, longer);
+        assert_eq!(node.held(at(5_099)), Some(longer.token));
+    }
+
+    #[test]
+    fn a_claim_that_is_too_short_by_the_time_of_its_commit_is_replaced() {
+        let slow = |node: &mut Leadership, ms, log| tick_for(node, (ms, 5_000), log, &[&[1, 2, 3]]);
+        let mut node = elected();
+        node.on_answer(NodeId(2), TERM, at(100), TERM);
+        let short = tick(&mut node, 110, LeaseRecord::default()).unwrap();
+        node.on_answer(NodeId(2), TERM, at(200), TERM);
+        assert_eq!(slow(&mut node, 1_200, short), None);
+        assert_eq!(slow(&mut node, 1_201, short).map(|claim| claim.length_ms), Some(5_000));
     }
 
     #[test]

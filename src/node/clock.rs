@@ -99,6 +99,11 @@ impl Clock {
         d * self.stretch
     }
 
+    /// The inverse of [`Clock::stretch`].
+    pub(crate) fn unstretch(&self, d: Duration) -> Duration {
+        d / self.stretch
+    }
+
     pub async fn sleep(&self, d: Duration) {
         tokio::time::sleep(self.stretch(d)).await;
     }

@@ -1,4 +1,4 @@
-//! Reports what a node sees of the others: voters whose processes end, and a long time without a leader.
+//! Reports what a node sees of the others: voters whose processes end or that are slow, and a long time without a leader.
 
 use crate::driver::leadership::LeaderTracker;
 use crate::log::history::History;
@@ -6,6 +6,7 @@ use crate::membership::{ClusterView, Lifecycle};
 use crate::net::raft_transport::{Dialled, RaftTransport, Target};
 use crate::platform::spawn;
 use crate::raft::Consensus;
+use hustings_core::election::slowness::Part;
 use hustings_core::record::{Cause, Record, RecordKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -58,6 +59,21 @@ async fn follow(
             return;
         }
         sleep(DIAL_EVERY).await;
+    }
+}
+
+/// Each voter logs its own disk and processor, and its links.
+pub(crate) async fn warn_of_slowness(consensus: Arc<Consensus>, view: Arc<ClusterView>) {
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        for (name, delay) in consensus.check_slowness() {
+            let text = delay.describe(&name, &view.me.name);
+            match (delay.node == view.me.id || delay.part == Part::Link, delay.is_slow) {
+                (true, true) => tracing::warn!("{text}; the time limits follow it"),
+                (true, false) => tracing::info!("{text}"),
+                (false, _) => {}
+            }
+        }
     }
 }
 

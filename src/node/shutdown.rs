@@ -12,11 +12,12 @@ use hustings_core::election::handover::HandoverReason;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::Event;
+use hustings_core::round_trips::Limit;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Longest wait for the handover of leadership; afterwards the stop continues without it.
+/// Least time limit for the handover of leadership; afterwards the stop continues without it.
 const HANDOVER: Duration = Duration::from_millis(1_500);
 /// Time between checks of progress.
 const ROUND: Duration = Duration::from_millis(5);
@@ -136,7 +137,8 @@ impl Shutdown {
             }
         };
         // Without a transfer in time, the other voters elect a leader when this node is gone.
-        let _ = tokio::time::timeout(HANDOVER, handed).await;
+        let most = consensus.quorum_limit(Limit::HANDOVER.at_least(HANDOVER));
+        let _ = tokio::time::timeout(most, handed).await;
         left
     }
 }

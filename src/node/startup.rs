@@ -455,6 +455,7 @@ fn spawn_upkeep(
             parts.view.clone(),
             parts.history.clone(),
         ));
+        spawn(peer_watch::warn_of_slowness(consensus.clone(), parts.view.clone()));
         spawn(crate::loop_watch::run(consensus, driver.clone(), clock.clone()));
     }
     spawn(peer_watch::warn_without_leader(

@@ -213,6 +213,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     let bug: Option<String> = spec.get_item("bug")?.extract()?;
     let bug = bug.map(|name| Bug::parse(&name)).transpose().map_err(raise)?;
     Ok(Spec {
+        slowness: None,
         job_step: std::time::Duration::ZERO,
         nodes: spec.get_item("nodes")?.extract()?,
         seed: spec.get_item("seed")?.extract()?,

@@ -58,6 +58,8 @@ pub enum Bug {
     LeaseClockStops,
     /// A planned change of leader does not wait for the script's callbacks.
     CallbacksIgnored,
+    /// Time limits follow the time to open a connection, which includes no proxy, disk or pause.
+    ConnectsMeasured,
     /// A cluster is continued from its oldest log.
     OlderLogContinued,
     /// A voter that has lost confirmed entries stays under its id.
@@ -364,7 +366,7 @@ pub(super) fn answer_for_the_silent(
     if bug != Some(Bug::SilenceRenews) {
         return answer;
     }
-    let made_up = HeartbeatReply { term, score: 0.0, load: Default::default(), last_log: (0, 0) };
+    let made_up = HeartbeatReply { term, ..HeartbeatReply::default() };
     async move { Ok(answer.await.unwrap_or(made_up)) }.boxed()
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use strum::VariantArray;
 
 /// The most that a failure of the kind `delay` adds to a message, one way.
-pub(crate) const LONGEST_DELAY: Duration = Duration::from_millis(500);
+const LONGEST_DELAY: Duration = Duration::from_millis(500);
 
 /// Random failures: each node fails after an exponentially distributed time, and is repaired after another one.
 #[derive(Clone, Debug, PartialEq)]

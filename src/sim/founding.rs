@@ -7,6 +7,7 @@ use hustings_core::config::Config;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
+use hustings_core::round_trips::Limit;
 use hustings_core::state::command::Member;
 use hustings_node::membership::admission::{CALL, Refused};
 use hustings_node::membership::founding::{Founder, FounderTransport};
@@ -54,7 +55,9 @@ impl FounderTransport for FounderWire<'_> {
             wire.pass(&post.life, them.id, self.me.id).await?;
             Ok::<_, Error>(answer)
         };
-        let answered = tokio::time::timeout(self.post.clock.stretch(CALL), asking).await;
+        // A real founder measures the exchange, with its late answers.
+        let within = Limit::CALL.at_least(CALL).of(self.world.slowest_exchange());
+        let answered = tokio::time::timeout(self.post.clock.stretch(within), asking).await;
         answered.ok().and_then(Result::ok).ok_or_else(silent)
     }
 

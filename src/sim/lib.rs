@@ -37,6 +37,7 @@ mod runners;
 pub mod scheduler;
 pub mod script;
 mod sickness;
+pub mod slowness;
 mod tampering;
 mod timetable;
 pub mod total_queue;
@@ -51,7 +52,7 @@ use bugs::Bug;
 use chronicle::{Cause, LeadershipPeriod};
 use clients::{Client, Crowd};
 use diary::{Diary, TaskRow};
-use failures::{FailureKind, Failures, LONGEST_DELAY};
+use failures::{FailureKind, Failures};
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId};
@@ -66,6 +67,7 @@ use loads::{Loads, ScoreFn};
 use messages::{LogTail, Message, Recorder, Wait};
 use nodes::Nodes;
 use script::{Action, Director, Step};
+use slowness::Slowness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,6 +136,8 @@ pub struct Spec {
     pub leaderships: bool,
     /// How long that script goes on as a holder after each leadership. Only planned changes of leader allow for that.
     pub job_step: Duration,
+    /// Slow disks and processors. Requires `writes`.
+    pub slowness: Option<Slowness>,
     pub interrupt: Interrupt,
 }
 
@@ -166,6 +170,7 @@ impl Default for Spec {
             positions: BTreeMap::new(),
             leaderships: false,
             job_step: Duration::ZERO,
+            slowness: None,
             interrupt: Interrupt::default(),
         }
     }
@@ -301,13 +306,14 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     spec.config.score.seed = spec.seed;
     spec.config.election.max_voters = MAX_VOTERS;
     let voters: BTreeSet<NodeId> = (1..=spec.nodes as u64).map(NodeId).collect();
-    let mut observer = Observer::new(&spec.config, &spec.ways, longest_fault(&spec), voters);
+    let mut observer = Observer::new(&spec.config, voters);
     if spec.is_in_memory() {
         observer.expect_recoveries(has_true_clocks(&spec));
     }
     let recorder = Recorder::new(std::mem::take(&mut spec.recorded));
     let mut world = World::new(spec.ways.clone(), spec.bug, observer, recorder);
     (world.is_plain, world.positions) = (spec.config.election.plain, spec.positions.clone());
+    world.slowness = spec.slowness.clone().unwrap_or_default();
     let (world, ledger) = (Arc::new(world), Arc::new(Ledger::default()));
     let played = spec.interrupt.clone().run(play(spec, &world, &ledger)).await;
     match played {
@@ -319,8 +325,8 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
     }
 }
 
-/// Virtual time after which a founding counts as impossible.
-const FOUNDING_TIMEOUT: Duration = Duration::from_secs(300);
+/// Virtual time after which a founding counts as impossible, unless exchanges are slow.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts the nodes and their clients, lets the time pass, and repairs everything if that is asked for.
 async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
@@ -340,10 +346,16 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         let interval = config.election.heartbeat.min(LATEST_START).as_micros() as u64;
         world.clock.sleep(Duration::from_micros(random::random_u64() % interval.max(1))).await;
     }
-    tokio::time::timeout(FOUNDING_TIMEOUT, nodes.found(&names)).await.map_err(|_| {
-        let problem = "the voters cannot found a cluster; round trips must take less than 1 s";
-        Error::config("latency_s", problem.to_owned())
-    })??;
+    let mut playing = Vec::new();
+    for (name, pause) in names.iter().zip(&world.slowness.pauses).filter(|(_, it)| !it.is_zero()) {
+        playing.push(spawn(slowness::throttle(nodes.clone(), name.clone(), *pause)));
+    }
+    let most = FOUNDING_TIMEOUT.max(world.slowest_exchange() * slowness::EXCHANGES);
+    tokio::time::timeout(world.clock.stretch(most), nodes.found(&names)).await.map_err(
+        |_| {
+            Error::config("latency_s", format!("the voters cannot found a cluster within {most:?}"))
+        },
+    )??;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
     workers.iter().for_each(|name| nodes.hire(name));
     let crowd = Arc::new(Crowd::default());
@@ -369,7 +381,10 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
     spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
     spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
     spawn(workload::dispatch(world.clone(), config.election.clone()));
-    let mut playing = vec![spawn(director.clone().play(spec.script))];
+    playing.push(spawn(director.clone().play(spec.script)));
+    if spec.slowness.is_some() {
+        playing.push(spawn(slowness::expect_commits(world.clone(), ledger.clone())));
+    }
     for name in names.iter().chain(&workers) {
         if let Some(failures) = spec.failures.clone() {
             let failing = director.clone().fail_by_chance(name.clone(), failures, spec.duration);
@@ -479,16 +494,4 @@ fn has_true_clocks(spec: &Spec) -> bool {
     let mut kinds = spec.failures.iter().flat_map(|failures| &failures.kinds);
     !kinds.any(|kind| *kind == FailureKind::Clock)
         && !spec.script.iter().any(|step| matches!(step.action, Action::ClockRate(..)))
-}
-
-/// The longest time that faults add to a message, one way.
-fn longest_fault(spec: &Spec) -> Duration {
-    let added = |step: &Step| match &step.action {
-        Action::Link(_, _, fault) => fault.delay + fault.jitter,
-        _ => Duration::ZERO,
-    };
-    let scripted = spec.script.iter().map(added).max().unwrap_or_default();
-    let kinds = spec.failures.iter().flat_map(|failures| &failures.kinds);
-    let by_chance = kinds.filter(|kind| **kind == FailureKind::Delay).map(|_| LONGEST_DELAY).next();
-    scripted.max(by_chance.unwrap_or_default())
 }

@@ -5,7 +5,7 @@
 //! keep-alive ends it. A lost message on a stream arrives late, because TCP repeats it. The streams of a dead process
 //! end at once if the link works; those of a paused process stay open.
 
-use crate::bugs;
+use crate::bugs::{self, Bug};
 use crate::invariants::{Fact, PaperFact};
 use crate::messages::{Content, Fate, Slip, poll_word};
 use crate::places::Place;
@@ -15,9 +15,11 @@ use futures::future::{self, BoxFuture};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::pace::OwnDelays;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto::{self as pb, Message};
+use hustings_core::round_trips::LONGEST_EXCHANGE;
 use hustings_node::net::faults::Passage;
 use hustings_node::net::raft_transport::{
     AppendReplies, Dialled, Heartbeat, HeartbeatReply, Lane, PeerError, RaftTransport, Reply,
@@ -251,8 +253,12 @@ impl RaftTransport for Wire {
             world.note_for_paper(PaperFact::VoteAnswered { voter, request, answer });
             Ok(answer)
         });
-        let world = self.world.clone();
+        let (world, begun) = (self.world.clone(), self.world.elapsed());
         let answer = answer.inspect(move |answer| {
+            if answer.is_ok() {
+                let took = world.elapsed() - begun;
+                world.note(Fact::Exchanged { node: me, peer: voter, is_vote: true, took });
+            }
             let heard = |answer| PaperFact::VoteHeard { candidate: me, term, answer };
             world.note_for_paper(answer.as_ref().ok().copied().map(heard));
         });
@@ -307,17 +313,21 @@ impl RaftTransport for Wire {
         to: &Target,
         head: pb::SnapshotHead,
         pieces: BoxStream<'static, Bytes>,
-        ttl: Duration,
     ) -> Reply<pb::Vote> {
-        let sent = Request {
-            kind: SNAPSHOT,
-            body: head.encode_to_vec(),
-            content: Content::new("snapshot", head.vote.map_or(0, |vote| vote.term)),
-            word: |_: &pb::Vote| "received",
-        };
-        self.call(to, ttl, sent, move |consensus| async move {
-            consensus.on_install_snapshot(head, pieces.map(Ok).boxed()).await
-        })
+        let (wire, to) = (self.clone(), to.clone());
+        let content = Content::new("snapshot", head.vote.map_or(0, |vote| vote.term));
+        async move {
+            let (consensus, life) = wire.receiver(&to)?;
+            let broken = |error: Error| unreachable(&to, &error.to_string());
+            wire.pass_recorded(&life, wire.me, to.node, Some(content)).await.map_err(broken)?;
+            wire.world.trace(SNAPSHOT, wire.me, to.node, &head.encode_to_vec());
+            let vote = consensus.on_install_snapshot(head, pieces.map(Ok).boxed()).await;
+            let vote = vote.map_err(|error| refused(&to, &error))?;
+            let answer = Some(content.answer("received"));
+            wire.pass_recorded(&life, to.node, wire.me, answer).await.map_err(broken)?;
+            Ok(vote)
+        }
+        .boxed()
     }
 
     fn transfer_leader(
@@ -352,6 +362,29 @@ impl RaftTransport for Wire {
         bugs::answer_for_the_silent(self.world.bug, term, self.call(to, ttl, sent, answer))
     }
 
+    fn probe(&self, to: &Target) -> Reply<OwnDelays> {
+        let (wire, to) = (self.clone(), to.clone());
+        let (within, late) =
+            (self.world.clock.stretch(LONGEST_EXCHANGE), unreachable(&to, "no answer in time"));
+        let probing = async move {
+            let begun = wire.world.elapsed();
+            let receiver = wire.receiver(&to);
+            if receiver.is_err() || wire.world.bug == Some(Bug::ConnectsMeasured) {
+                wire.dial(&to, LONGEST_EXCHANGE).await;
+                return receiver.map(|_| OwnDelays::default());
+            }
+            let (consensus, life) = receiver?;
+            let broken = |error: Error| unreachable(&to, &error.to_string());
+            wire.pass(&life, wire.me, to.node).await.map_err(broken)?;
+            let delays = consensus.on_probe();
+            wire.pass(&life, to.node, wire.me).await.map_err(broken)?;
+            let took = wire.world.elapsed() - begun + delays.disk;
+            wire.world.note(Fact::Exchanged { node: wire.me, peer: to.node, is_vote: false, took });
+            Ok(delays)
+        };
+        async move { tokio::time::timeout(within, probing).await.unwrap_or(Err(late)) }.boxed()
+    }
+
     fn tether(&self, to: &Target) -> Reply<()> {
         let (wire, to) = (self.clone(), to.clone());
         async move {
@@ -370,6 +403,9 @@ impl RaftTransport for Wire {
     }
 
     fn dial(&self, to: &Target, ttl: Duration) -> BoxFuture<'static, Dialled> {
+        if self.world.slowness.is_proxied {
+            return future::ready(Dialled::Accepted).boxed();
+        }
         let (wire, to) = (self.clone(), to.clone());
         let within = self.world.clock.stretch(ttl);
         let dialling = async move {

@@ -106,8 +106,12 @@ impl Nodes {
     }
 
     async fn start_founders(&self, founders: &[(NodeId, Arc<str>)]) -> Result<()> {
-        for (id, name) in founders {
-            self.start(name, *id, self.new_home()).await?;
+        for (place, (id, name)) in founders.iter().enumerate() {
+            let home = self.new_home();
+            if let Home::Disk(disk) = &home {
+                disk.set_slow(self.world.slowness.syncs.get(place).copied());
+            }
+            self.start(name, *id, home).await?;
         }
         Ok(())
     }

@@ -102,6 +102,10 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     }
 }
 
+fn patience(world: &World) -> Duration {
+    world.clock.stretch(PATIENCE.max(world.slowest_exchange() * 10))
+}
+
 fn ready(world: &World) -> Vec<(Arc<str>, SimVoter)> {
     let mut posts = world.living();
     posts.retain(|(_, post)| !post.life.is_frozen() && post.consensus.view().ready);
@@ -119,7 +123,7 @@ pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, post: Sim
     if world.bug == Some(Bug::AckBeforeCommit) {
         return acknowledge_early(&world, &ledger, &post, content, term).await;
     }
-    let patience = world.clock.stretch(PATIENCE);
+    let patience = patience(&world);
     match tokio::time::timeout(patience, proposal).await {
         Ok(Ok(index)) if post.life.awake().await => {
             ledger.acknowledge(&world, index, content, term);
@@ -180,7 +184,7 @@ async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) {
         world.note(Fact::Read { node, known, seen: post.consensus.applied().1 });
         return;
     }
-    let patience = world.clock.stretch(PATIENCE);
+    let patience = patience(&world);
     let confirmed = tokio::time::timeout(patience, post.consensus.confirm()).await;
     let seen = post.consensus.applied().1;
     if let Ok(Ok(())) = confirmed
@@ -264,6 +268,15 @@ pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
                 let known = groups.insert(post.id, view.voters.clone());
                 if known.is_none_or(|known| !Arc::ptr_eq(&known, &view.voters)) {
                     world.note_group(post);
+                }
+                if post.disk.is_some() {
+                    let took = post.consensus.on_probe().disk;
+                    world.note(Fact::Exchanged {
+                        node: post.id,
+                        peer: post.id,
+                        is_vote: false,
+                        took,
+                    });
                 }
                 world.note(Fact::Dispatched { node: post.id, term: view.term });
             }

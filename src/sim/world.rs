@@ -11,6 +11,7 @@ use crate::moves::Moves;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
 use crate::places::Place;
 use crate::recovery::Cut;
+use crate::slowness::Slowness;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
 use hustings_core::ids::{FencingToken, NodeId, TaskId, Term};
@@ -167,6 +168,7 @@ pub struct World {
     pub(crate) recorder: Recorder,
     /// True if the voters run plain Raft, so that the rules of the paper are checked.
     pub(crate) is_plain: bool,
+    pub(crate) slowness: Slowness,
     /// Where nodes stand, by name.
     pub(crate) positions: BTreeMap<String, Position>,
     /// Number of leaderships that scripts have held.
@@ -211,6 +213,7 @@ impl World {
             bug,
             recorder,
             is_plain: false,
+            slowness: Slowness::default(),
             positions: BTreeMap::new(),
             leaderships: AtomicU64::new(0),
             is_repaired: AtomicBool::new(false),
@@ -305,6 +308,11 @@ impl World {
     /// The name of the node at `address`; empty if there is none.
     pub(crate) fn name_at(&self, address: &str) -> Arc<str> {
         self.moves().name_at(address)
+    }
+
+    /// See [`Slowness::slowest_exchange`].
+    pub(crate) fn slowest_exchange(&self) -> Duration {
+        self.slowness.slowest_exchange(&self.ways)
     }
 
     /// Returns a new number each time.

@@ -151,6 +151,13 @@ impl PeerService for Service {
         Ok(Response::new(self.0.on_tether()))
     }
 
+    async fn probe(
+        &self,
+        _request: Request<proto::ProbeRequest>,
+    ) -> Result<Response<proto::ProbeResponse>, Status> {
+        Ok(Response::new(wire_raft::probe_response(self.0.on_probe())))
+    }
+
     async fn meet(
         &self,
         _: Request<proto::MeetRequest>,

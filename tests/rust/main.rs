@@ -19,6 +19,7 @@ mod simulated_hours;
 mod simulated_leadership;
 mod simulated_paper;
 mod simulated_recovery;
+mod simulated_slowness;
 mod simulated_stability;
 mod simulated_tasks;
 mod simulated_values;

@@ -211,10 +211,6 @@ impl World {
                 self.node(id).term += 1;
                 self.campaign(id);
             }
-            ElectionEffect::EnableLibraryElections(on) => {
-                let at = self.now_ms - self.since_ms;
-                writeln!(self.told, "  {at:>5} n{} library elections: {on}", id.0).unwrap();
-            }
         }
     }
 

@@ -216,7 +216,7 @@ class Snapshot:
     """The node that was queried."""
     role: str = ""
     """What that node is: ``"leader"`` (with its quorum's lease), ``"candidate"`` (also a leader
-    without), ``"follower"`` or ``"worker"``."""
+    without), ``"follower"``, ``"worker"`` or ``"founding"``."""
     problem: str | None = None
     """Why the node cannot join, or is no longer a member."""
     refusals: Mapping[str, int] = field(default_factory=dict)

@@ -735,9 +735,10 @@ class Node(FixedIdle):
 
     @property
     def role(self) -> str:
-        """``"leader"``, ``"candidate"``, ``"follower"`` or ``"worker"``; while it does not
-        run, its :attr:`state`. After a partition two nodes may say ``"leader"`` for a moment; to
-        act as the only one, use :meth:`leadership`."""
+        """``"leader"``, ``"candidate"``, ``"follower"``, ``"worker"``, or ``"founding"`` while it
+        waits for the other founders; while it does not run, its :attr:`state`. After a partition
+        two nodes may say ``"leader"`` for a moment; to act as the only one, use
+        :meth:`leadership`."""
         return str(self._single.status()["role"])
 
     @property

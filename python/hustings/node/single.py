@@ -30,6 +30,7 @@ DOWN = ("killed", "frozen")
 """The states of a node that a fault has stopped for a while."""
 ENDED = (*DOWN, "stopped")
 """The states in which a node cannot be asked."""
+_NOT_VOTING = ("worker", "founding")
 _NO_STATUS = {"role": "stopped", "term": 0, "score": 0.0, "load": {}}
 NAMES: dict[str, str] = {}
 """The names of all single nodes of this process by their ids, also of replaced ones."""
@@ -358,7 +359,7 @@ class SingleNode:
         if not any(x._has_met_old for x in others):
             return
         statuses = [other.status() for other in others]
-        voters = [x["voters"] for x in statuses if x["role"] not in ("worker", "killed")]
+        voters = [x["voters"] for x in statuses if x["role"] not in (*_NOT_VOTING, "killed")]
         if not voters or 2 * len(voters) <= max(voters):
             for other in others:
                 other._kill()
@@ -379,7 +380,7 @@ class SingleNode:
                 return set()
             own = self.status()
             is_needed = 2 * (own["voters_reachable"] - 1) <= own["voters"]
-            if is_needed and own["role"] != "worker":
+            if is_needed and own["role"] not in _NOT_VOTING:
                 return {self.core.name}
             down = {x.core.name for x in self._peers() if x.state in DOWN or x._is_cut_off}
             return {self.core.name, *(member["name"] for member in own["members"])} - down

@@ -22,8 +22,6 @@ pub enum ElectionEffect {
     Reclaim,
     /// Become a follower of this term, without a vote in it.
     AdoptTerm(Term),
-    /// The elections of this crate have failed for a long time: switch the Raft library's own elections on or off.
-    EnableLibraryElections(bool),
     Record(Record),
 }
 
@@ -68,6 +66,6 @@ pub enum PollRefusal {
     BetterCandidate,
     /// The voter is the leader.
     ILead,
-    /// The voter has just granted a real vote.
+    /// The voter has just granted a real vote, or is writing one.
     JustVoted,
 }

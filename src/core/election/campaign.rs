@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!   suspected ──rank x d──▶ poll ──quorum suspects──▶ campaign ──a round──▶ (nobody won) poll again
-//!                            └──otherwise──▶ wait as the voters say; random from the 4th try; insist from the 9th
+//!                            └──otherwise──▶ wait as the voters say; random from the 4th try; insist after giving way 9 times
 //! ```
-//! `d` is the rank delay. A round lasts 60 ms between near voters. Both are longer the farther the voters are apart.
+//! `d` is the rank delay. A round lasts 60 ms between near voters. Both are longer the slower the voters answer.
 
 use crate::MonotonicTime;
 use crate::config::ElectionConfig;
-use crate::election::boundary::{PreVoteRequest, PreVoteResponse};
-use crate::ids::Term;
+use crate::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
+use crate::ids::{NodeId, Term};
 use crate::round_trips::Limit;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -19,42 +19,48 @@ use std::time::Duration;
 const ROUND_DELAYS: u32 = 7;
 /// After this many lost rounds a candidate no longer polls in the order of the ranks.
 const ORDERLY_TRIES: u32 = 3;
-/// After this many lost rounds voters must ignore preference.
+/// After this many rounds that were lost to another candidate, voters must ignore preference.
 const PATIENT_TRIES: u32 = 8;
-/// After that, only one round in this many is recorded, so that a long partition does not fill the history.
+/// After as many rounds of any kind, only one round in this many is recorded, so that a long partition does not fill the history.
 const RECORDED_EVERY: u32 = 16;
 /// The backoff grows with every lost round, up to this many rank delays of the profile,
 const MAX_BACKOFF: u32 = 25;
 /// ... or up to this many rounds if that is longer. This keeps candidates apart.
 const BACKOFF_ROUNDS: u32 = 2;
-/// Elections without a winner that run at the usual pace. Each later one gets twice the time of the one before, because
-/// a vote is only sent once it is on disk, and disks can be slow,
+/// Elections without a winner that run at the usual pace. Each later one gets twice the time of the one before, in case
+/// the voters are slower than was measured,
 const QUICK_ELECTIONS: u32 = 4;
-/// ... up to this time.
+/// ... up to this time, or twice the measured one if that is longer.
 const LONGEST_ELECTION: Duration = Duration::from_secs(5);
 /// Without a table, the score spreads candidates over this many rank delays.
 const UNRANKED_SPREAD: f64 = 5.0;
+
+/// The rank of a candidate, and its id, which orders candidates of equal rank.
+type Standing = (u32, NodeId);
 
 /// Timers of one candidacy. Reset whenever the leader is heard.
 #[derive(Clone, Debug)]
 pub(crate) struct Campaign {
     delays: Limit,
     rounds: Limit,
+    elections_limit: Limit,
     patience: Limit,
-    /// Time within which enough voters for an election answer.
+    /// Time within which enough voters for an election answer a poll, and a request for their votes.
     trip: Duration,
+    vote_trip: Duration,
     rank_delay: Duration,
-    /// Length of a round. A voter that has granted a vote also waits this long before it agrees to another candidate,
-    /// so that one slow fsync cannot depose a new leader.
+    /// Length of a round.
     round: Duration,
     due: Option<MonotonicTime>,
     tries: u32,
+    /// The tries that were lost to another candidate.
+    deferrals: u32,
     /// Elections in which this node voted since it last heard a leader.
     elections: u32,
     /// Time and term of this node's last vote, including votes for itself.
     granted: Option<(MonotonicTime, Term)>,
-    /// When this node last agreed to a poll, and the rank of that candidate.
-    agreed: Option<(MonotonicTime, u32)>,
+    /// When this node last agreed to a poll, and to which candidate.
+    agreed: Option<(MonotonicTime, Standing)>,
     poll: Option<Poll>,
     random: SmallRng,
 }
@@ -69,16 +75,19 @@ impl Campaign {
     /// `seed` makes the random waits repeatable.
     pub(crate) fn new(config: &ElectionConfig, seed: u64) -> Self {
         let delays = Limit::RANK_DELAY.at_least(config.rank_delay);
-        let rounds = Limit::ELECTION.at_least(config.rank_delay * ROUND_DELAYS);
+        let rounds = Limit::POLL.at_least(config.rank_delay * ROUND_DELAYS);
         Campaign {
             delays,
             rounds,
+            elections_limit: Limit::ELECTION.at_least(config.rank_delay * ROUND_DELAYS),
             patience: Limit::PATIENCE.at_least(config.poll_patience),
             trip: Duration::ZERO,
+            vote_trip: Duration::ZERO,
             rank_delay: delays.of(Duration::ZERO),
             round: rounds.of(Duration::ZERO),
             due: None,
             tries: 0,
+            deferrals: 0,
             elections: 0,
             granted: None,
             agreed: None,
@@ -87,9 +96,9 @@ impl Campaign {
         }
     }
 
-    /// Sets the time within which enough voters for an election answer.
-    pub(crate) fn set_trip(&mut self, trip: Duration) {
-        self.trip = trip;
+    /// Sets the time within which enough voters for an election answer a poll, and a request for their votes.
+    pub(crate) fn set_pace(&mut self, trip: Duration, vote_trip: Duration) {
+        (self.trip, self.vote_trip) = (trip, vote_trip);
         (self.rank_delay, self.round) = (self.delays.of(trip), self.rounds.of(trip));
     }
 
@@ -98,7 +107,12 @@ impl Campaign {
         self.patience.of(self.trip)
     }
 
-    /// How long a candidate waits for the answers to a poll. An election may take as long.
+    /// How long polls may fail although a majority answers.
+    pub(crate) fn watchdog(&self) -> Duration {
+        Limit::WATCHDOG.of(self.vote_trip)
+    }
+
+    /// How long a candidate waits for the answers to a poll.
     pub(crate) fn round(&self) -> Duration {
         self.round
     }
@@ -110,7 +124,7 @@ impl Campaign {
 
     /// Called when the leader is heard, or when this node leads.
     pub(crate) fn reset(&mut self) {
-        (self.due, self.tries, self.elections, self.poll) = (None, 0, 0, None);
+        (self.due, self.tries, self.deferrals, self.elections, self.poll) = (None, 0, 0, 0, None);
     }
 
     pub(crate) fn on_vote_granted(&mut self, now: MonotonicTime, term: Term) {
@@ -120,10 +134,12 @@ impl Campaign {
         self.granted = Some((now, term));
     }
 
-    /// How long the current election may take.
-    fn election(&self) -> Duration {
+    /// How long the current election may take. A voter that has granted a vote waits this long before it agrees to
+    /// another candidate, so that it does not depose the new leader.
+    pub(crate) fn election(&self) -> Duration {
+        let usual = self.elections_limit.of(self.vote_trip);
         let doublings = self.elections.saturating_sub(QUICK_ELECTIONS).min(16);
-        (self.round * (1 << doublings)).min(self.round.max(LONGEST_ELECTION))
+        (usual * (1 << doublings)).min(LONGEST_ELECTION.max(usual * 2))
     }
 
     /// The leader of `term` was heard. Elections up to that term are over, so votes in them no longer block new ones.
@@ -133,21 +149,27 @@ impl Campaign {
         }
     }
 
-    /// This node agreed to the poll of a candidate with this rank.
-    pub(crate) fn on_agreed(&mut self, now: MonotonicTime, rank: u32) {
-        if !self.prefers(now, rank) {
-            self.agreed = Some((now, rank));
+    /// This node agreed to the poll of this candidate.
+    pub(crate) fn on_agreed(&mut self, now: MonotonicTime, candidate: Standing) {
+        if self.favourite(now).is_none_or(|other| other >= candidate) {
+            self.agreed = Some((now, candidate));
         }
     }
 
-    /// True if this node recently agreed to a better candidate. Agreeing to two would split the votes.
+    /// The best candidate that this node recently agreed to.
+    fn favourite(&self, now: MonotonicTime) -> Option<Standing> {
+        self.agreed.filter(|(at, _)| now < at.after(self.round / 2)).map(|(_, other)| other)
+    }
+
+    /// True if this node recently agreed to a candidate of better rank. Agreeing to two would split the votes.
     pub(crate) fn prefers(&self, now: MonotonicTime, rank: u32) -> bool {
-        self.agreed.is_some_and(|(at, other)| other < rank && now < at.after(self.round / 2))
+        self.favourite(now).is_some_and(|(other, _)| other < rank)
     }
 
     /// True if a better candidate appeared after the poll was opened, or one that already has votes.
-    pub(crate) fn must_yield(&self, now: MonotonicTime, rank: u32) -> bool {
-        self.resting(now).is_some() || (!self.is_insistent() && self.prefers(now, rank))
+    pub(crate) fn must_yield(&self, now: MonotonicTime, own: Standing) -> bool {
+        let is_outranked = self.favourite(now).is_some_and(|other| other < own);
+        self.resting(now).is_some() || (!self.is_insistent() && is_outranked)
     }
 
     /// How long this node must still wait after it granted a vote.
@@ -158,7 +180,7 @@ impl Campaign {
 
     /// True if voters must ignore preference.
     pub(crate) fn is_insistent(&self) -> bool {
-        self.tries > PATIENT_TRIES
+        self.deferrals > PATIENT_TRIES
     }
 
     /// True in the first tries: the answers of the nearest voters are enough, and the suspect is not asked. Later all
@@ -202,8 +224,10 @@ impl Campaign {
         // All voters become free to vote at the same time, so the rank delays start again from there.
         let order = self.rank_delay * rank.unwrap_or(0).min(64);
         let rested = self.granted.map(|(at, _)| at.after(self.election() + order));
-        let better = self.agreed.filter(|(_, other)| *other < rank.unwrap_or(0));
-        let deferred = better.map(|(at, _)| at.after(self.round / 2));
+        let better = self.agreed.filter(|(_, (other, _))| *other < rank.unwrap_or(0));
+        // A better candidate that hears no answers polls for ever.
+        let last = since.after(self.patience());
+        let deferred = better.map(|(at, _)| at.min(last).after(self.round / 2));
         base.max(rested.unwrap_or(base)).max(deferred.unwrap_or(base))
     }
 
@@ -218,9 +242,19 @@ impl Campaign {
         self.poll.take().map(|poll| poll.question)
     }
 
-    /// The poll found no quorum. Schedules the next one: at first when the voters said, later at a random time, so that
-    /// equal candidates do not collide for ever.
-    pub(crate) fn on_poll_lost(&mut self, now: MonotonicTime, answers: &[PreVoteResponse]) {
+    /// The poll found no quorum, or this node `yields`. Schedules the next one: at first when the voters said, later at
+    /// a random time, so that equal candidates do not collide for ever.
+    pub(crate) fn on_poll_lost(
+        &mut self,
+        now: MonotonicTime,
+        answers: &[PreVoteResponse],
+        yields: bool,
+    ) {
+        let knows_better = |answer: &PreVoteResponse| {
+            matches!(answer, PreVoteResponse::Refuse { reason: PollRefusal::BetterCandidate, .. })
+        };
+        let has_deferred = yields || answers.iter().any(knows_better);
+        self.deferrals = self.deferrals.saturating_add(has_deferred.into());
         let wait = if self.tries <= ORDERLY_TRIES {
             let told = answers.iter().filter_map(|answer| match answer {
                 PreVoteResponse::Agree => None,
@@ -275,7 +309,6 @@ impl Campaign {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::election::boundary::PollRefusal;
 
     const SINCE: MonotonicTime = MonotonicTime(2_000_000);
     const ROUND: Duration = Duration::from_millis(60);
@@ -286,7 +319,7 @@ mod tests {
 
     fn refuse(ms: u64) -> PreVoteResponse {
         let retry_after = Duration::from_millis(ms);
-        PreVoteResponse::Refuse { reason: PollRefusal::LeaderAlive, retry_after }
+        PreVoteResponse::Refuse { reason: PollRefusal::BetterCandidate, retry_after }
     }
 
     fn ask(campaign: &mut Campaign, now: MonotonicTime) {
@@ -322,13 +355,15 @@ mod tests {
     #[test]
     fn a_granted_vote_rests_and_an_agreed_poll_defers_the_worse() {
         let mut c = campaign(1);
-        c.on_agreed(SINCE, 0);
+        let [first, me, last] = [1, 2, 3].map(NodeId);
+        c.on_agreed(SINCE, (0, me));
         assert!(c.due(SINCE, Some(0), 0.5).since(SINCE) < Duration::from_millis(2));
         assert_eq!(c.due(SINCE, Some(1), 0.5), SINCE.after(ROUND / 2));
-        assert!(c.must_yield(SINCE, 1) && !c.must_yield(SINCE, 0));
-        assert!(!c.must_yield(SINCE.after(ROUND / 2), 1));
+        assert!(c.must_yield(SINCE, (1, first)) && !c.must_yield(SINCE, (0, first)));
+        assert!(c.must_yield(SINCE, (0, last)), "of two equals, one gives way");
+        assert!(!c.must_yield(SINCE.after(ROUND / 2), (1, first)));
         c.on_vote_granted(SINCE, 2);
-        assert!(c.must_yield(SINCE, 0));
+        assert!(c.must_yield(SINCE, (0, first)));
         assert_eq!(c.due(SINCE, Some(0), 0.5), SINCE.after(ROUND));
         assert_eq!(c.resting(SINCE), Some(ROUND));
         assert_eq!(c.due(SINCE, Some(2), 0.5), SINCE.after(ROUND + Duration::from_millis(16)));
@@ -348,7 +383,7 @@ mod tests {
             ask(&mut c, now);
             assert_eq!(c.is_orderly(), lost <= 3, "in round {lost}");
             assert!(c.is_polling(now) && c.close_poll().is_some());
-            c.on_poll_lost(now, &[refuse(4), refuse(3)]);
+            c.on_poll_lost(now, &[refuse(4), refuse(3)], false);
             let wait = c.deadline().unwrap().since(now);
             match lost {
                 1..=3 => assert_eq!(wait, Duration::from_millis(3)),
@@ -363,6 +398,23 @@ mod tests {
         }
         c.reset();
         assert!(!c.is_insistent() && c.deadline().is_none());
+    }
+
+    #[test]
+    fn polls_without_answers_are_no_reason_to_insist() {
+        let mut c = campaign(5);
+        for _ in 0..100 {
+            ask(&mut c, SINCE);
+            c.on_poll_lost(SINCE, &[], false);
+        }
+        assert!(!c.is_insistent());
+    }
+
+    #[test]
+    fn a_better_candidate_that_polls_for_ever_defers_this_one_only_for_its_patience() {
+        let (mut c, later) = (campaign(5), SINCE.after(Duration::from_secs(1)));
+        c.on_agreed(later, (0, NodeId(1)));
+        assert_eq!(c.due(SINCE, Some(1), 0.5), SINCE.after(c.patience() + ROUND / 2));
     }
 
     #[test]
@@ -381,7 +433,8 @@ mod tests {
         }
         let mut c = campaign(1);
         for (trip, round, delay) in [(1, 60, 8), (15, 60, 15), (80, 320, 80), (300, 1_200, 300)] {
-            c.set_trip(Duration::from_millis(trip));
+            c.set_pace(Duration::from_millis(trip), Duration::from_secs(1));
+            assert_eq!(c.election(), Duration::from_secs(4), "only a vote waits for disks");
             let told = (c.round().as_millis(), c.rank_delay().as_millis());
             assert_eq!(told, (round, delay), "{trip} ms apart");
         }

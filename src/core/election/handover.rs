@@ -4,7 +4,7 @@
 use super::ranking::Ranking;
 use crate::MonotonicTime;
 use crate::config::ElectionConfig;
-use crate::ids::NodeId;
+use crate::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -18,6 +18,15 @@ const EARLY: Duration = Duration::from_secs(30);
 const MUTED_FOR: Duration = Duration::from_secs(60);
 /// Failed voters that are remembered. A Raft group has fewer.
 const MAX_MUTED: usize = 64;
+
+/// What a voter tells each leader of its own handovers, so that rules hold for the cluster and not for one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PastHandovers {
+    /// Handovers for the score that still lengthen the cool-down.
+    pub recent: u32,
+    /// The last term in which its script resigned; 0: none.
+    pub resigned_in: Term,
+}
 
 /// Why a leader hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +67,8 @@ pub(crate) struct Stabiliser {
     /// An early handover may go to any voter except these; `None`: no early handover.
     early_except: Option<BTreeSet<NodeId>>,
     yielded: VecDeque<MonotonicTime>,
+    /// Recent handovers of the other voters.
+    pub(super) others_yielded: usize,
 }
 
 impl Stabiliser {
@@ -131,9 +142,13 @@ impl Stabiliser {
         self.yielded.push_back(now);
     }
 
-    fn rest(&mut self, now: MonotonicTime) -> Duration {
-        self.yielded.retain(|at| now.since(*at) < MEMORY);
-        self.cooldown * (1 << self.yielded.len().min(self.doublings))
+    /// This node's handovers that still lengthen the cool-down.
+    pub(super) fn recent(&self, now: MonotonicTime) -> usize {
+        self.yielded.iter().filter(|at| now.since(**at) < MEMORY).count()
+    }
+
+    fn rest(&self, now: MonotonicTime) -> Duration {
+        self.cooldown * (1 << (self.recent(now) + self.others_yielded).min(self.doublings))
     }
 }
 
@@ -169,6 +184,11 @@ impl Transfer {
     /// This node no longer leads, or leads in a newer term.
     pub fn on_ended(&mut self) {
         (self.pending, self.failures) = (None, 0);
+    }
+
+    /// The current handover does not count as failed before `until`.
+    pub(crate) fn extend(&mut self, until: MonotonicTime) {
+        self.pending.iter_mut().for_each(|pending| pending.due = pending.due.max(until));
     }
 
     /// When the current handover counts as failed.

@@ -2,8 +2,9 @@
 //! failed handover.
 
 use super::handover::HandoverReason;
-use super::handover::{Failed, plan_handover};
+use super::handover::{Failed, PastHandovers, plan_handover};
 use super::ranking::RankEntry;
+use super::suspicion::TICK;
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
 use crate::election::boundary::ElectionEffect;
@@ -23,12 +24,23 @@ impl Elector {
         last_log: (Term, LogIndex),
     ) -> bool {
         let score = self.take_claim(node, score);
-        let row = self.peers.note(now, node, score, last_log, self.view.last_log);
+        // A score ages only from the time at which the next one can arrive.
+        let fresh_until = now.after(self.exchange(node, false));
+        let row = self.peers.note(fresh_until, node, score, last_log, self.view.last_log);
         let is_news = row.is_some_and(|row| self.broadcast.is_news(&row));
         if is_news {
             self.broadcast.on_news();
         }
         is_news
+    }
+
+    /// The rest of the same answer.
+    pub fn on_peer_handovers(&mut self, node: NodeId, handovers: PastHandovers) {
+        self.peers.note_handovers(node, handovers);
+    }
+
+    pub fn own_handovers(&self, now: MonotonicTime) -> PastHandovers {
+        PastHandovers { recent: self.stabiliser.recent(now) as u32, resigned_in: self.resigned_in }
     }
 
     pub fn on_news(&mut self) {
@@ -59,12 +71,11 @@ impl Elector {
         if self.plain {
             return Some((term, self.ranking.rows().to_vec()));
         }
-        let (peers, transfer) = (&self.peers, &self.transfer);
-        let trips = &self.trips;
-        let able = |node| {
-            let trip = trips.to(&node).unwrap_or_default();
-            peers.is_live(now, node, Limit::REACHABLE.of(trip)) && !transfer.is_muted(now, node)
-        };
+        let mut able = self.answering(now);
+        let recent = able.iter().map(|node| self.peers.handovers(*node).recent as usize);
+        self.stabiliser.others_yielded = recent.sum();
+        able.retain(|node| !self.transfer.is_muted(now, *node));
+        let able = |node| able.contains(&node);
         if let Some(to) = self.stabiliser.consider(now, &self.ranking, self.me, able) {
             match self.has_script {
                 true => self.push(ElectionEffect::PlanHandover),
@@ -84,6 +95,21 @@ impl Elector {
         plan_handover(&self.ranking, self.me, |node| self.can_take_over(now, node))
     }
 
+    /// The voter that takes over for this reason; `None` while the leader should wait for one. After a resignation it
+    /// is the one that has resigned least recently, so the leader first hears all voters that answer.
+    pub fn choose_successor(&self, now: MonotonicTime, why: HandoverReason) -> Option<NodeId> {
+        if why != HandoverReason::Resigned {
+            return self.plan_handover(now);
+        }
+        let others = || self.ranking.rows().iter().filter(|row| row.node != self.me);
+        if others().any(|row| !self.peers.has_answered(row.node) && !self.is_silent(row.node)) {
+            return None;
+        }
+        let able = others().filter(|row| self.can_take_over(now, row.node));
+        let next = able.min_by_key(|row| self.peers.handovers(row.node).resigned_in)?;
+        next.caught_up.then_some(next.node)
+    }
+
     /// This node's disk has started or stopped to hang. Meanwhile it cannot learn of a new term, so it takes handovers
     /// for failed that have succeeded; and when it starts, any successor is better than none.
     pub fn forget_failed_handovers(&mut self) {
@@ -92,7 +118,10 @@ impl Elector {
 
     /// Starts a handover at the next tick.
     pub fn start_handover(&mut self, now: MonotonicTime, to: NodeId, why: HandoverReason) {
-        let patience = self.campaign.round().max(self.limit(Limit::ELECTION, to));
+        if why == HandoverReason::Resigned {
+            self.resigned_in = self.view.term;
+        }
+        let patience = self.campaign.election().max(self.limit(Limit::ELECTION, to));
         self.transfer.on_started(now, to, patience);
         let record = Record::new(RecordKind::HandoverStarted).term(self.view.term).subject(to);
         let (cause, detail) = match why {
@@ -114,6 +143,10 @@ impl Elector {
     /// Repairs a failed handover. The leader cannot simply continue: once a transfer has started, the Raft library
     /// sends neither entries nor heartbeats until a leader is elected.
     pub(super) fn repair_transfer(&mut self, now: MonotonicTime) {
+        if self.is_saving_vote {
+            // This leader has heard of a later term, and Raft shows that once it is on disk.
+            self.transfer.extend(now.after(TICK));
+        }
         let Some(Failed { first, .. }) = self.transfer.take_overdue(now) else { return };
         self.stabiliser.on_failed(now);
         if !first {
@@ -159,5 +192,70 @@ impl Elector {
     pub fn answering(&self, now: MonotonicTime) -> BTreeSet<NodeId> {
         let live = |node: &NodeId| *node == self.me || self.is_live(now, *node);
         self.view.voters.iter().copied().filter(live).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::election::RaftView;
+    use std::time::Duration;
+
+    const NOW: MonotonicTime = MonotonicTime(1_000_000);
+    const LOG: (Term, LogIndex) = (9, 1);
+
+    /// Voter 1 of three, which has just been elected and is busy.
+    fn leader() -> Elector {
+        let mut leader = Elector::new(NodeId(1), &Config::default(), 1);
+        leader.set_score(0.1);
+        let voters = (1..=3).map(NodeId).collect();
+        let (role, elected) = (RaftRole::Leader, Some(NodeId(1)));
+        leader.on_raft_changed(
+            NOW,
+            RaftView { term: 9, role, leader: elected, voters, last_log: LOG },
+        );
+        leader
+    }
+
+    /// Voter 2 has the better score.
+    fn answer(leader: &mut Elector, now: MonotonicTime, voter: u64, handovers: PastHandovers) {
+        leader.on_peer_score(now, NodeId(voter), 1.0 - voter as f64 / 10.0, LOG);
+        leader.on_peer_handovers(NodeId(voter), handovers);
+        leader.take_table(now);
+    }
+
+    #[test]
+    fn the_voter_that_has_resigned_least_recently_follows_a_resignation() {
+        for (resigned_in, expected) in [([0, 0], 2), ([8, 0], 3), ([8, 7], 3), ([7, 8], 2)] {
+            let (mut leader, mut now) = (leader(), NOW);
+            for (voter, resigned_in) in (2..).zip(resigned_in) {
+                now = now.after(Duration::from_millis(110));
+                answer(&mut leader, now, voter, PastHandovers { recent: 0, resigned_in });
+            }
+            assert_eq!(
+                leader.choose_successor(now, HandoverReason::Resigned),
+                Some(NodeId(expected))
+            );
+            assert_eq!(leader.choose_successor(now, HandoverReason::Drain), Some(NodeId(2)));
+        }
+    }
+
+    #[test]
+    fn the_handovers_of_other_voters_double_the_cooldown() {
+        // The seconds until the leader hands over, if each other voter has made so many handovers.
+        let rest = |recent| {
+            let mut leader = leader();
+            leader.stabiliser.on_leading(NOW);
+            let hands_over = |tenths: &u64| {
+                let now = NOW.after(Duration::from_millis(tenths * 100));
+                for voter in [2, 3] {
+                    answer(&mut leader, now, voter, PastHandovers { recent, resigned_in: 0 });
+                }
+                leader.transfer.due().is_some()
+            };
+            (1..10_000).find(hands_over).map(|tenths| tenths / 10)
+        };
+        assert_eq!([rest(0), rest(1)], [Some(60), Some(240)]);
     }
 }

@@ -18,6 +18,7 @@ pub mod handover;
 mod leader;
 pub mod lease;
 pub mod membership;
+pub mod pace;
 pub(crate) mod peer_scores;
 mod plain;
 pub mod ranking;
@@ -25,6 +26,7 @@ pub mod recovery;
 pub mod score;
 pub(crate) mod score_sanitizer;
 mod scored;
+pub mod slowness;
 pub(crate) mod suspicion;
 pub mod voter;
 pub(crate) mod watchdog;
@@ -34,18 +36,20 @@ use crate::config::Config;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::record;
 use crate::record::{Record, RecordKind};
-use crate::round_trips::{Limit, RoundTrips};
+use crate::round_trips::{ByPeer, LONGEST_EXCHANGE, Limit, Samples};
 use boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
 use broadcast::{Broadcast, is_news};
 use campaign::Campaign;
 use handover::{Stabiliser, Transfer};
 use lease::{Contacts, Told};
+use pace::Pace;
 use peer_scores::PeerScores;
 use plain::ElectionTimer;
 use ranking::{MAX_RANKED, RankEntry, Ranking};
 use score::TieBreak;
 use score_sanitizer::ScoreSanitizer;
 use scored::Scored;
+use slowness::SlowParts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +97,16 @@ pub struct Elector {
     ties: TieBreak,
     heartbeat: Limit,
     lease: Limit,
-    trips: RoundTrips<NodeId>,
+    paces: ByPeer<NodeId, Pace>,
+    /// The times of small durable writes on this node, and their median.
+    writes: Samples,
+    disk: Duration,
+    /// How long the last vote took for which this node waited as a candidate.
+    needed_vote: Duration,
+    is_saving_vote: bool,
+    slow_parts: SlowParts,
+    /// The time of the last tick or change of Raft.
+    observed: MonotonicTime,
     own_score: f64,
     /// Voters whose loads are not measured.
     synthetic: BTreeSet<NodeId>,
@@ -105,11 +118,14 @@ pub struct Elector {
     peers: PeerScores,
     broadcast: Broadcast,
     told_score: Option<f64>,
-    /// The last term in which this node campaigned because the leader was lost.
+    /// The last term in which this node campaigned because the leader was lost, and when.
     stood_in: Term,
+    stood_at: MonotonicTime,
     contacts: Contacts,
     stabiliser: Stabiliser,
     transfer: Transfer,
+    /// The last term in which this node's script resigned.
+    resigned_in: Term,
     watchdog: Watchdog,
     scored: Scored,
     pending: Vec<ElectionEffect>,
@@ -127,7 +143,13 @@ impl Elector {
             ties: TieBreak::of(&config.score),
             heartbeat: Limit::HEARTBEAT.at_least(election.heartbeat),
             lease: Limit::LEASE.at_least(election.dispatch_lease()),
-            trips: RoundTrips::default(),
+            paces: ByPeer::default(),
+            writes: Samples::default(),
+            disk: Duration::ZERO,
+            needed_vote: Duration::ZERO,
+            is_saving_vote: false,
+            slow_parts: SlowParts::default(),
+            observed: MonotonicTime::default(),
             own_score: 0.0,
             synthetic: BTreeSet::new(),
             view: RaftView::default(),
@@ -139,10 +161,12 @@ impl Elector {
             broadcast: Broadcast::default(),
             told_score: None,
             stood_in: 0,
+            stood_at: MonotonicTime::default(),
             contacts: Contacts::default(),
             stabiliser: Stabiliser::new(election),
             transfer: Transfer::default(),
-            watchdog: Watchdog::default(),
+            resigned_in: 0,
+            watchdog: Watchdog::new(seed),
             scored: Scored::default(),
             pending: Vec::new(),
         }
@@ -196,32 +220,6 @@ impl Elector {
         &self.ranking
     }
 
-    /// Notes the round-trip time to `node`.
-    pub fn on_round_trip(&mut self, node: NodeId, trip: Duration) {
-        self.trips.take(node, trip);
-        self.follow_distances();
-    }
-
-    /// `limit`, adapted to the round-trip time to `node`.
-    pub fn limit(&self, limit: Limit, node: NodeId) -> Duration {
-        limit.of(self.trips.to(&node).unwrap_or_default())
-    }
-
-    /// `limit`, adapted to the round-trip time within which a quorum answers.
-    pub fn quorum_limit(&self, limit: Limit) -> Duration {
-        limit.of(self.quorum_trip(None, true))
-    }
-
-    /// Interval of heartbeats to `node` if this node leads.
-    pub fn heartbeat(&self, node: NodeId) -> Duration {
-        self.limit(self.heartbeat, node)
-    }
-
-    /// How old the last answer of a quorum may be while this leader dispatches tasks.
-    pub fn lease(&self) -> Duration {
-        self.quorum_limit(self.lease)
-    }
-
     /// The leader of `term` sent entries or a heartbeat. Only regular heartbeats (`is_heartbeat`) are measured.
     pub fn on_append(
         &mut self,
@@ -265,6 +263,10 @@ impl Elector {
             // The founding or a handover has begun this candidacy.
             self.timer.restart(now);
         }
+        if new_term && view.role == RaftRole::Candidate {
+            // Raft shows a vote once it is on disk. Only then are the voters asked.
+            self.campaign.on_vote_granted(now, view.term);
+        }
         if was_leading && (!leads || new_term) {
             self.record(Record::new(RecordKind::SteppedDown).term(self.view.term).subject(self.me));
             self.stabiliser.on_following();
@@ -290,7 +292,7 @@ impl Elector {
         }
         self.detector.on_term(view.term);
         self.view = view;
-        self.follow_distances();
+        self.follow_paces(now);
     }
 
     /// Voters that could have become leader instead of this node. An early handover to them is not allowed. `None`:
@@ -378,12 +380,14 @@ impl Elector {
         // The term has grown since the question: another candidate campaigns already, and this node may have voted for
         // it.
         let overtaken = self.view.term != question.term;
-        let yields = overtaken || self.campaign.must_yield(now, question.rank);
+        let yields = overtaken
+            || self.awaits_disk(now)
+            || self.campaign.must_yield(now, (question.rank, self.me));
         if suspects && !yields && self.agreeing(answers) >= self.quorum() {
             self.start_campaign(now, &question);
             return;
         }
-        self.campaign.on_poll_lost(now, &words);
+        self.campaign.on_poll_lost(now, &words, yields);
         let (cause, detail) = match (suspects, yields) {
             (false, _) => (record::Cause::LEADER_HEARD, "the leader is heard again".into()),
             (true, true) => (record::Cause::YIELDED, "yields to another candidate".into()),
@@ -398,7 +402,7 @@ impl Elector {
     /// Makes all decisions that are due, and returns the effects in order.
     pub fn tick(&mut self, now: MonotonicTime) -> Vec<ElectionEffect> {
         self.detector.tick(now);
-        self.follow_distances();
+        self.follow_paces(now);
         if self.view.role == RaftRole::Leader {
             self.detector.on_leading(now, self.me, self.view.term);
             self.campaign.reset();
@@ -457,7 +461,7 @@ impl Elector {
         let ranked = !self.ranking.rows().is_empty();
         let rank = ranked.then(|| self.ranking.rank_of(self.me, dead));
         let due = self.campaign.due(since, rank, self.own_score);
-        if now >= due && !self.campaign.is_polling(now) {
+        if now >= due && !self.campaign.is_polling(now) && !self.awaits_disk(now) {
             self.open_poll(now, dead.unwrap_or_default(), rank.unwrap_or(0));
         }
     }
@@ -486,7 +490,7 @@ impl Elector {
     }
 
     fn start_campaign(&mut self, now: MonotonicTime, question: &PreVoteRequest) {
-        self.stood_in = self.view.term + 1;
+        (self.stood_in, self.stood_at) = (self.view.term + 1, now);
         self.campaign.on_campaigned(now, self.view.term + 1, question.rank);
         let record = Record::new(RecordKind::Campaigned).term(self.view.term + 1).subject(self.me);
         self.record(record.score(question.score).rank(question.rank));
@@ -496,29 +500,17 @@ impl Elector {
     fn tick_watchdog(&mut self, now: MonotonicTime) {
         let heard = self.detector.suspected(now).is_none() && self.detector.leader().is_some();
         let content = heard || self.view.role == RaftRole::Leader || !self.is_voter();
-        if let Some(on) = self.watchdog.tick(now, content) {
-            self.push(ElectionEffect::EnableLibraryElections(on));
+        let (content, patience) = (content || self.awaits_disk(now), self.campaign.watchdog());
+        if self.watchdog.tick(now, content, patience) {
+            self.campaign_now(now);
         }
     }
 
-    /// Adapts all time limits to the measured round-trip times.
-    fn follow_distances(&mut self) {
-        let leader = self.detector.leader();
-        let to_leader = leader.and_then(|leader| self.trips.to(&leader));
-        self.detector.set_trip(to_leader.unwrap_or_default());
-        self.campaign.set_trip(self.quorum_trip(leader, self.campaign.is_orderly()));
-    }
-
-    /// The round-trip time within which a majority answers. It counts this node but not `lost`. With `nearest`, the
-    /// nearest other voters are enough; otherwise all others must answer. Voters that were not measured yet count as
-    /// near.
-    fn quorum_trip(&self, lost: Option<NodeId>, nearest: bool) -> Duration {
-        let others = self.view.voters.iter().filter(|v| **v != self.me && Some(**v) != lost);
-        let mut trips: Vec<_> =
-            others.map(|voter| self.trips.to(voter).unwrap_or_default()).collect();
-        trips.sort_unstable();
-        let enough = trips.get(self.quorum().saturating_sub(2)).filter(|_| nearest);
-        enough.or(trips.last()).copied().unwrap_or_default()
+    /// True while this node's last vote is on its way to its disk. Raft shows the earlier term until then, and a
+    /// campaign would void that vote. Raft drops the campaign of a node that has just lost its seat, so that wait ends.
+    fn awaits_disk(&self, now: MonotonicTime) -> bool {
+        let is_queued = self.stood_in > self.view.term;
+        self.is_saving_vote || (is_queued && now.since(self.stood_at) < LONGEST_EXCHANGE)
     }
 
     /// Since when and why the leader is suspected. `None` in plain Raft, which has only its timer.

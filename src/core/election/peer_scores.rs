@@ -1,5 +1,6 @@
 //! Collects the scores that the voters report to the leader, and builds the table from them.
 
+use super::handover::PastHandovers;
 use super::ranking::{MAX_RANKED, RankEntry, Ranking};
 use super::score::TieBreak;
 use crate::MonotonicTime;
@@ -23,6 +24,7 @@ struct Heard {
     itself: bool,
     score: f64,
     caught_up: bool,
+    handovers: PastHandovers,
 }
 
 /// The last report of each other voter.
@@ -47,8 +49,22 @@ impl PeerScores {
         }
         let score = if score.is_finite() { score } else { 0.0 };
         let caught_up = log.0 == mine.0 && log.1.saturating_add(CAUGHT_UP_WITHIN) >= mine.1;
-        self.heard.insert(node, Heard { at: now, itself: true, score, caught_up });
+        let handovers = self.handovers(node);
+        self.heard.insert(node, Heard { at: now, itself: true, score, caught_up, handovers });
         Some(RankEntry { node, score, caught_up })
+    }
+
+    pub(crate) fn note_handovers(&mut self, node: NodeId, handovers: PastHandovers) {
+        self.heard.entry(node).and_modify(|heard| heard.handovers = handovers);
+    }
+
+    pub(crate) fn handovers(&self, node: NodeId) -> PastHandovers {
+        self.heard.get(&node).map(|heard| heard.handovers).unwrap_or_default()
+    }
+
+    /// True if `node` has answered this leader.
+    pub(crate) fn has_answered(&self, node: NodeId) -> bool {
+        self.heard.get(&node).is_some_and(|heard| heard.itself)
     }
 
     /// A new leader starts with the last table, without the `lost` leader. No voter counts as live before it has
@@ -60,6 +76,7 @@ impl PeerScores {
             itself: false,
             score: row.score,
             caught_up: row.caught_up,
+            handovers: PastHandovers::default(),
         };
         self.heard = rows.map(|row| (row.node, heard(row))).collect();
     }

@@ -56,7 +56,7 @@ impl Elector {
         if self.view.role == RaftRole::Leader || !self.is_voter() {
             return;
         }
-        self.stood_in = self.view.term + 1;
+        (self.stood_in, self.stood_at) = (self.view.term + 1, now);
         let rank = self.ranking.rank_of(self.me, self.detector.leader());
         let record = Record::new(RecordKind::Campaigned).term(self.stood_in).subject(self.me);
         self.record(record.score(self.agreed_score()).rank(rank));

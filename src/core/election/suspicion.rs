@@ -3,7 +3,7 @@
 //!
 //! It follows the phi-accrual and Lifeguard failure detectors. The bound of the silence adapts to the measured
 //! heartbeats, their variance and the longest recent gap. It doubles for a while after a false alarm. A node whose own
-//! loop is late suspects nobody.
+//! loop is late first reads the waiting messages.
 //!
 //! ```text
 //!   contact ── quiet: no wake-up ──▶ half of the bound ── a tick every 5 ms ──▶ bound: suspected
@@ -13,7 +13,7 @@
 use crate::MonotonicTime;
 use crate::config::ElectionConfig;
 use crate::ids::{NodeId, Term};
-use crate::round_trips::Limit;
+use crate::round_trips::{Limit, Samples};
 use std::time::Duration;
 
 /// Heartbeats that must be measured before the bound adapts to them.
@@ -28,6 +28,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(5);
 /// Length of the grace period, in heartbeats. A node that was late suspects nobody before it has read the waiting
 /// messages.
 const GRACE: u32 = 2;
+/// Grace periods in one silence. A throttled node is late at every tick, and must still notice a lost leader.
+const GRACE_PERIODS: u32 = 3;
 
 /// Why the leader is suspected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +57,10 @@ pub(crate) struct Detector {
     announced: bool,
     doubled_until: MonotonicTime,
     grace_until: MonotonicTime,
+    /// Grace periods since the leader was heard; all of them once it is suspected.
+    graces: u32,
     armed: Option<MonotonicTime>,
+    lateness: Samples,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -103,6 +108,11 @@ impl Detector {
         self.trip = trip;
     }
 
+    /// How late this node's ticks usually come.
+    pub(crate) fn lateness(&self) -> Duration {
+        self.lateness.usual()
+    }
+
     /// The longest silence that is not suspicious now.
     pub(crate) fn bound(&self, now: MonotonicTime) -> Duration {
         let (min, max) = (self.least.of(self.trip), self.most.of(self.trip));
@@ -133,28 +143,29 @@ impl Detector {
         }
         let late = self.is_late(now);
         if self.leader != Some(leader) || self.term != term {
-            *self = Detector { leader: Some(leader), term, last_heartbeat: None, ..self.clone() };
+            (self.leader, self.term, self.last_heartbeat) = (Some(leader), term, None);
             (self.announced, self.evidence) = (false, None);
         } else if self.evidence.is_some_and(|at| now.since(at) < self.heartbeat.max(self.trip)) {
             // Messages that a dead process had already sent may still arrive. They do not show that it lives.
             return None;
         }
-        let mut false_alarm = None;
-        if self.announced {
-            self.announced = false;
+        // No bound would have outlasted a partition or a long pause, so they are no reason for more patience.
+        let is_tolerable = |silence: &Duration| *silence <= self.most.of(self.trip);
+        let silence = self.contact.map(|contact| now.since(contact));
+        let false_alarm = silence.filter(|_| std::mem::take(&mut self.announced));
+        if false_alarm.as_ref().is_some_and(is_tolerable) {
             self.doubled_until = now.after(DOUBLED_FOR);
-            false_alarm = self.contact.map(|contact| now.since(contact));
         }
         if is_heartbeat {
-            if let Some(last) = self.last_heartbeat
+            if let Some(gap) = self.last_heartbeat.map(|last| now.since(last)).filter(is_tolerable)
                 && !late
                 && now >= self.grace_until
             {
-                self.gaps.take(now.since(last), Limit::GAP.of(self.trip));
+                self.gaps.take(gap, Limit::GAP.of(self.trip));
             }
             self.last_heartbeat = Some(now);
         }
-        self.evidence = None;
+        (self.evidence, self.graces) = (None, 0);
         self.contact = self.contact.max(Some(now));
         false_alarm
     }
@@ -162,7 +173,7 @@ impl Detector {
     /// While this node leads, it suspects nobody.
     pub(crate) fn on_leading(&mut self, now: MonotonicTime, me: NodeId, term: Term) {
         (self.leader, self.term, self.contact) = (Some(me), term, Some(now));
-        (self.last_heartbeat, self.evidence, self.announced) = (None, None, false);
+        (self.last_heartbeat, self.evidence, self.announced, self.graces) = (None, None, false, 0);
     }
 
     /// This node lost its leadership. The new leader must be heard soon.
@@ -178,10 +189,16 @@ impl Detector {
 
     /// Starts a grace period if this tick comes later than promised, because then this node itself was slow.
     pub(crate) fn tick(&mut self, now: MonotonicTime) {
-        if self.is_late(now) {
-            self.grace_until = now.after(self.heartbeat * GRACE);
+        if let Some(promised) = self.armed.filter(|at| now >= *at) {
+            self.lateness.take(now.since(promised));
+        }
+        if self.is_excused(now) {
+            (self.grace_until, self.graces) = (now.after(self.heartbeat * GRACE), self.graces + 1);
         }
         self.contact = self.contact.or(Some(now));
+        if self.suspected(now).is_some() {
+            self.graces = GRACE_PERIODS;
+        }
     }
 
     /// Notes when the next tick will come at the latest.
@@ -220,7 +237,7 @@ impl Detector {
         if let Some(at) = self.evidence {
             return Some((at, Cause::Refused));
         }
-        if self.is_late(now) {
+        if self.is_excused(now) {
             return None;
         }
         let due = self.deadline(now)?;
@@ -249,6 +266,10 @@ impl Detector {
         if self.leader.is_none() {
             self.term = self.term.max(term);
         }
+    }
+
+    fn is_excused(&self, now: MonotonicTime) -> bool {
+        self.is_late(now) && self.graces < GRACE_PERIODS
     }
 
     fn is_late(&self, now: MonotonicTime) -> bool {
@@ -335,7 +356,7 @@ mod tests {
     fn the_least_bound_follows_the_distance_between_the_profiles_figure_and_a_ceiling() {
         let mut b = Bench::new();
         b.run(1_000, Some(20));
-        for (trip, bound) in [(0, 120), (40, 120), (80, 240), (300, 900), (5_000, 3_000)] {
+        for (trip, bound) in [(0, 120), (40, 120), (80, 240), (300, 900), (50_000, 90_000)] {
             b.detector.set_trip(Duration::from_millis(trip));
             assert_eq!(b.detector.bound(b.ms()), Duration::from_millis(bound), "{trip} ms away");
         }
@@ -378,6 +399,16 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_does_not_make_it_more_patient() {
+        let mut b = Bench::new();
+        b.run(1_000, Some(20));
+        b.run(5_000, None);
+        assert!(b.suspects() && b.detector.announce());
+        assert!(b.detector.on_append(b.ms(), L, 1, true).is_some());
+        assert_eq!(b.detector.bound(b.ms()), Duration::from_millis(120));
+    }
+
+    #[test]
     fn a_node_that_was_frozen_itself_does_not_accuse() {
         let mut b = Bench::new();
         b.run(1_000, Some(20));
@@ -387,6 +418,17 @@ mod tests {
         assert!(!b.suspects(), "asked in its grace");
         b.run(41, None);
         assert!(b.suspects(), "the leader is silent still");
+    }
+
+    #[test]
+    fn a_node_that_runs_a_tenth_of_the_time_still_notices_a_silent_leader() {
+        let mut b = Bench::new();
+        b.run(1_000, Some(20));
+        for period in 1..=10 {
+            b.now += 90_000;
+            assert_eq!(b.suspects(), period > GRACE_PERIODS, "on waking in period {period}");
+            b.run(10, None);
+        }
     }
 
     /// A follower whose loop wakes exactly on time and whose leader always sends heartbeats is frozen. The messages

@@ -29,13 +29,13 @@ impl Elector {
         if question.last_log < self.view.last_log {
             return refuse(PollRefusal::StaleLog, ASK_AGAIN);
         }
-        if self.campaign.resting(now).is_some() {
+        if self.campaign.resting(now).is_some() || self.awaits_disk(now) {
             return refuse(PollRefusal::JustVoted, ASK_AGAIN);
         }
         if let Some(wait) = self.preference(now, since, question) {
             return refuse(PollRefusal::BetterCandidate, wait);
         }
-        self.campaign.on_agreed(now, question.rank);
+        self.campaign.on_agreed(now, (question.rank, question.candidate));
         PreVoteResponse::Agree
     }
 
@@ -134,6 +134,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::election::RaftView;
+    use crate::election::boundary::ElectionEffect;
     use crate::election::ranking::RankEntry;
 
     const T0: MonotonicTime = MonotonicTime(1_000_000);
@@ -245,11 +246,27 @@ mod tests {
         run(&mut v, 520);
         let record = v.on_vote_granted(at(520), 4, NodeId(4));
         assert_eq!((record.term, record.subject), (4, NodeId(4)));
-        check(&mut v, 579, question(3, (3, 100), 1.0, 0), Some(PollRefusal::LeaderAlive));
         run(&mut v, 579);
         check(&mut v, 579, question(3, (3, 100), 1.0, 0), Some(PollRefusal::JustVoted));
         run(&mut v, 580);
         check(&mut v, 580, question(3, (3, 100), 1.0, 0), None);
+    }
+
+    #[test]
+    fn a_voter_neither_agrees_nor_polls_while_its_vote_is_on_its_way_to_the_disk() {
+        let mut v = voter(&[]);
+        v.set_disk(None, true);
+        let polls = |v: &mut Elector, ms| {
+            v.tick(at(ms)).iter().any(|effect| matches!(effect, ElectionEffect::Poll(..)))
+        };
+        assert!(!(401..9_000).any(|ms| polls(&mut v, ms)));
+        check(&mut v, 9_000, question(3, (3, 100), 1.0, 0), Some(PollRefusal::JustVoted));
+        v.set_disk(None, false);
+        assert!(polls(&mut v, 9_000));
+        let agreed = [3, 4].map(|voter| (NodeId(voter), PreVoteResponse::Agree));
+        v.on_poll_closed(at(9_001), &agreed);
+        assert!(v.tick(at(9_001)).contains(&ElectionEffect::Campaign));
+        assert!(!(9_002..20_000).any(|ms| polls(&mut v, ms)), "Raft still shows the old term");
     }
 
     #[test]

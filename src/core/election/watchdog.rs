@@ -1,46 +1,51 @@
-//! The last resort: if elections of this crate fail although a majority answers, the Raft library runs its own.
+//! The last resort: if polls fail for long although a majority answers, a voter campaigns without one, as in plain Raft.
 //!
-//! This does not apply to a voter that reaches no majority, or that is told that the leader lives. Its elections would
-//! only raise its term, and so depose a healthy leader once the two meet again.
+//! This does not apply to a voter that reaches no majority, or that is told of a leader or an election. Its campaigns
+//! would only raise its term, and so depose a healthy leader once the two meet again.
 
 use crate::MonotonicTime;
 use crate::election::boundary::{PollRefusal, PreVoteResponse};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 
-/// After this time without a leader, although a majority answers, the Raft library's own elections start.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Measures how long elections have failed although they should succeed.
-#[derive(Clone, Debug, Default)]
+/// Measures how long polls have failed although they should succeed.
+#[derive(Clone, Debug)]
 pub(crate) struct Watchdog {
     hopeful: bool,
-    since: Option<MonotonicTime>,
-    on: bool,
+    /// When the wait began, and its random factor, which keeps the voters apart.
+    wait: Option<(MonotonicTime, f64)>,
+    random: SmallRng,
 }
 
 impl Watchdog {
+    pub(crate) fn new(seed: u64) -> Self {
+        Watchdog { hopeful: false, wait: None, random: SmallRng::seed_from_u64(seed) }
+    }
+
     /// A poll has ended; `quorum` voters decide.
     pub(crate) fn on_poll(&mut self, quorum: usize, answers: &[PreVoteResponse]) {
+        use PollRefusal::{ILead, JustVoted, LeaderAlive};
         let led = |answer: &PreVoteResponse| {
-            let PreVoteResponse::Refuse { reason, .. } = answer else { return false };
-            matches!(reason, PollRefusal::LeaderAlive | PollRefusal::ILead)
+            matches!(
+                answer,
+                PreVoteResponse::Refuse { reason: LeaderAlive | ILead | JustVoted, .. }
+            )
         };
         self.hopeful = answers.len() + 1 >= quorum && !answers.iter().any(led);
     }
 
-    /// `content`: there is a leader, or this node has no vote. Returns true to start the Raft library's elections,
-    /// false to stop them, and `None` if nothing changes.
-    pub(crate) fn tick(&mut self, now: MonotonicTime, content: bool) -> Option<bool> {
-        if content {
-            self.hopeful = false;
-        }
+    /// `content`: there is a leader or an election, or this node has no vote. Returns true if this node must campaign:
+    /// after one to two times `patience`.
+    pub(crate) fn tick(&mut self, now: MonotonicTime, content: bool, patience: Duration) -> bool {
+        self.hopeful &= !content;
         if !self.hopeful {
-            self.since = None;
+            self.wait = None;
+            return false;
         }
-        let needed = self.hopeful && now.since(*self.since.get_or_insert(now)) >= PATIENCE;
-        let changed = needed != self.on;
-        self.on = needed;
-        changed.then_some(needed)
+        let draw = || (now, self.random.random_range(1.0..2.0));
+        let (since, factor) = *self.wait.get_or_insert_with(draw);
+        self.wait.take_if(|_| now.since(since) >= patience.mul_f64(factor)).is_some()
     }
 }
 
@@ -52,39 +57,32 @@ mod tests {
         PreVoteResponse::Refuse { reason, retry_after: Duration::from_millis(4) }
     }
 
-    /// What `tick` returns at the given seconds if every poll gets these answers.
-    fn told(answers: &[PreVoteResponse], seconds: &[u64]) -> Vec<Option<bool>> {
-        let mut watchdog = Watchdog::default();
+    /// The seconds of a minute at which a voter of five campaigns, if every poll gets these answers.
+    fn campaigns(answers: &[PreVoteResponse], is_content: fn(u64) -> bool) -> Vec<u64> {
+        let mut watchdog = Watchdog::new(1);
         let at = |s: &u64| {
             watchdog.on_poll(3, answers);
-            watchdog.tick(MonotonicTime(s * 1_000_000), false)
+            watchdog.tick(MonotonicTime(s * 1_000_000), is_content(*s), Duration::from_secs(5))
         };
-        seconds.iter().map(at).collect()
+        (0..60).filter(at).collect()
     }
 
     #[test]
     fn it_helps_where_a_majority_answers_and_nobody_hears_a_leader() {
-        let stuck = [PreVoteResponse::Agree, refuse(PollRefusal::JustVoted)];
-        assert_eq!(told(&stuck, &[1, 3, 5, 6, 7]), [None, None, None, Some(true), None]);
+        let stuck = [PreVoteResponse::Agree, refuse(PollRefusal::BetterCandidate)];
+        let times = campaigns(&stuck, |_| false);
+        assert!((5..=10).contains(&times[0]), "{times:?}");
+        assert!(times.len() > 4 && times.windows(2).all(|two| two[1] - two[0] > 5), "{times:?}");
+        assert!(campaigns(&stuck, |s| s % 5 == 0).is_empty(), "a leader ends the wait");
     }
 
     #[test]
     fn it_stays_quiet_where_an_election_could_only_do_harm() {
-        assert_eq!(told(&[], &[1, 10, 100]), [None; 3]);
-        assert_eq!(told(&[PreVoteResponse::Agree], &[1, 10, 100]), [None; 3]);
-        let led =
-            [PreVoteResponse::Agree, PreVoteResponse::Agree, refuse(PollRefusal::LeaderAlive)];
-        assert_eq!(told(&led, &[1, 10, 100]), [None; 3]);
-    }
-
-    #[test]
-    fn it_stops_as_soon_as_there_is_a_leader() {
-        let mut watchdog = Watchdog::default();
-        let mut tick = |s: u64, content| {
-            watchdog.on_poll(2, &[PreVoteResponse::Agree]);
-            watchdog.tick(MonotonicTime(s * 1_000_000), content)
-        };
-        assert_eq!([tick(1, false), tick(6, false)], [None, Some(true)]);
-        assert_eq!([tick(7, true), tick(8, false), tick(12, false)], [Some(false), None, None]);
+        let agree = PreVoteResponse::Agree;
+        let [led, voting] =
+            [PollRefusal::LeaderAlive, PollRefusal::JustVoted].map(|it| [agree, agree, refuse(it)]);
+        for answers in [&[][..], &[agree], &led, &voting] {
+            assert!(campaigns(answers, |_| false).is_empty(), "{answers:?}");
+        }
     }
 }

@@ -18,7 +18,7 @@ use tonic::{Request, Streaming};
 
 /// Maximum number of messages that wait in a stream's channel.
 const STREAM_DEPTH: usize = 4;
-/// The client leaves a node that does not open a stream within this time.
+/// The client leaves a nearby node that does not open a stream within this time.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may wait before it answers the question for the next leader.
 const QUESTION: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
         succession::expect(Request::new(ReceiverStream::new(submit_queue)), expected);
     let flush_tasks = || lock(&shared.state).session.flush_tasks();
     tokio::select! { biased;
-        end = hear_outcomes(shared, grpc.clone(), ids_queue) => end,
+        end = hear_outcomes(shared, target, grpc.clone(), ids_queue) => end,
         end = hear_answers(shared, grpc.clone(), submit_queue) => end,
         problem = say(&ids, &shared.ids_ready, || shared.flush_ids()) => End::Broken(problem),
         problem = say(&submit, &shared.tasks_ready, flush_tasks) => End::Broken(problem),
@@ -116,13 +116,20 @@ fn ended(shared: &Shared, status: &tonic::Status) -> End {
 
 async fn hear_outcomes(
     shared: &Arc<Shared>,
+    target: &Found,
     mut grpc: Grpc,
     ids: Request<ReceiverStream<OutcomesRequest>>,
 ) -> End {
-    match tokio::time::timeout(OPEN_TIMEOUT, grpc.outcomes(ids)).await {
+    match shared
+        .peers
+        .dialler()
+        .paths
+        .limit(&target.address, OPEN_TIMEOUT, grpc.outcomes(ids))
+        .await
+    {
         Ok(Ok(response)) => hear(shared, "Outcomes", response.into_inner(), Event::Outcomes).await,
         Ok(Err(status)) => ended(shared, &status),
-        Err(_) => End::Broken(format!("no Outcomes stream within {OPEN_TIMEOUT:?}")),
+        Err(most) => End::Broken(format!("no Outcomes stream within {most:.1?}")),
     }
 }
 

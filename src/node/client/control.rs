@@ -1,6 +1,6 @@
 //! Single requests of a client: status, lists of tasks, drain, transfer of leadership, and others.
 
-use super::found::{Respondent, mark_silent, own_id, quorum_of};
+use super::found::{Respondent, mark_silent, names_leader, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
     Again, Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
@@ -35,6 +35,8 @@ pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait until a new cluster has its feature level, and the time between checks.
 const GATHERING: Duration = Duration::from_secs(3);
 const GATHERING_CHECK: Duration = Duration::from_millis(5);
+/// Extra wait for a leader that the other nodes hear. Its late answers raise the limit for it meanwhile.
+const SLOW_LEADER: Duration = Duration::from_secs(2);
 /// While a request waits, the node's status is checked at least this often within the timeout.
 const LOOKS: u32 = 4;
 
@@ -103,8 +105,13 @@ impl Client {
             if let Some(leader) = leader {
                 return Ok(leader.status);
             }
-            if clock.now().since(began) >= timeout {
-                let quorum = quorum_of(others.iter().map(|found| &found.status));
+            let is_led = names_leader(&others);
+            let extra = if is_led { SLOW_LEADER } else { Duration::ZERO };
+            if clock.now().since(began) >= timeout.saturating_add(extra) {
+                let quorum = match is_led {
+                    true => "the others hear one, but it does not answer this client".to_owned(),
+                    false => quorum_of(others.iter().map(|found| &found.status)),
+                };
                 let detail = format!(
                     "waited {timeout:?} for a leader: {quorum}; {} of {} known nodes answer, none leads; {silent}",
                     others.len(),

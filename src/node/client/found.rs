@@ -91,6 +91,12 @@ pub(super) fn leads(status: &StatusResponse) -> bool {
     status.role() == Role::Leader && status.leader_ready
 }
 
+/// True if a node that answered hears a leader that did not. That one may only be slow.
+pub(super) fn names_leader(found: &[Respondent]) -> bool {
+    let has_answered = |node| found.iter().any(|it| own_id(&it.status) == NodeId(node));
+    found.iter().any(|it| it.status.leader_node != 0 && !has_answered(it.status.leader_node))
+}
+
 /// Describes the quorum according to the best informed answer.
 pub(super) fn quorum_of<'a>(found: impl Iterator<Item = &'a StatusResponse>) -> String {
     let best = found.filter(|s| s.voters > 0).max_by_key(|s| (s.term, s.voters_reachable));

@@ -5,6 +5,7 @@ use crate::client::messages::{
     Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
 };
 use crate::client::words::{author, node_text, number, task_text};
+use crate::proto::SlowPart;
 use hustings_core::ids::ClusterId;
 use hustings_core::proto::{Recovery, StoreStatus, WaitingTasks};
 use hustings_core::record::Fields;
@@ -221,6 +222,15 @@ fn paused_workflows(status: &StatusResponse) -> Value {
     paused.collect()
 }
 
+fn slow_part(slow: &SlowPart) -> Value {
+    object!(slow => {
+        node: node_text(slow.node),
+        name, part,
+        seconds: number(slow.seconds),
+        text,
+    })
+}
+
 pub fn status(status: &StatusResponse) -> Value {
     object!(status => {
         me: status.me.as_ref().map(me),
@@ -260,6 +270,8 @@ pub fn status(status: &StatusResponse) -> Value {
         store: status.store.map(store),
         seated: status.is_seated,
         recovery: status.recovery.as_ref().map(recovery),
+        slow: status.slow.iter().map(slow_part).collect::<Vec<_>>(),
+        missing_founders,
         ranking: status.ranking.iter().map(ranked).collect::<Vec<_>>(),
     })
 }

@@ -1,7 +1,7 @@
 //! The nodes that a client knows, its channels to them, and the choice of the node to connect to.
 
 use super::Shared;
-use super::found::{Found, Respondent, leader_in, leads, own_id, quorum_of};
+use super::found::{Found, Respondent, leader_in, leads, names_leader, own_id, quorum_of};
 use super::refused::NOT_ADMITTED;
 use crate::clock::Clock;
 use crate::net::describe;
@@ -323,14 +323,17 @@ impl Peers {
         most: Duration,
     ) -> Result<StatusResponse, String> {
         let mut grpc = self.grpc(address).map_err(|e| e.to_string())?;
-        let most = most + self.dialler.way(address);
-        match tokio::time::timeout(most, grpc.status(question)).await {
+        let (paths, call) = (&self.dialler.paths, async move { grpc.status(question).await });
+        let call = async {
+            if question.wait_ms == 0 { paths.measure(address, call).await } else { call.await }
+        };
+        match paths.limit(address, most, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 self.heed(address, &status);
                 Err(describe(&status))
             }
-            Err(_) => Err(format!("no answer within {most:?}")),
+            Err(most) => Err(format!("no answer within {most:.1?}")),
         }
     }
 
@@ -339,7 +342,9 @@ impl Peers {
     pub(crate) async fn ask_all(&self) -> (Option<Respondent>, Vec<Respondent>, String) {
         let ask = |address: String| async move { self.status(&address, STATUS_TIMEOUT).await };
         let pick = |answer: &Respondent| leads(&answer.status).then_some(());
-        let (leader, others, silent) = self.gather(ask, STATUS_TIMEOUT, pick).await;
+        // A leader answers later than the others, since it asks its quorum first.
+        let stragglers = |found: &[Respondent]| (!names_leader(found)).then_some(STATUS_TIMEOUT);
+        let (leader, others, silent) = self.gather(ask, stragglers, pick).await;
         (leader.map(|((), answer)| answer), others, silent)
     }
 
@@ -353,15 +358,16 @@ impl Peers {
             }
         };
         let pick = |answer: &Respondent| leader_in(answer, after);
-        let (leader, others, silent) = self.gather(ask, STRAGGLERS, pick).await;
+        let (leader, others, silent) = self.gather(ask, |_| Some(STRAGGLERS), pick).await;
         (leader.map(|(found, _)| found), others, silent)
     }
 
-    /// Asks all nodes until `pick` accepts an answer. Once most have answered, the others have `stragglers` left.
+    /// Asks all nodes until `pick` accepts an answer. Once most have answered, `stragglers` may limit the wait for
+    /// the others.
     async fn gather<T, F>(
         &self,
         ask: impl Fn(String) -> F,
-        stragglers: Duration,
+        stragglers: impl Fn(&[Respondent]) -> Option<Duration>,
         pick: impl Fn(&Respondent) -> Option<T>,
     ) -> (Option<(T, Respondent)>, Vec<Respondent>, String)
     where
@@ -375,9 +381,9 @@ impl Peers {
         let (mut found, mut silent) = (Vec::new(), Vec::new());
         loop {
             let next = answers.next();
-            let next = match found.len() > most {
-                true => tokio::time::timeout(stragglers, next).await.unwrap_or(None),
-                false => next.await,
+            let next = match stragglers(&found).filter(|_| found.len() > most) {
+                Some(left) => tokio::time::timeout(left, next).await.unwrap_or(None),
+                None => next.await,
             };
             match next {
                 Some((address, Ok(status))) => {
@@ -447,10 +453,9 @@ impl Shared {
     async fn find_leader(&self, patient: bool, term: &mut Option<u64>) -> Result<Found, String> {
         let (leader, mut found, silent) = self.peers.ask_hastily(*term).await;
         *term = found.iter().map(|f| f.status.term).max();
-        lock(&self.contact).leaderless = match &leader {
-            Some(_) => None,
-            None => Some(quorum_of(found.iter().map(|f| &f.status))),
-        };
+        let is_led = leader.is_some() || names_leader(&found);
+        lock(&self.contact).leaderless =
+            (!is_led).then(|| quorum_of(found.iter().map(|f| &f.status)));
         if let Some(leader) = leader {
             return Ok(leader);
         }

@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
-/// Target size of one message of reports in bytes.
-const MESSAGE_BYTES: usize = 1 << 20;
+/// Target size of one message of reports in bytes. Only a whole message renews the lease of a node, also on a slow
+/// link.
+const MESSAGE_BYTES: usize = 128 << 10;
 
 /// The content of one message of the leader. The task loop must process the fields in this order.
 pub struct Instructions {

@@ -14,6 +14,7 @@ use futures::future::OptionFuture;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, NodeId, Term};
 use hustings_core::messages::{Ended, Event, NodeStatus, ToLeader, ToWorker};
+use hustings_core::round_trips::LONGEST_EXCHANGE;
 use hustings_core::state::active::spec_bytes;
 use hustings_core::state::command::{Function, Member};
 use prost::Message;
@@ -157,8 +158,17 @@ async fn run(
     report: Report,
 ) {
     let (mut refusals, mut instructions) = (0, Queue { instructions, members: None });
+    let mut patience = OPEN;
     loop {
-        match serve(&speaker, transport.as_ref(), &member, &mut instructions, &report).await {
+        match serve(
+            &speaker,
+            transport.as_ref(),
+            (&member, &mut patience),
+            &mut instructions,
+            &report,
+        )
+        .await
+        {
             End::Closed => return,
             End::Gone => refusals = REFUSALS,
             End::Refused => refusals += 1,
@@ -183,10 +193,11 @@ async fn closed(instructions: &mut Queue) {
     while instructions.recv().await.is_some() {}
 }
 
+/// `patience` is the time to open the stream. It doubles while that is too short.
 async fn serve(
     speaker: &Speaker,
     transport: &dyn WorkerTransport,
-    member: &Member,
+    (member, patience): (&Member, &mut Duration),
     instructions: &mut Queue,
     report: &Report,
 ) -> End {
@@ -195,12 +206,16 @@ async fn serve(
         return End::Broken;
     }
     let requests = tokio_stream::wrappers::UnboundedReceiverStream::new(requests);
-    let within = speaker.clock.stretch(OPEN);
+    let within = speaker.clock.stretch(*patience);
     let mut answers = match tokio::time::timeout(within, transport.open(member, requests)).await {
         Ok(Ok(answers)) => answers,
         Ok(Err(end)) => return end,
-        Err(_) => return End::Broken,
+        Err(_) => {
+            *patience = (*patience * 2).min(LONGEST_EXCHANGE);
+            return End::Broken;
+        }
     };
+    *patience = OPEN;
     let mut sent = BTreeSet::new();
     if let Some(members) = instructions.members.clone() {
         let requests = encode((members, Attached::default()), speaker, &mut sent);

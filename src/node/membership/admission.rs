@@ -125,7 +125,8 @@ impl AdmissionCalls {
             seat_name: seat_name.to_owned(),
         };
         let mut client = PeerServiceClient::new(self.channel(address)?);
-        let answer = self.bounded(address, CALL, self.heed(address, client.meet(request))).await?;
+        let call = self.dialler.paths.measure(address, async move { client.meet(request).await });
+        let answer = self.bounded(address, CALL, self.heed(address, call)).await?;
         let malformed =
             |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
         if let Some(them) = &answer.me {
@@ -163,7 +164,8 @@ impl AdmissionCalls {
         let ask = async |dialler: &Dialler| {
             let mut client = PeerServiceClient::new(dialler.lazily(&endpoint))
                 .max_encoding_message_size(self.message_bytes);
-            client.join(request.clone()).await
+            let request = request.clone();
+            dialler.paths.measure(address, async move { client.join(request).await }).await
         };
         let asked = self.heed(address, ask(&self.dialler));
         let answer = match self.bounded(address, within, asked).await {
@@ -250,7 +252,7 @@ impl AdmissionCalls {
         match tokio::time::timeout(within, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(refused(address, &status)),
-            Err(_) => Err(Refused::ForNow(format!("{address}: no answer within {within:?}"))),
+            Err(_) => Err(Refused::ForNow(format!("{address}: no answer within {within:.1?}"))),
         }
     }
 }

@@ -17,6 +17,10 @@ use tokio::sync::Notify;
 pub const ROUND: Duration = Duration::from_millis(25);
 /// Longest pause between two rounds.
 pub const SLOW_ROUND: Duration = Duration::from_millis(500);
+/// An empty node cannot tell its first start from a restart, so a majority of the founders is not enough.
+pub(crate) const WITHOUT_FOUNDERS: &str = "A new cluster needs all its founders. To start without some, start the \
+    others again with only their own addresses in --join and their number in --voters, and \
+    add the rest later with --voter";
 
 /// The state of founding a cluster. This node's calls and the calls of other founders change it.
 #[derive(Debug, Default)]
@@ -24,12 +28,19 @@ pub struct FoundingState {
     founding: Mutex<Founding>,
     /// Notified when the other founders must be called at once.
     news: Notify,
+    /// The addresses of the founders that did not answer the last calls; `None` unless this node is founding.
+    missing: Mutex<Option<Vec<String>>>,
 }
 
 impl FoundingState {
     pub fn lock(&self) -> MutexGuard<'_, Founding> {
         // Plain values are valid even after a panic.
         lock(&self.founding)
+    }
+
+    /// The founders that this node waits for; `None` unless it is founding a cluster.
+    pub(crate) fn missing(&self) -> Option<Vec<String>> {
+        lock(&self.missing).clone()
     }
 
     /// Stores this node's score.
@@ -82,6 +93,12 @@ impl<T: FounderTransport> Founder<'_, T> {
     /// Returns once the log has started here or on another founder, or once the cluster turns out to exist without this
     /// node. Returns an error if neither is possible.
     pub async fn found(&self) -> Result<Founded> {
+        let founded = self.meet().await;
+        *lock(&self.state.missing) = None;
+        founded
+    }
+
+    async fn meet(&self) -> Result<Founded> {
         let mut views = self.consensus.subscribe();
         let mut wait = ROUND;
         while !self.consensus.is_founded() {
@@ -129,7 +146,7 @@ impl<T: FounderTransport> Founder<'_, T> {
                 // The process that had the id may be dead; the others will forget it soon.
                 Err(Refused::InUse(_)) => {}
                 Err(Refused::ForNow(why)) => {
-                    missing.push(address.as_str());
+                    missing.push(address.clone());
                     trouble = why;
                 }
             }
@@ -137,8 +154,11 @@ impl<T: FounderTransport> Founder<'_, T> {
         if !missing.is_empty() {
             let founders = if missing.len() == 1 { "founder" } else { "founders" };
             let missing = missing.join(", ");
-            self.transport.note(format!("it waits for the {founders} at {missing} ({trouble})"));
+            let note =
+                format!("it waits for the {founders} at {missing} ({trouble}). {WITHOUT_FOUNDERS}");
+            self.transport.note(note);
         }
+        *lock(&self.state.missing) = Some(missing);
         Ok(Some(answers))
     }
 

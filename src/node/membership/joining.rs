@@ -1,6 +1,7 @@
 //! Founds or joins a cluster, and asks again whenever this node is no member or lacks its voter's seat.
 
 use super::admission::AdmissionCalls;
+use super::contacts::Contacts;
 use super::envelope;
 use super::lifecycle::{Lifecycle, Reason, Restart};
 use super::view::ClusterView;
@@ -80,16 +81,14 @@ impl Joiner {
         let is_alone = entry.join.is_empty() && entry.founders.len() <= 1;
         self.view.founds_alone.store(is_alone, Ordering::Release);
         spawn(self.clone().tell_trouble(was_admitted.clone()));
-        let mut contacts: BTreeSet<String> = entry.join.iter().cloned().collect();
-        contacts.extend(entry.founders.iter().cloned());
-        let given = contacts.clone();
+        let given: BTreeSet<String> = entry.join.iter().chain(&entry.founders).cloned().collect();
         if !self.view.member().voter {
             // A worker may reach only these nodes, and the others through them.
             self.admission.dialler.routes().give(&entry.join);
         }
         let founded = self.view.consensus.clone().filter(|consensus| consensus.is_founded());
         if let Some(consensus) = founded {
-            if !self.resume(&consensus, entry.founders, &mut contacts).await {
+            if !self.resume(&consensus, entry.founders, given.clone()).await {
                 return;
             }
         } else {
@@ -109,8 +108,7 @@ impl Joiner {
                 spawn(self.clone().keep_founding());
             }
         }
-        contacts.remove(&self.view.me.address);
-        self.stay_joined(contacts, &given, &was_admitted).await;
+        self.stay_joined(&given, &was_admitted).await;
     }
 
     /// Tells the other voters that this node stops in order.
@@ -125,7 +123,7 @@ impl Joiner {
         self: &Arc<Self>,
         consensus: &Arc<Consensus>,
         founders: Vec<String>,
-        contacts: &mut BTreeSet<String>,
+        mut contacts: BTreeSet<String>,
     ) -> bool {
         let level = consensus.state().lock().level();
         if self.view.me.knows() < level {
@@ -272,16 +270,13 @@ impl Joiner {
     /// Asks to be admitted whenever no leader has a stream open to this node. Asks at least once, so that the cluster
     /// learns the new data of a restarted node. `given`: the contacts that the user gave. The others come from this
     /// node's log or from members.
-    async fn stay_joined(
-        self: &Arc<Self>,
-        mut contacts: BTreeSet<String>,
-        given: &BTreeSet<String>,
-        was_admitted: &AtomicBool,
-    ) {
+    async fn stay_joined(self: &Arc<Self>, given: &BTreeSet<String>, was_admitted: &AtomicBool) {
         let mut wait = ROUND;
         let mut turn = 0;
         let mut unseated = 0;
         let mut in_use_since = None;
+        // The leader that a contact named last.
+        let mut named = None;
         let mut refusals = Refusals::default();
         // Whether a leader has reached this node since its last admission.
         let mut was_reached = false;
@@ -294,6 +289,7 @@ impl Joiner {
             let content = introduced && unseated < SEAT_ROUNDS;
             if content && self.leader.is_connected() {
                 (wait, was_reached, refusals) = (ROUND, true, Refusals::default());
+                (turn, named) = (0, None);
                 if self.view.lacks_seat() {
                     unseated += 1;
                     tokio::time::sleep(CONTENT).await;
@@ -308,8 +304,7 @@ impl Joiner {
                 continue;
             }
             unseated = 0;
-            contacts.extend(self.known_addresses().await);
-            contacts.remove(&self.view.me.address);
+            let contacts = self.known_contacts(given.iter().chain(&named).cloned().collect()).await;
             let address = self.next_contact(&contacts, turn);
             turn += 1;
             if address.is_none() {
@@ -318,7 +313,7 @@ impl Joiner {
             if let Some(address) = address {
                 let probe = !was_reached && !self.view.member().voter;
                 let asked =
-                    self.ask_to_join((&address, probe), given, &mut contacts, &mut in_use_since);
+                    self.ask_to_join((&address, probe), given, &mut named, &mut in_use_since);
                 let asked = tokio::select! {
                     biased;
                     asked = asked => asked,
@@ -386,7 +381,7 @@ impl Joiner {
         self: &Arc<Self>,
         (address, probe): (&str, bool),
         given: &BTreeSet<String>,
-        contacts: &mut BTreeSet<String>,
+        named: &mut Option<String>,
         in_use_since: &mut Option<MonotonicTime>,
     ) -> Asked {
         let mut answer = self.admission.call_join(address, probe).await;
@@ -398,7 +393,7 @@ impl Joiner {
         };
         let asked = elsewhere.as_deref().unwrap_or(address);
         if let Some(leader) = &elsewhere {
-            contacts.insert(leader.clone());
+            *named = Some(leader.clone());
             answer = self.admission.call_join(leader, probe).await;
         }
         match answer {
@@ -451,7 +446,7 @@ impl Joiner {
     }
 
     /// Every second time the leader, if it is known; otherwise each contact in turn.
-    fn next_contact(&self, contacts: &BTreeSet<String>, turn: usize) -> Option<String> {
+    fn next_contact(&self, contacts: &Contacts, turn: usize) -> Option<String> {
         if self.leader.leads() {
             return Some(self.view.me.address.clone());
         }
@@ -460,16 +455,21 @@ impl Joiner {
             Some(leader) if turn.is_multiple_of(2) => {
                 Some(self.view.address_of(leader.node).unwrap_or(leader.address))
             }
-            _ => contacts.iter().nth(turn / 2 % contacts.len().max(1)).cloned(),
+            Some(_) => contacts.at(turn / 2).cloned(),
+            None => contacts.at(turn).cloned(),
         }
     }
 
-    async fn known_addresses(&self) -> Vec<String> {
-        let members = self.driver.ask(Request::Members).await.unwrap_or_default();
-        let addresses = members.into_iter().map(|member| member.address);
-        let direct = addresses.filter(|address| relayed_node(address).is_none());
+    /// The voters, the addresses that this node was `told`, and the other members.
+    async fn known_contacts(&self, told: Vec<String>) -> Contacts {
+        let mut members = self.driver.ask(Request::Members).await.unwrap_or_default();
+        members.retain(|member| relayed_node(&member.address).is_none());
+        let voters = members.iter().filter(|it| it.voter).map(|it| it.address.clone());
+        let logged: Vec<_> = self.view.voters().values().map(|it| it.address.clone()).collect();
         let witnesses = self.admission.founding.lock().witnesses().clone();
-        direct.chain(lock(&self.contacts).clone()).chain(witnesses).collect()
+        let first =
+            voters.chain(logged).chain(lock(&self.contacts).clone()).chain(witnesses).chain(told);
+        Contacts::new(first, members.iter().map(|it| it.address.clone()), &self.view.me.address)
     }
 
     /// True if this node has no log, and another cluster answers at the addresses of all voters that it knows.
@@ -539,7 +539,7 @@ struct Refusals {
 impl Refusals {
     /// True if asking again is useless. At first it is not: a member with the same name or address may be dead without
     /// the leader knowing yet. A node with a log gives up only if all contacts refuse it.
-    fn are_final(&self, joiner: &Joiner, contacts: &BTreeSet<String>) -> bool {
+    fn are_final(&self, joiner: &Joiner, contacts: &Contacts) -> bool {
         let patience = joiner.config.limits.worker_lease * 2;
         self.since.is_some_and(|since| joiner.clock.now().since(since) > patience)
             && (!joiner.view.has_log() || contacts.iter().all(|contact| self.by.contains(contact)))

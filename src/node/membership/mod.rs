@@ -2,6 +2,7 @@
 //! A node that restarts with its data keeps its voter's seat; without its data it gets another one.
 
 pub mod admission;
+mod contacts;
 pub(crate) mod envelope;
 pub mod founding;
 mod joining;

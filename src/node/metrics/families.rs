@@ -6,6 +6,7 @@ use super::gather::Gathered;
 use super::tasks::{PLACES, REASONS, TaskTally};
 use crate::driver::views::LeaderMetrics;
 use crate::outcome_kinds::OUTCOMES;
+use hustings_core::election::slowness::Delay;
 use hustings_core::scheduler::schedules::ScheduleRow;
 
 /// The text of one scrape. `non_voter` is given on nodes without Raft.
@@ -97,6 +98,15 @@ fn leadership(
         text.family("heartbeat_rtt_seconds", Kind::Histogram, help).histogram(&[], trips);
         let help = "From an entry's proposal to its commit; counted by the leader.";
         text.family("commit_seconds", Kind::Histogram, help).histogram(&[], commits);
+        let mut family = |name, help, value: fn(&Delay) -> f64| {
+            text.family(name, Kind::Gauge, help);
+            for (voter, delay) in &gathered.delays {
+                text.sample(&[("voter", voter), ("part", delay.part.into_str())], value(delay));
+            }
+        };
+        let help = "Time of a voter's disk, its processor, or this node's link to it.";
+        family("voter_delay_seconds", help, |delay| delay.time.as_secs_f64());
+        family("voter_is_slow", "Whether that part counts as slow.", |delay| flag(delay.is_slow));
     }
 }
 

@@ -13,6 +13,7 @@ use crate::spans::{SpanCounts, SpanQueue};
 use crate::storage::Storage;
 use crate::tls::Tls;
 use crate::tls::material::Material;
+use hustings_core::election::slowness::Delay;
 use hustings_core::error::Result;
 use std::sync::Arc;
 
@@ -39,6 +40,8 @@ pub(super) struct Gathered {
     pub voters: Option<(usize, usize)>,
     /// Histograms of round trips and of commits.
     pub times: Option<(Histogram, Histogram)>,
+    /// With the names of their voters.
+    pub delays: Vec<(String, Delay)>,
     pub(crate) log_dropped: u64,
     /// `None` if spans are not exported.
     pub spans: Option<SpanCounts>,
@@ -73,6 +76,7 @@ impl Sources {
             term: view.as_ref().map_or(heard, |(term, ..)| *term),
             voters: view.as_ref().map(|(_, voters, _)| *voters),
             times: view.map(|(.., times)| times),
+            delays: self.view.consensus.as_ref().map(|it| it.delays()).unwrap_or_default(),
             log_dropped: LOGBOOK.dropped_in_all(),
             spans: self.spans.as_ref().map(|queue| queue.counts()),
             certificate: self.tls.as_ref().map(|tls| tls.current()),

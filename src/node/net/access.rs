@@ -73,6 +73,7 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.PeerService/TransferLeader", PEER),
     row("hustings.v1.PeerService/Heartbeat", PEER),
     row("hustings.v1.PeerService/Tether", PEER),
+    row("hustings.v1.PeerService/Probe", PEER),
     row("hustings.v1.PeerService/Meet", PEER),
     row("hustings.v1.PeerService/Join", NODE),
     row("hustings.v1.PeerService/Leave", NODE),

@@ -4,6 +4,7 @@ use super::blob_connection::BlobConnection;
 use super::blob_wire::{self, collect, error_in, pieces};
 use super::dialling::{Dialler, FRAME};
 use super::fault_injector::FaultInjector;
+use super::progress::{Progress, Silence};
 use crate::content::region::Region;
 use crate::net::value_transport::{
     Peer, Put, Receipt, StoreAnswer, StoreRequest, Transfer, TransferError, ValueTransport,
@@ -15,23 +16,22 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use hustings_core::ids::{BlobRef, LogIndex, NodeId};
 use hustings_core::values::external::Object;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 /// From this size in bytes, a blob is offered before it is sent.
 const OFFERED: u64 = 1 << 20;
 /// Connection timeout for a nearby node.
 const CONNECT: Duration = Duration::from_secs(1);
-/// A transfer fails if no piece moves for this long, plus the time for its bytes at [`SLOWEST`]: the other node may
-/// have to read, write or pass on the whole blob before it answers. A slow link alone never fails a transfer.
-const SILENCE: Duration = Duration::from_secs(10);
+/// A transfer fails if nothing moves for this long, plus the time for its bytes at [`SLOWEST`]: the other node may have
+/// to read, write or pass on the whole blob before it answers. A slow link alone never fails a transfer.
+const STALL: Duration = Duration::from_secs(10);
 const SLOWEST: u64 = 256 << 10;
 /// A frozen node is noticed sooner, because it does not answer pings.
-const PING_EVERY: Duration = Duration::from_secs(2);
-const PING_TIMEOUT: Duration = Duration::from_secs(10);
+const SILENCE: Silence =
+    Silence { ping_after: Duration::from_secs(2), timeout: Duration::from_secs(10) };
 /// Timeout of a call without content.
 const QUESTION: Duration = Duration::from_secs(2);
 const WINDOW: u32 = 4 << 20;
@@ -67,18 +67,18 @@ impl BlobPeer<'_> {
             }
         }
         let content = content.ok_or(TransferError::NeedsContent)?;
-        let moved = Arc::<AtomicU64>::default();
-        let counter = moved.clone();
-        let rest = pieces(content).map(move |piece| {
-            counter.fetch_add(1, Ordering::Relaxed);
-            pb::PutRequest { head: None, piece }
-        });
-        let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
-        let messages = stream::iter(std::iter::once(first).chain(rest));
-        let put =
-            async move |connection: &mut BlobConnection| connection.service.put(messages).await;
+        let put = async move |connection: &mut BlobConnection| {
+            // An earlier release sends no receipts.
+            let progress = connection.progress.clone();
+            let rest = pieces(content).map(move |piece| {
+                progress.mark();
+                pb::PutRequest { head: None, piece }
+            });
+            let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
+            connection.service.put(stream::iter(std::iter::once(first).chain(rest))).await
+        };
         let pb::PutResponse { holders, is_listed } =
-            self.transfer(patience(blob), &moved, put).await?.into_inner();
+            self.transfer(patience(blob), put).await?.into_inner();
         Ok(Receipt { holders, is_listed })
     }
 
@@ -105,12 +105,12 @@ impl BlobPeer<'_> {
                 Err(status) => Err(status),
             }
         };
-        self.transfer(patience(blob), &AtomicU64::default(), put).await
+        self.transfer(patience(blob), put).await
     }
 
     /// Fetches the content of `blob` from the node, or from its memory if that is on this machine.
     pub(crate) async fn get(self, blob: BlobRef) -> Transfer<Bytes> {
-        let (near, moved) = (self.dialler.is_near(self.address), AtomicU64::default());
+        let near = self.dialler.is_near(self.address);
         let (cluster_id, to_node) = (self.cluster.clone(), self.node.0);
         let request = pb::GetRequest { cluster_id, blob: Some(blob.to_proto()), near, to_node };
         let get = async |connection: &mut BlobConnection| {
@@ -132,19 +132,16 @@ impl BlobPeer<'_> {
                 answers = service.get(request).await?.into_inner();
                 first = answers.message().await?.unwrap_or_default();
             }
-            let rest = answers.map(|answer| {
-                moved.fetch_add(1, Ordering::Relaxed);
-                answer.map(|answer| answer.piece)
-            });
+            let rest = answers.map(|answer| answer.map(|answer| answer.piece));
             collect(blob, Box::pin(stream::iter([Ok(first.piece)]).chain(rest))).await
         };
-        self.transfer(patience(blob), &moved, get).await
+        self.transfer(patience(blob), get).await
     }
 
     pub(crate) async fn use_store(self, blob: BlobRef, request: StoreRequest) -> StoreAnswer {
         let request = blob_wire::store_request_out(self.cluster.clone(), blob, request);
         let call = async move |to: &mut BlobConnection| to.service.use_store(request).await;
-        let answer = self.transfer(SILENCE, &AtomicU64::default(), call).await?.into_inner();
+        let answer = self.transfer(STALL, call).await?.into_inner();
         answer.object.map(Object::from_proto).transpose().map_err(TransferError::Unavailable)
     }
 
@@ -154,7 +151,7 @@ impl BlobPeer<'_> {
         let request = pb::UncacheRequest { blobs, cluster_id: self.cluster.clone() };
         let call =
             async move |connection: &mut BlobConnection| connection.service.uncache(request).await;
-        self.transfer(QUESTION, &AtomicU64::default(), call).await.map(drop)
+        self.transfer(QUESTION, call).await.map(drop)
     }
 
     async fn is_complete(self, index: LogIndex) -> Transfer<bool> {
@@ -164,36 +161,24 @@ impl BlobPeer<'_> {
             to_node: self.node.0,
         };
         let call = async move |to: &mut BlobConnection| to.service.check_copies(request).await;
-        Ok(self.transfer(QUESTION, &AtomicU64::default(), call).await?.into_inner().is_complete)
+        Ok(self.transfer(QUESTION, call).await?.into_inner().is_complete)
     }
 
-    /// Makes a call, over an idle connection if there is one. It fails if `moved` stays the same for `patience`.
+    /// Makes a call, over an idle connection if there is one. It fails if nothing moves for `patience`.
     async fn transfer<T>(
         self,
         patience: Duration,
-        moved: &AtomicU64,
         call: impl AsyncFnOnce(&mut BlobConnection) -> Result<T, Status>,
     ) -> Transfer<T> {
         let BlobPeer { dialler, address, .. } = self;
         let mut connection = match dialler.spare.take(address) {
             Some(connection) => connection,
-            None => BlobConnection::new(self.dial().await.map_err(|s| error_in(address, &s))?),
+            None => self.dial().await.map_err(|s| error_in(address, &s))?,
         };
-        let stalled = async {
-            loop {
-                let seen = moved.load(Ordering::Relaxed);
-                tokio::time::sleep(patience).await;
-                if moved.load(Ordering::Relaxed) == seen {
-                    return;
-                }
-            }
-        };
-        let answer = tokio::select! {
-            biased;
-            answer = call(&mut connection) => answer.map_err(|status| error_in(address, &status)),
-            () = stalled => {
-                Err(TransferError::Unavailable(format!("{address}: silent for {patience:?}")))
-            }
+        let (progress, most) = (connection.progress.clone(), patience + dialler.way(address));
+        let answer = match progress.limit(most, call(&mut connection)).await {
+            Some(answer) => answer.map_err(|status| error_in(address, &status)),
+            None => Err(TransferError::Unavailable(format!("{address}: silent for {most:.1?}"))),
         };
         if !matches!(answer, Err(TransferError::Unavailable(_))) {
             dialler.spare.keep(address, connection);
@@ -201,22 +186,25 @@ impl BlobPeer<'_> {
         answer
     }
 
-    async fn dial(self) -> Result<Channel, Status> {
+    async fn dial(self) -> Result<BlobConnection, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
             .map_err(|error| Status::invalid_argument(error.to_string()))?
             .connect_timeout(CONNECT + self.dialler.way(self.address))
-            .http2_keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_TIMEOUT)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
             .max_frame_size(FRAME);
-        let channel = self.dialler.connect(&endpoint).await;
-        channel.map_err(|error| Status::unavailable(error.to_string()))
+        let progress = Progress::default();
+        let channel = self.dialler.watched(endpoint, SILENCE, false).marking(progress.clone());
+        let channel =
+            channel.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut connection = BlobConnection::new(channel);
+        connection.progress = progress;
+        Ok(connection)
     }
 }
 
 fn patience(blob: BlobRef) -> Duration {
-    SILENCE + Duration::from_secs(blob.size / SLOWEST)
+    STALL + Duration::from_secs(blob.size / SLOWEST)
 }
 
 /// Moves values between nodes over gRPC.

@@ -1,6 +1,7 @@
 //! A connection for blobs, and its stream of `Share` requests. A call of its own for each blob takes two writes,
 //! headers and body, and may wake the other node twice.
 
+use super::progress::Progress;
 use crate::proto as pb;
 use crate::proto::blob_service_client::BlobServiceClient;
 use crate::proto::share_request::Request;
@@ -15,6 +16,7 @@ type ShareStream = (mpsc::Sender<pb::ShareRequest>, Streaming<pb::ShareResponse>
 #[derive(Debug)]
 pub struct BlobConnection {
     pub service: BlobServiceClient<Channel>,
+    pub(super) progress: Progress,
     /// Here only while it owes no response, so that none is taken for that of another request.
     stream: Option<ShareStream>,
     /// True if the node does not know `Share`.
@@ -23,7 +25,12 @@ pub struct BlobConnection {
 
 impl BlobConnection {
     pub fn new(channel: Channel) -> Self {
-        BlobConnection { service: BlobServiceClient::new(channel), stream: None, is_old: false }
+        BlobConnection {
+            service: BlobServiceClient::new(channel),
+            progress: Progress::default(),
+            stream: None,
+            is_old: false,
+        }
     }
 
     /// `None`: use `Put` or `Get`. They connect again if the stream broke, and say why a request is refused.

@@ -3,14 +3,15 @@
 //! Every connection starts here. `routes` chooses the node of a tunnel, and `callbacks` reaches a worker without an
 //! inbound port. TLS and gRPC run inside the socket, so no service knows the difference.
 
+use super::acceptor::Acceptor;
 use super::address::{self, relayed_node};
-use super::dialling::Dialler;
+use super::dialling::{Dialler, UNACKNOWLEDGED};
+use super::progress::{Progress, Silence};
 use super::routes::Route;
 use super::socket::{Socket, Wire, distrusted};
 use super::tunnel::{self, Pipe};
 use crate::clock::{Clock, START};
 use crate::net::describe;
-use crate::platform::lock;
 use crate::platform::refusals;
 use crate::platform::sockets;
 use crate::proto as pb;
@@ -19,7 +20,6 @@ use crate::tls::verify::{End, Expected, explain};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use hustings_core::round_trips::Limit;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -50,6 +50,11 @@ const TRIPS_TO_OPEN: u32 = 4;
 pub(super) struct Connector {
     pub tcp: HttpConnector,
     pub dialler: Dialler,
+    pub silence: Option<Silence>,
+    /// A connection is closed if its data is not acknowledged.
+    pub needs_acks: bool,
+    /// What its transfers mark; by default the progress of the address.
+    pub progress: Option<Progress>,
 }
 
 impl Service<Uri> for Connector {
@@ -62,17 +67,25 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let this = self.clone();
-        async move { this.connect(uri).await.map(TokioIo::new) }.boxed()
+        let (mut this, paths) = (self.clone(), &self.dialler.paths);
+        let place = uri.authority().map_or_else(String::new, ToString::to_string);
+        let way = paths.measured_way(&place);
+        let progress = self.progress.clone().unwrap_or_else(|| paths.progress(&place));
+        if self.needs_acks {
+            sockets::limit_unacknowledged(&mut this.tcp, UNACKNOWLEDGED + way.unwrap_or_default());
+        }
+        let silence =
+            self.silence.map(|it| Silence { timeout: it.timeout + way.unwrap_or_default(), ..it });
+        async move { Ok(TokioIo::new(this.connect(uri, &place).await?.watched(progress, silence))) }
+            .boxed()
     }
 }
 
 impl Connector {
-    async fn connect(&self, uri: Uri) -> Result<Socket, StdError> {
+    async fn connect(&self, uri: Uri, place: &str) -> Result<Socket, StdError> {
         if let Some(door) = &self.dialler.door {
             return Ok(Socket::dialled(Wire::Local(sockets::dial_async(door)?)));
         }
-        let place = &uri.authority().map_or_else(String::new, ToString::to_string);
         if relayed_node(place).is_some() {
             return self.by_tunnel(place).await;
         }
@@ -166,14 +179,15 @@ impl Connector {
         S: AsyncRead + AsyncWrite + Unpin,
         Wire: From<S> + From<TlsStream<S>>,
     {
-        lock(&self.dialler.trips).take(place.to_owned(), trip);
+        self.dialler.paths.on_connected(place, trip);
         let Some(secrecy) = &self.dialler.secrecy else {
             return Ok(Socket::dialled(stream.into()));
         };
         let Expected { name, may_be_worker } = self.dialler.expected.clone();
         let name = name.or_else(|| self.dialler.routes().name_at(place));
         let (connector, expected) = (secrecy.config().into(), Expected { name, may_be_worker });
-        let most = Limit::FIRST_WORD.of(trip);
+        // The other end waits no longer.
+        let most = Acceptor::NODE.patience;
         let shaken = shake_hands(stream, address::host(place), connector, expected);
         tokio::time::timeout(most, shaken).await.unwrap_or_else(|_| {
             let problem = format!("connected, but no word within {most:?}");

@@ -4,17 +4,17 @@
 //! nothing on idle connections. HTTP/2 pings would wake both ends, so they are used only for connections without
 //! traffic.
 //!
-//! Each new connection measures the round trip to its address, since the kernel there answers at once. The timeouts for
-//! TLS and the first message depend on it.
+//! Both limits grow with the measured time of calls to the address; see `paths`.
 
 use super::callbacks::Callbacks;
 use super::connector::Connector;
+use super::paths::Paths;
+use super::progress::{NO_PING_TIMEOUT, Progress, Silence};
 use super::routes::Routes;
 use super::spare_channels::SpareChannels;
 use crate::platform::lock;
 use crate::tls::Tls;
 use crate::tls::verify::Expected;
-use hustings_core::round_trips::{Limit, RoundTrips};
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::ClientConfig;
 use std::net::SocketAddr;
@@ -23,10 +23,10 @@ use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
 /// A connection is closed if its data stays unacknowledged for this long.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(2);
-/// Time between probes of an idle connection, and the timeout for the answer.
-const PROBE_EVERY: Duration = Duration::from_secs(5);
-const PROBE_TTL: Duration = Duration::from_secs(2);
+pub(super) const UNACKNOWLEDGED: Duration = Duration::from_secs(2);
+/// The limit for connections between nodes.
+const SILENCE: Silence =
+    Silence { ping_after: Duration::from_secs(5), timeout: Duration::from_secs(2) };
 /// Maximum size of an HTTP/2 frame in bytes. Each costs a system call at both ends, and delays what comes after it.
 pub(crate) const FRAME: u32 = 64 << 10;
 
@@ -34,8 +34,7 @@ pub(crate) const FRAME: u32 = 64 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Dialler {
     pub(super) secrecy: Option<TlsSource>,
-    /// Round trips by `host:port`.
-    pub(super) trips: Arc<Mutex<RoundTrips<String>>>,
+    pub(crate) paths: Paths,
     /// Connections for blobs that are idle now.
     pub(super) spare: Arc<SpareChannels>,
     /// Set in tasks: all connections go through the node that runs the task; see [`crate::services::runner_socket`].
@@ -116,21 +115,15 @@ impl Dialler {
         lock(&self.routes)
     }
 
-    /// The additional time that a call to `address` (`host:port`) needs because of its distance.
+    /// See [`Paths::way`].
     pub fn way(&self, address: &str) -> Duration {
-        let trip = self.round_trip(address);
-        trip.map_or_else(|| Limit::CALL.of_stranger(), |trip| Limit::CALL.of(trip))
+        self.paths.way(address)
     }
 
     /// True if the node at `address` (`host:port`) runs on this machine, as far as its address tells.
     pub(crate) fn is_near(&self, address: &str) -> bool {
         let parsed = address.parse::<SocketAddr>();
         self.door.is_some() || parsed.is_ok_and(|address| address.ip().is_loopback())
-    }
-
-    /// The round trip to `address` (`host:port`), measured by its connections.
-    pub fn round_trip(&self, address: &str) -> Option<Duration> {
-        lock(&self.trips).to(address)
     }
 
     /// A channel that connects on first use.
@@ -143,41 +136,68 @@ impl Dialler {
         endpoint.connect_with_connector(self.connector()).await
     }
 
-    /// A channel to a node that connects on first use. It is closed if its data is not acknowledged.
-    pub(crate) fn between_nodes(&self, endpoint: &Endpoint) -> Channel {
-        endpoint.connect_with_connector_lazy(self.watchful())
+    /// A channel to a node that connects on first use. It is closed if it is silent, or its data is not acknowledged.
+    pub(crate) fn between_nodes(&self, endpoint: Endpoint) -> Channel {
+        self.watched(endpoint, SILENCE, true).lazily()
     }
 
     /// Like [`Dialler::between_nodes`], but already connected.
     pub(crate) async fn connect_nodes(
         &self,
-        endpoint: &Endpoint,
+        endpoint: Endpoint,
     ) -> Result<Channel, tonic::transport::Error> {
-        endpoint.connect_with_connector(self.watchful()).await
+        self.watched(endpoint, SILENCE, true).connect().await
+    }
+
+    /// A channel of its own for a long transfer. A slow proxy may leave its data unacknowledged for a while.
+    pub(crate) fn for_transfer(&self, endpoint: Endpoint, progress: Progress) -> Channel {
+        self.watched(endpoint, SILENCE, false).marking(progress).lazily()
+    }
+
+    /// Prepares a channel that is closed after `silence`, and if it `needs_acks` also after [`UNACKNOWLEDGED`].
+    pub(crate) fn watched(
+        &self,
+        endpoint: Endpoint,
+        silence: Silence,
+        needs_acks: bool,
+    ) -> Watched {
+        let endpoint = endpoint
+            .http2_keep_alive_interval(silence.ping_after)
+            .keep_alive_timeout(NO_PING_TIMEOUT)
+            .keep_alive_while_idle(true);
+        Watched(endpoint, Connector { silence: Some(silence), needs_acks, ..self.connector() })
     }
 
     fn connector(&self) -> Connector {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        Connector { tcp, dialler: self.clone() }
-    }
-
-    fn watchful(&self) -> Connector {
-        let mut connector = self.connector();
-        crate::platform::sockets::limit_unacknowledged(&mut connector.tcp, UNACKNOWLEDGED);
-        connector
+        Connector { tcp, dialler: self.clone(), silence: None, needs_acks: false, progress: None }
     }
 }
 
-/// Sets the window of one stream to `stream` bytes, that of the connection to twice as much, and probes idle
-/// connections.
+/// A channel whose connections are watched, before it is opened.
+pub(crate) struct Watched(Endpoint, Connector);
+
+impl Watched {
+    /// For a transfer with a connection of its own, which other traffic must not keep alive.
+    pub(crate) fn marking(self, progress: Progress) -> Self {
+        Watched(self.0, Connector { progress: Some(progress), ..self.1 })
+    }
+
+    pub(crate) fn lazily(self) -> Channel {
+        self.0.connect_with_connector_lazy(self.1)
+    }
+
+    pub(crate) async fn connect(self) -> Result<Channel, tonic::transport::Error> {
+        self.0.connect_with_connector(self.1).await
+    }
+}
+
+/// Sets the window of one stream to `stream` bytes, and that of the connection to twice as much.
 pub(crate) fn tune(endpoint: Endpoint, stream: u32) -> Endpoint {
     endpoint
         .initial_stream_window_size(stream)
         .initial_connection_window_size(2 * stream)
         .max_frame_size(FRAME)
-        .http2_keep_alive_interval(PROBE_EVERY)
-        .keep_alive_timeout(PROBE_TTL)
-        .keep_alive_while_idle(true)
 }

@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::pace::OwnDelays;
 use hustings_core::ids::Term;
 use hustings_core::proto as pb;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use tokio::sync::oneshot;
 
 /// Without a first message for this long, a stream counts as not opened, like a failed connection attempt.
 const OPEN: Duration = Duration::from_millis(200);
+/// A lost request that has no time limit fails after this time, like its connection would.
+const BROKEN: Duration = Duration::from_secs(2);
 
 /// A Raft transport with faults.
 pub(crate) struct FaultyRaftTransport<P> {
@@ -65,6 +68,22 @@ impl<P: RaftTransport> FaultyRaftTransport<P> {
             }
         }
         .boxed()
+    }
+
+    /// Sends a request that has no time limit.
+    fn ask_patiently<T: Send + 'static>(
+        &self,
+        to: &Target,
+        call: impl FnOnce(&P, &Target) -> Reply<T> + Send + 'static,
+    ) -> Reply<T> {
+        match self.injector.passage(to.node) {
+            Passage::After(delay) if delay.is_zero() => call(&self.inner, to),
+            Passage::After(delay) => {
+                let (inner, to) = (self.inner.clone(), to.clone());
+                tokio::time::sleep(delay).then(move |()| call(&inner, &to)).boxed()
+            }
+            Passage::Lost => silence(to, BROKEN),
+        }
     }
 }
 
@@ -115,9 +134,8 @@ impl<P: RaftTransport> RaftTransport for FaultyRaftTransport<P> {
         to: &Target,
         head: pb::SnapshotHead,
         pieces: BoxStream<'static, Bytes>,
-        ttl: Duration,
     ) -> Reply<pb::Vote> {
-        self.ask(to, ttl, move |inner, to| inner.install_snapshot(to, head, pieces, ttl))
+        self.ask_patiently(to, move |inner, to| inner.install_snapshot(to, head, pieces))
     }
 
     fn transfer_leader(
@@ -131,6 +149,10 @@ impl<P: RaftTransport> RaftTransport for FaultyRaftTransport<P> {
 
     fn heartbeat(&self, to: &Target, heartbeat: Heartbeat, ttl: Duration) -> Reply<HeartbeatReply> {
         self.ask(to, ttl, move |inner, to| inner.heartbeat(to, heartbeat, ttl))
+    }
+
+    fn probe(&self, to: &Target) -> Reply<OwnDelays> {
+        self.ask_patiently(to, |inner, to| inner.probe(to))
     }
 
     /// An existing tether survives a partition. A new one waits until the link is open.

@@ -1,7 +1,8 @@
 //! Sends Raft messages over gRPC. Each peer has one channel for heartbeats and one for entries, and each call has a
-//! timeout.
+//! timeout. A snapshot has a channel of its own.
 
 use super::dialling::{self, Dialler};
+use super::progress::Progress;
 use super::wire_raft;
 use crate::net::incarnations::{Incarnation, Incarnations};
 use crate::net::raft_transport::{
@@ -16,7 +17,9 @@ use futures::future::{self, BoxFuture};
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::pace::OwnDelays;
 use hustings_core::ids::{ClusterId, NodeId, Term};
+use hustings_core::round_trips::LONGEST_EXCHANGE;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::ErrorKind;
@@ -32,6 +35,8 @@ use tonic::{Code, Request, Status};
 const STREAM_WINDOW: u32 = 4 << 20;
 /// Maximum number of channels. Beyond it, the first one in the map is closed; it reopens when it is needed.
 const MAX_CHANNELS: usize = 256;
+/// Longest time without progress of a snapshot. After its last byte, the receiver has to install it.
+const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 
 type Peer = PeerServiceClient<Channel>;
 
@@ -101,22 +106,18 @@ impl GrpcRaftTransport {
                 if channels.len() >= MAX_CHANNELS {
                     channels.pop_first();
                 }
-                let channel = self.connect(to).map_err(|e| unreachable(to, &e))?;
+                let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint(to)?);
                 channels.insert(key, channel.clone());
                 channel
             }
         };
-        Ok(PeerServiceClient::new(channel)
-            .max_decoding_message_size(self.message_bytes)
-            .max_encoding_message_size(self.message_bytes))
+        Ok(self.client_on(channel))
     }
 
-    /// A channel that connects on first use.
-    fn connect(&self, to: &Target) -> Result<Channel, String> {
-        let endpoint = Endpoint::from_shared(format!("http://{}", to.address));
-        let endpoint = endpoint.map_err(|e| e.to_string())?;
-        let endpoint = dialling::tune(endpoint, STREAM_WINDOW);
-        Ok(self.dialler.to_voter(&to.name).between_nodes(&endpoint))
+    fn client_on(&self, channel: Channel) -> Peer {
+        PeerServiceClient::new(channel)
+            .max_decoding_message_size(self.message_bytes)
+            .max_encoding_message_size(self.message_bytes)
     }
 
     /// Sends one request and waits at most `ttl` for the answer.
@@ -146,6 +147,11 @@ impl GrpcRaftTransport {
         }
         .boxed()
     }
+}
+
+fn endpoint(to: &Target) -> Result<Endpoint, PeerError> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", to.address));
+    Ok(dialling::tune(endpoint.map_err(|e| unreachable(to, &e.to_string()))?, STREAM_WINDOW))
 }
 
 fn unreachable(to: &Target, reason: &str) -> PeerError {
@@ -239,23 +245,31 @@ impl RaftTransport for GrpcRaftTransport {
         to: &Target,
         head: proto::SnapshotHead,
         pieces: BoxStream<'static, Bytes>,
-        ttl: Duration,
     ) -> Reply<proto::Vote> {
         let head = proto::InstallSnapshotRequest {
             envelope: Some(self.envelope(to)),
             head: Some(head),
             data: Bytes::new(),
         };
-        let pieces =
-            pieces.map(|data| proto::InstallSnapshotRequest { data, ..Default::default() });
+        let progress = Progress::default();
+        let moved = progress.clone();
+        let pieces = pieces.map(move |data| {
+            moved.mark();
+            proto::InstallSnapshotRequest { data, ..Default::default() }
+        });
         let stream = Requests(futures::stream::once(future::ready(head)).chain(pieces).boxed());
-        let (to, client) = (to.clone(), self.client(to, Lane::Replication));
+        let channel = endpoint(to)
+            .map(|it| self.dialler.to_voter(&to.name).for_transfer(it, progress.clone()));
+        let (to, client) = (to.clone(), channel.map(|channel| self.client_on(channel)));
         async move {
             let mut client = client?;
-            match tokio::time::timeout(ttl, client.install_snapshot(stream)).await {
-                Ok(Ok(answer)) => told(&to, answer.into_inner().vote),
-                Ok(Err(status)) => Err(failure(&to, &status)),
-                Err(_) => Err(unreachable(&to, &format!("snapshot not taken within {ttl:?}"))),
+            match progress.limit(SNAPSHOT_STALL, client.install_snapshot(stream)).await {
+                Some(Ok(answer)) => told(&to, answer.into_inner().vote),
+                Some(Err(status)) => Err(failure(&to, &status)),
+                None => Err(unreachable(
+                    &to,
+                    &format!("the snapshot stood still for {SNAPSHOT_STALL:?}"),
+                )),
             }
         }
         .boxed()
@@ -277,6 +291,28 @@ impl RaftTransport for GrpcRaftTransport {
         let message = wire_raft::heartbeat_request(self.envelope(to), &heartbeat);
         let call = |mut client: Peer, request| async move { client.heartbeat(request).await };
         self.unary(to, message, ttl, call, |answer| Some(wire_raft::heartbeat_reply(&answer)))
+    }
+
+    fn probe(&self, to: &Target) -> Reply<OwnDelays> {
+        let message = proto::ProbeRequest { envelope: Some(self.envelope(to)) };
+        let ask = |mut client: Peer, request| async move {
+            match client.probe(request).await {
+                // An earlier release does not know the call. Its refusal takes the same time.
+                Err(status)
+                    if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+                {
+                    Ok(tonic::Response::new(proto::ProbeResponse::default()))
+                }
+                answer => answer,
+            }
+        };
+        let (paths, address) = (self.dialler.paths.clone(), to.address.clone());
+        let call = move |client, request| async move {
+            paths.measure(&address, ask(client, request)).await
+        };
+        self.unary(to, message, LONGEST_EXCHANGE, call, |answer| {
+            Some(wire_raft::probe_answer(answer))
+        })
     }
 
     /// Opens a tether on both lanes, so that a new leader finds its replication channel connected.

@@ -20,6 +20,8 @@ pub mod grpc_raft_transport;
 pub(crate) mod incarnations;
 pub(crate) mod listen;
 pub mod local_socket;
+mod paths;
+pub(crate) mod progress;
 pub mod raft_transport;
 pub(crate) mod routes;
 pub(crate) mod socket;

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::handover::PastHandovers;
 use hustings_core::election::lease::Told;
+use hustings_core::election::pace::OwnDelays;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::load::Load;
@@ -65,7 +67,7 @@ pub struct Heartbeat {
 }
 
 /// A voter's answer to the leader.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct HeartbeatReply {
     /// The highest term that the voter knows.
     pub term: Term,
@@ -75,6 +77,7 @@ pub struct HeartbeatReply {
     pub load: Load,
     /// (term, index) of the last entry in the voter's log.
     pub last_log: (Term, LogIndex),
+    pub handovers: PastHandovers,
 }
 
 /// The future result of a call.
@@ -105,13 +108,13 @@ pub trait RaftTransport: Send + Sync + 'static {
         lane: Lane,
         requests: BoxStream<'static, pb::AppendEntries>,
     ) -> Reply<AppendReplies>;
-    /// Sends a snapshot: its head, then the encoded state in pieces. Returns the receiver's vote.
+    /// Sends a snapshot: its head, then the encoded state in pieces. Returns the receiver's vote. It fails only for
+    /// lack of progress.
     fn install_snapshot(
         &self,
         to: &Target,
         head: pb::SnapshotHead,
         pieces: BoxStream<'static, Bytes>,
-        ttl: Duration,
     ) -> Reply<pb::Vote>;
     fn transfer_leader(
         &self,
@@ -121,6 +124,9 @@ pub trait RaftTransport: Send + Sync + 'static {
     ) -> Reply<pb::LeaderTransferResult>;
     /// Sends the leader's ranking and receives the voter's score.
     fn heartbeat(&self, to: &Target, heartbeat: Heartbeat, ttl: Duration) -> Reply<HeartbeatReply>;
+    /// Asks the voter for its own delays. The call lasts as long as its connection, up to `LONGEST_EXCHANGE`, so that
+    /// a late answer is measured too.
+    fn probe(&self, to: &Target) -> Reply<OwnDelays>;
     /// Opens a stream that carries no messages. Returns `Ok` when it ends, `Err` if it could not be opened.
     fn tether(&self, to: &Target) -> Reply<()>;
     /// Opens a connection and closes it at once.

@@ -2,6 +2,7 @@
 //! connection errors.
 
 use super::access::Caller;
+use super::progress::{Progress, Silence, Traffic, Writer};
 use super::tunnel::Pipe;
 use crate::platform::forks::ClosedOnFork;
 use crate::platform::sockets::LocalStream;
@@ -89,6 +90,10 @@ impl From<TlsStream<TcpStream>> for Wire {
 }
 
 impl Wire {
+    fn writer(&mut self) -> Writer<'_> {
+        on_wire!(self, wire => Pin::new(wire))
+    }
+
     fn close_on_fork(&self) -> Option<ClosedOnFork> {
         match self {
             Wire::Plain(tcp) => Some(ClosedOnFork::new(tcp)),
@@ -109,6 +114,8 @@ pub struct Socket {
     ahead: Vec<u8>,
     /// When the connection is closed.
     end: Option<Pin<Box<Sleep>>>,
+    /// Set if the connection carries HTTP/2.
+    traffic: Option<Traffic>,
     /// Counts this connection against the limit.
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -131,6 +138,7 @@ impl Socket {
             first,
             ahead: Vec::new(),
             end: None,
+            traffic: None,
             _place: None,
         }
     }
@@ -153,6 +161,22 @@ impl Socket {
         let end =
             (them.role == Role::Worker).then(|| Box::pin(tokio::time::sleep(them.terms.left())));
         Socket { end, ..self }
+    }
+
+    /// For a connection that carries HTTP/2: its transfers mark `progress`, and `silence` closes it.
+    pub(crate) fn watched(self, progress: Progress, silence: Option<Silence>) -> Self {
+        Socket { traffic: Some(Traffic::new(progress, silence)), ..self }
+    }
+
+    fn write_with(
+        &mut self,
+        context: &mut Context<'_>,
+        write: impl FnOnce(Writer<'_>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.traffic {
+            Some(traffic) => traffic.poll_write(self.wire.writer(), context, write),
+            None => write(self.wire.writer(), context),
+        }
     }
 
     /// Returns a first byte that was read already to the connection.
@@ -234,6 +258,13 @@ impl AsyncRead for Socket {
         }
         let before = into.filled().len();
         let polled = on_wire!(&mut self.wire, wire => Pin::new(wire).poll_read(context, into));
+        if let Socket { traffic: Some(traffic), wire, .. } = &mut *self {
+            if polled.is_ready() {
+                traffic.on_read(&into.filled()[before..], wire.writer(), context);
+            } else if let Poll::Ready(silent) = traffic.poll_silence(context) {
+                return Poll::Ready(Err(silent));
+            }
+        }
         if self.first.is_none() {
             return polled;
         }
@@ -258,7 +289,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_write(context, bytes))
+        self.write_with(context, |wire, context| wire.poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -266,7 +297,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_write_vectored(context, pieces))
+        self.write_with(context, |wire, context| wire.poll_write_vectored(context, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -274,11 +305,12 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_flush(context))
+        self.traffic.iter_mut().for_each(Traffic::on_flushed);
+        self.wire.writer().poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        on_wire!(&mut self.wire, wire => Pin::new(wire).poll_shutdown(context))
+        self.wire.writer().poll_shutdown(context)
     }
 }
 

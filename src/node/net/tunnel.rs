@@ -1,6 +1,7 @@
 //! Carries the bytes of a connection in a call of `relay.proto`. Each end of the call has a [`Pipe`].
 
 use super::dialling::{Dialler, FRAME};
+use super::progress::Silence;
 use crate::platform::spawn;
 use crate::proto as pb;
 use crate::proto::relay_service_client::RelayServiceClient;
@@ -22,9 +23,9 @@ const BUFFER: usize = 256 << 10;
 const WAITING: usize = 4;
 /// HTTP/2 window in bytes.
 const WINDOW: u32 = 2 << 20;
-/// Pings keep the entry in a NAT alive, and detect a frozen relay. On a slow link they wait behind a whole window.
-const PING_EVERY: Duration = Duration::from_secs(5);
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// Pings keep the entry in a NAT alive, and detect a frozen relay.
+const SILENCE: Silence =
+    Silence { ping_after: Duration::from_secs(5), timeout: Duration::from_secs(20) };
 
 pub(crate) fn pipes() -> (Pipe, Pipe) {
     tokio::io::duplex(BUFFER)
@@ -39,10 +40,8 @@ pub(crate) fn relay_at(
         .map_err(|error| Status::invalid_argument(error.to_string()))?
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
-        .max_frame_size(FRAME)
-        .http2_keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_TIMEOUT);
-    Ok(RelayServiceClient::new(dialler.between_nodes(&endpoint)))
+        .max_frame_size(FRAME);
+    Ok(RelayServiceClient::new(dialler.watched(endpoint, SILENCE, true).lazily()))
 }
 
 /// Opens a tunnel at the node at `address`. `head` says where it leads; if it names a connection, that is accepted.

@@ -3,10 +3,13 @@
 use crate::net::raft_transport::{Heartbeat, HeartbeatReply};
 use crate::proto;
 use hustings_core::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
+use hustings_core::election::handover::PastHandovers;
 use hustings_core::election::lease::Told;
+use hustings_core::election::pace::OwnDelays;
 use hustings_core::election::ranking::{MAX_RANKED, RankEntry};
 use hustings_core::ids::{ClusterId, NodeId, Term};
 use hustings_core::load::Load;
+use hustings_core::round_trips::LONGEST_EXCHANGE;
 use std::time::Duration;
 
 /// Longest wait that a voter may ask for.
@@ -123,6 +126,8 @@ pub fn heartbeat_response(reply: &HeartbeatReply) -> proto::HeartbeatResponse {
         load: Some(reply.load.to_proto()),
         last_log_term: reply.last_log.0,
         last_log_index: reply.last_log.1,
+        recent_handovers: reply.handovers.recent,
+        resigned_in: reply.handovers.resigned_in,
     }
 }
 
@@ -133,7 +138,21 @@ pub(crate) fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatR
         score: response.score,
         load: Load::from_proto(response.load.unwrap_or_default()),
         last_log: (response.last_log_term, response.last_log_index),
+        handovers: PastHandovers {
+            recent: response.recent_handovers,
+            resigned_in: response.resigned_in,
+        },
     }
+}
+
+pub fn probe_response(delays: OwnDelays) -> proto::ProbeResponse {
+    let [disk_us, processor_us] = [delays.disk, delays.processor].map(|it| it.as_micros() as u64);
+    proto::ProbeResponse { disk_us, processor_us }
+}
+
+pub(crate) fn probe_answer(response: proto::ProbeResponse) -> OwnDelays {
+    let time = |us| Duration::from_micros(us).min(LONGEST_EXCHANGE);
+    OwnDelays { disk: time(response.disk_us), processor: time(response.processor_us) }
 }
 
 fn finite(x: f64) -> f64 {
@@ -183,7 +202,8 @@ mod tests {
         let got = heartbeat(&heartbeat_request(proto::Envelope::default(), &sent));
         assert_eq!(got, sent);
         let load = Load { cpu_available: 0.3, uptime_s: 9.0, ..Load::default() };
-        let reply = HeartbeatReply { term: 2, score: 0.4, load, last_log: (2, 8) };
+        let handovers = PastHandovers { recent: 2, resigned_in: 1 };
+        let reply = HeartbeatReply { term: 2, score: 0.4, load, last_log: (2, 8), handovers };
         assert_eq!(heartbeat_reply(&heartbeat_response(&reply)), reply);
     }
 }

@@ -121,7 +121,7 @@ impl WorkerTransport for GrpcWorkerTransport {
     }
 
     fn round_trip(&self, to: &Member) -> Duration {
-        self.dialler.round_trip(&to.address).unwrap_or_default()
+        self.dialler.paths.round_trip(&to.address)
     }
 }
 
@@ -167,7 +167,7 @@ pub fn end_of(status: &Status) -> End {
 async fn dial(dialler: &Dialler, address: &str) -> Result<Channel, End> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = dialling::tune(endpoint.map_err(|_| End::Refused)?, WINDOW);
-    dialler.connect_nodes(&endpoint).await.map_err(|error| match was_refused(&error) {
+    dialler.connect_nodes(endpoint).await.map_err(|error| match was_refused(&error) {
         true => End::Refused,
         false => End::Broken,
     })

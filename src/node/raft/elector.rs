@@ -23,10 +23,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// First and longest pause between measurements of the round trip to a voter; it doubles each time.
-const MEASURED: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(3));
-/// Longest wait for an answer to such a measurement.
-const MEASURED_WITHIN: Duration = Duration::from_secs(3);
 /// First and longest pause before a broken tether is opened again; it doubles each time.
 const RETIE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// The longest pause while this voter hears no leader. Founders that come back empty must be called before they found.
@@ -137,10 +133,6 @@ impl Consensus {
                 let _ = self.adopt_term(term).await;
                 Ok(())
             }
-            ElectionEffect::EnableLibraryElections(on) => {
-                self.raft.runtime_config().elect(on);
-                Ok(())
-            }
             ElectionEffect::Record(record) => {
                 (self.records)(record);
                 Ok(())
@@ -177,7 +169,7 @@ impl Consensus {
 
     /// Asks all voters except `spared` at the same time, and closes the poll once it is decided.
     async fn poll_voters(self: Arc<Self>, question: PreVoteRequest, spared: Option<NodeId>) {
-        let ttl = self.elector().poll_ttl();
+        let (begun, ttl) = (self.clock.now(), self.elector().poll_ttl());
         let mut asked = FuturesUnordered::new();
         for target in self.others().into_iter().filter(|t| Some(t.node) != spared) {
             let answer = self.peers.poll(&target, question.clone(), ttl);
@@ -185,6 +177,7 @@ impl Consensus {
         }
         let mut answers = Vec::new();
         while let Some((node, answer)) = asked.next().await {
+            self.note_call(node, (begun, ttl), answer.is_ok());
             if let Ok((_, answer)) = answer {
                 answers.push((node, answer));
             }
@@ -216,6 +209,7 @@ impl Consensus {
             let asking = spawn(async move {
                 let answer = answer.await;
                 lock(&this.in_flight.heartbeats).remove(&target.node);
+                this.note_call(target.node, (begun, ttl), answer.is_ok());
                 if let Ok(reply) = answer {
                     this.note_answer(target.node, term, sent, reply.term);
                     this.note_round_trip(begun);
@@ -223,7 +217,9 @@ impl Consensus {
                     let now = this.clock.now();
                     let (score, log) = (reply.score, reply.last_log);
                     this.elector().set_synthetic(target.node, reply.load.synthetic);
-                    if this.elector().on_peer_score(now, target.node, score, log) {
+                    let is_news = this.elector().on_peer_score(now, target.node, score, log);
+                    this.elector().on_peer_handovers(target.node, reply.handovers);
+                    if is_news {
                         this.wake.notify_one();
                     }
                 }
@@ -249,26 +245,6 @@ impl Consensus {
                 tokio::join!(this.hold_tether(&other), this.measure(&other));
             };
             tethers.entry(target).or_insert_with(|| spawn(tether));
-        }
-    }
-
-    /// Measures the round trip to `target` repeatedly. The kernel answers a connection attempt even if the process is
-    /// busy. The shorter of two measurements counts, in case this node is the busy or frozen one.
-    async fn measure(&self, target: &Target) {
-        let mut wait = MEASURED.0;
-        loop {
-            let dial = || async {
-                let begun = self.clock.now();
-                // Some systems report a refusal seconds late.
-                let is_accepted =
-                    self.peers.dial(target, MEASURED_WITHIN).await == Dialled::Accepted;
-                is_accepted.then(|| self.clock.now().since(begun))
-            };
-            if let (Some(first), Some(second)) = (dial().await, dial().await) {
-                self.elector().on_round_trip(target.node, first.min(second));
-            }
-            self.clock.sleep(wait).await;
-            wait = (wait * 2).min(MEASURED.1);
         }
     }
 

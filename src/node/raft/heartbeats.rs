@@ -6,8 +6,8 @@
 //! A follower answers a repetition by itself only while its vote and its log are unchanged. A refusal goes to the
 //! leader's openraft at once.
 
+use super::Consensus;
 use super::network::Network;
-use super::{Consensus, HEARTBEAT_TTL};
 use crate::net::beats::{Answer, Beats};
 use crate::net::raft_transport::{Lane, PeerError, Target};
 use crate::platform::lock;
@@ -16,6 +16,7 @@ use crate::storage::raft_types::LogId;
 use hustings_core::election::lease::may_speak;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto as pb;
+use hustings_core::round_trips::Limit;
 use openraft::ServerState;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -26,8 +27,6 @@ use tokio::sync::{Notify, oneshot};
 
 /// openraft makes or sees a heartbeat about this often, which is enough for its own leases.
 pub(super) const RENEWAL: Duration = Duration::from_millis(500);
-/// A heartbeat is repeated for this long at most, so that a leader whose openraft hangs falls silent.
-const MAX_AGE: Duration = HEARTBEAT_TTL.saturating_add(RENEWAL);
 
 /// The senders of one node.
 #[derive(Default)]
@@ -80,7 +79,7 @@ fn advance(id: &mut Option<pb::LogId>, to: Option<LogId>, term: Term) {
 
 impl HeartbeatSender {
     pub(super) fn new(network: Network, target: Target) -> Arc<Self> {
-        let stream = Beats::new(network.clock.stretch(HEARTBEAT_TTL));
+        let stream = Beats::new(network.clock.stretch(Limit::ANSWER.of(Duration::ZERO)));
         let (age, pause) = Default::default();
         let state =
             Mutex::new(SenderState { stream, original: None, is_awaited: false, age, pause });
@@ -92,8 +91,8 @@ impl HeartbeatSender {
         sender
     }
 
-    /// Sends a heartbeat of openraft, and waits at most `ttl` for the answer.
-    pub(super) async fn ask(&self, heartbeat: pb::AppendEntries, ttl: Duration) -> Answer {
+    /// Sends a heartbeat of openraft, and waits for the answer.
+    pub(super) async fn ask(&self, heartbeat: pb::AppendEntries) -> Answer {
         if let Some((term, refusal)) = *lock(&self.network.heartbeats.refusal)
             && term == term_of(&heartbeat)
         {
@@ -106,7 +105,7 @@ impl HeartbeatSender {
                 (Some(heartbeat.clone()), true, Duration::ZERO);
             self.send(state, heartbeat, |answer| drop(sender.send(answer)));
         }
-        let answer = tokio::time::timeout(ttl, answer).await;
+        let answer = tokio::time::timeout(self.network.clock.stretch(self.ttl()), answer).await;
         let mut state = lock(&self.state);
         state.is_awaited = false;
         let reason = match answer {
@@ -128,9 +127,11 @@ impl HeartbeatSender {
         (state.age, state.pause) = (state.age + interval, state.pause + interval);
         let Some(mut heartbeat) = state.original.clone() else { return };
         let (term, sent) = (term_of(&heartbeat), network.clock.now());
+        // A leader whose openraft hangs must fall silent.
+        let is_recent = state.age <= RENEWAL * 2 || state.age <= RENEWAL + self.ttl();
         let is_current = network.log.vote().is_some_and(|vote| vote.leader_id().term == term)
             && term > network.heartbeats.ended.load(SeqCst)
-            && state.age <= MAX_AGE;
+            && is_recent;
         // A distant member gets a few for each round trip.
         let is_early = state.stream.unanswered() > Some(0)
             && state.pause + interval <= lock(&network.elector).heartbeat(node);
@@ -152,6 +153,10 @@ impl HeartbeatSender {
                 lock(&network.answers).on_answer(node, (term, sent), None);
             }
         });
+    }
+
+    fn ttl(&self) -> Duration {
+        lock(&self.network.elector).limit(Limit::ANSWER, self.target.node)
     }
 
     fn send(

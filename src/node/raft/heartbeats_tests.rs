@@ -17,6 +17,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use hustings_core::config::Config;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::pace::OwnDelays;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::load::Load;
@@ -93,7 +94,6 @@ impl RaftTransport for Voters {
         _: &Target,
         _: pb::SnapshotHead,
         _: BoxStream<'static, Bytes>,
-        _: Duration,
     ) -> Reply<pb::Vote> {
         unreachable!("the log is short")
     }
@@ -110,6 +110,10 @@ impl RaftTransport for Voters {
     fn heartbeat(&self, to: &Target, heartbeat: Heartbeat, _: Duration) -> Reply<HeartbeatReply> {
         let voter = self.get(to.node);
         async move { Ok(voter.on_heartbeat(heartbeat)) }.boxed()
+    }
+
+    fn probe(&self, to: &Target) -> Reply<OwnDelays> {
+        ready(Ok(self.get(to.node).on_probe())).boxed()
     }
 
     fn tether(&self, _: &Target) -> Reply<()> {

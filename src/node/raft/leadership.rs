@@ -166,7 +166,8 @@ impl Consensus {
     fn tick_leadership(&self) -> Option<(Term, Actions, u32)> {
         let term = Some(self.raft_view()).filter(|view| view.role == RaftRole::Leader)?.term;
         let length = self.config.election.leadership_lease;
-        let length = self.elector().quorum_limit(Limit::LEASE.at_least(length));
+        let length = self.quorum_limit(Limit::LEADERSHIP.at_least(length));
+        let claim_timeout = self.quorum_limit(Limit::COMMIT);
         let voters = self.voter_sets();
         let (is_current, before) = (self.applied().0 == term, self.held_leadership());
         // A renewal must not wait for the state, which long work may have locked.
@@ -179,7 +180,7 @@ impl Consensus {
         };
         let logged = lease.filter(|_| is_current && Feature::Leadership.exists_at(level));
         let wall_ms = self.clock.today_us() / 1_000;
-        let situation = Situation { term, logged, voters: &voters, length, wall_ms };
+        let situation = Situation { term, logged, voters: &voters, length, claim_timeout, wall_ms };
         let actions = self.decisions().tick(self.clock.lease_time(), &situation)?;
         if self.held_leadership() != before {
             self.leadership.changed.notify_waiters();

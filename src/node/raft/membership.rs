@@ -1,6 +1,7 @@
 //! Founds the Raft group, adds and removes voters, and transfers leadership. The core decides which changes are safe.
 
 use super::{Consensus, Voter, stopped, voters_of};
+use crate::net::raft_transport::Target;
 use crate::storage::raft_types::TypeConfig;
 use hustings_core::election::RaftRole;
 use hustings_core::election::handover::HandoverReason;
@@ -14,14 +15,13 @@ use openraft::{ChangeMembers, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Longest time for a new voter to catch up.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A new voter that is silent for this long is given up.
-const SILENCE: Duration = Duration::from_secs(2);
-const SILENCE_LOOKS: u32 = 10;
-/// Longest wait until a new configuration is committed. Afterwards it is unknown whether it will be.
+/// A new voter that answers is given up after this time without progress.
+const STALLED: Duration = Duration::from_secs(60);
+/// Checks within one time limit.
+const LOOKS: u32 = 10;
+/// Least time limit for the commit of a new configuration. Afterwards it is unknown whether it will be committed.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for a voter that can take over, and the time between checks.
+/// Least time limit for a voter that can take over to appear, and the time between checks.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 const SUCCESSOR_CHECK: Duration = Duration::from_millis(5);
 
@@ -61,9 +61,10 @@ impl Consensus {
     /// `why` is for the history.
     pub async fn transfer_leader(&self, to: Option<NodeId>, why: HandoverReason) -> Result<NodeId> {
         let no = |detail: &str| Err(Error::NoQuorum { detail: detail.into() });
-        if to.is_none() {
-            self.wait_for_successor().await;
-        }
+        let to = match to {
+            None => self.wait_for_successor(why).await,
+            given => given,
+        };
         let mut news = self.subscribe();
         let view = self.view();
         if view.role != RaftRole::Leader {
@@ -105,15 +106,17 @@ impl Consensus {
         }
     }
 
-    /// Waits until a voter can take over, for at most [`SUCCESSOR_TIMEOUT`]. The table of a new leader shows nobody as
-    /// caught up, and that of a busy one may do so for a moment.
-    async fn wait_for_successor(&self) {
-        let end = self.clock.now().after(SUCCESSOR_TIMEOUT);
+    /// Waits a while for the voter that should take over. The table of a new leader shows nobody as caught up, and that
+    /// of a busy one may do so for a moment.
+    async fn wait_for_successor(&self, why: HandoverReason) -> Option<NodeId> {
+        let end =
+            self.clock.now().after(self.quorum_limit(Limit::HANDOVER.at_least(SUCCESSOR_TIMEOUT)));
         loop {
             let (now, view) = (self.clock.now(), self.view());
             let may_come = view.role == RaftRole::Leader && view.voters.len() > 1 && now < end;
-            if !may_come || self.elector().plan_handover(now).is_some() {
-                return;
+            let chosen = self.elector().choose_successor(now, why);
+            if !may_come || chosen.is_some() {
+                return chosen;
             }
             self.clock.sleep(SUCCESSOR_CHECK).await;
         }
@@ -133,16 +136,7 @@ impl Consensus {
         let _guard = self.begin_change().await?;
         let voter = Voter { address: moved.address, name: moved.name };
         let change = ChangeMembers::SetNodes(BTreeMap::from([(moved.id.0, voter)]));
-        let change = self.raft.change_membership(change, true);
-        match tokio::time::timeout(self.clock.stretch(CHANGE_TIMEOUT), change).await {
-            Ok(done) => done.map_err(changed)?,
-            Err(_) => {
-                let what = format!("the new address of {} to be committed", moved.id);
-                return Err(Error::WaitTimeout { what, waited: CHANGE_TIMEOUT });
-            }
-        };
-        self.wake.notify_one();
-        Ok(())
+        self.commit_change(change, true, format!("the new address of {}", moved.id)).await
     }
 
     /// Makes `new` a voter; it replaces a voter with the same name or address. Leader only; one change at a time.
@@ -158,12 +152,10 @@ impl Consensus {
             false => Ok(()),
         };
         check_removal()?;
+        let target = Target { node: new.id, name: new.name.clone(), address: new.address.clone() };
         let voter = Voter { address: new.address, name: new.name };
+        self.probe_later(&target);
         let catch_up = self.catch_up(new.id, voter);
-        let late = |waited| {
-            let what = format!("voter {} to catch up", new.id);
-            Error::WaitTimeout { what, waited }
-        };
         let caught_up = tokio::select! {
             biased;
             // A removal that was proposed earlier has been applied by then.
@@ -171,14 +163,14 @@ impl Consensus {
                 Ok(()) => self.change(plan.voters).await,
                 Err(error) => Err(error),
             },
-            () = self.falls_silent(new.id) => Err(late(SILENCE)),
-            () = self.clock.sleep(CATCH_UP_TIMEOUT) => Err(late(CATCH_UP_TIMEOUT)),
+            waited = self.stalls(new.id) => {
+                Err(Error::WaitTimeout { what: format!("voter {} to catch up", new.id), waited })
+            }
         };
         if caught_up.is_err() && !self.voters().contains_key(&new.id) {
             // Without a vote the node needs no log, so it is removed from the group and goes on as a worker.
             let leave = ChangeMembers::RemoveNodes(BTreeSet::from([new.id.0]));
-            let left = self.raft.change_membership(leave, true);
-            let _ = tokio::time::timeout(self.clock.stretch(CHANGE_TIMEOUT), left).await;
+            let _ = self.commit_change(leave, true, String::new()).await;
         }
         caught_up.map(|()| plan.warning)
     }
@@ -208,7 +200,7 @@ impl Consensus {
         plan: impl Fn(&Group) -> Result<Option<Plan>, Refusal>,
     ) -> Result<Option<Plan>> {
         let most = self.elector().quorum_limit(Limit::CONFIRMATION);
-        let look = most / SILENCE_LOOKS;
+        let look = most / LOOKS;
         let mut waited = Duration::ZERO;
         loop {
             match plan(&self.group()) {
@@ -240,19 +232,31 @@ impl Consensus {
         }
     }
 
-    /// Returns once `node` has answered nothing for [`SILENCE`]. Waiting longer would block all other changes.
-    async fn falls_silent(&self, node: NodeId) {
-        let silence = self.clock.stretch(SILENCE);
-        let mut unheard = Duration::ZERO;
-        while unheard < silence {
-            let look = silence / SILENCE_LOOKS;
-            tokio::time::sleep(look).await;
+    /// Returns how long it waited once the new voter `node` falls silent or makes no progress. Waiting longer would
+    /// block all other changes. A snapshot is progress while it runs, since it fails without any.
+    async fn stalls(&self, node: NodeId) -> Duration {
+        let (mut unheard, mut stalled) = (Duration::ZERO, Duration::ZERO);
+        let (mut matched, mut snapshot) = (None, None);
+        loop {
+            let silence = self.elector().limit(Limit::ANSWER, node);
+            if unheard >= silence || stalled >= STALLED {
+                return unheard.max(stalled);
+            }
+            let look = silence / LOOKS;
+            self.clock.sleep(look).await;
             let metrics = self.raft.data_metrics();
             let answered = metrics.value().heartbeat.as_ref().and_then(|all| *all.get(&node.0)?);
-            unheard = match answered {
-                Some(at) if at.elapsed() < silence => Duration::ZERO,
-                _ => unheard + look,
-            };
+            let is_heard = answered.is_some_and(|at| at.elapsed() < self.clock.stretch(silence));
+            let held = metrics.value().replication.as_ref().and_then(|all| *all.get(&node.0)?);
+            let running = self.snapshots_sent.running_since(node);
+            let is_sending = running.is_some() && running == snapshot;
+            // For a silent voter, only the first attempt counts.
+            if is_heard || snapshot.is_none() {
+                snapshot = running;
+            }
+            let has_moved = std::mem::replace(&mut matched, held) != held || is_sending;
+            unheard = if has_moved || is_heard { Duration::ZERO } else { unheard + look };
+            stalled = if has_moved { Duration::ZERO } else { stalled + look };
         }
     }
 
@@ -300,16 +304,25 @@ impl Consensus {
 
     async fn change(&self, voters: BTreeSet<NodeId>) -> Result<()> {
         let voters = voters.into_iter().map(|voter| voter.0).collect();
-        let change = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false);
-        match tokio::time::timeout(self.clock.stretch(CHANGE_TIMEOUT), change).await {
-            Ok(done) => {
-                done.map_err(changed)?;
-            }
+        let what = "the new group of voters".to_owned();
+        self.commit_change(ChangeMembers::ReplaceAllVoters(voters), false, what).await
+    }
+
+    /// With `retain`, a voter that loses its vote stays in the group.
+    async fn commit_change(
+        &self,
+        change: ChangeMembers<u64, Voter>,
+        retain: bool,
+        what: String,
+    ) -> Result<()> {
+        let waited = self.quorum_limit(Limit::COMMIT.at_least(CHANGE_TIMEOUT));
+        let change = self.raft.change_membership(change, retain);
+        match tokio::time::timeout(self.clock.stretch(waited), change).await {
+            Ok(done) => done.map_err(changed)?,
             Err(_) => {
-                let what = "the new group of voters to be committed".to_owned();
-                return Err(Error::WaitTimeout { what, waited: CHANGE_TIMEOUT });
+                return Err(Error::WaitTimeout { what: format!("{what} to be committed"), waited });
             }
-        }
+        };
         self.wake.notify_one();
         Ok(())
     }

@@ -15,6 +15,7 @@ mod leadership;
 mod matched;
 mod membership;
 pub mod network;
+mod pace;
 pub mod planned;
 mod replica;
 mod server;
@@ -51,9 +52,10 @@ use hustings_core::ids::{FencingToken, LogIndex, NodeId, Term};
 use hustings_core::load::Load;
 use hustings_core::messages::Change;
 use hustings_core::record::Record;
+use hustings_core::round_trips::{LONGEST_EXCHANGE, Limit};
 use hustings_core::state::command::Batch;
 use matched::Matched;
-use network::Network;
+use network::{Network, SnapshotsSent};
 use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftServerMetrics;
 use openraft::vote::RaftLeaderId;
@@ -80,14 +82,8 @@ const PURGE_BATCH: u64 = 1_024;
 /// Maximum number of entries in one append. The log store bounds the bytes.
 const MAX_ENTRIES: u64 = 4_096;
 
-/// Timeout of openraft for the answer to a heartbeat. openraft's timeouts cannot change while it runs, so this one and
-/// the next two are long enough for the most distant voters. Our own timeouts follow the measured round trips
-/// (`core::round_trips`).
+/// openraft only logs a heartbeat that takes longer.
 const HEARTBEAT_TTL: Duration = Duration::from_secs(2);
-/// Timeout of openraft for a vote or a transfer.
-const VOTE_TTL: Duration = Duration::from_secs(3);
-/// Without answers from a quorum for this long, openraft's leader accepts no more entries.
-const LONGEST_LEASE: Duration = Duration::from_secs(5);
 
 /// The parts and options that [`Consensus`] needs.
 pub struct ConsensusOptions {
@@ -130,6 +126,9 @@ pub struct Consensus {
     addresses: Arc<Mutex<Addresses>>,
     wake: Notify,
     news: Arc<Notify>,
+    /// Wakes the probes of voters that count as silent.
+    overdue: Notify,
+    snapshots_sent: Arc<SnapshotsSent>,
     in_flight: InFlight,
     matched: Arc<Matched>,
     answers: Arc<Mutex<Answers>>,
@@ -203,7 +202,9 @@ impl Consensus {
         let (matched, heartbeats) = (Arc::<Matched>::default(), Arc::<Heartbeats>::default());
         let addresses = Arc::<Mutex<Addresses>>::default();
         let answers = Arc::<Mutex<Answers>>::default();
+        let snapshots_sent = Arc::<SnapshotsSent>::default();
         let network = Network {
+            snapshots_sent: snapshots_sent.clone(),
             answers: answers.clone(),
             addresses: addresses.clone(),
             peers: options.peers.clone(),
@@ -242,6 +243,8 @@ impl Consensus {
             addresses,
             wake: Notify::new(),
             news,
+            overdue: Notify::new(),
+            snapshots_sent,
             in_flight: InFlight::default(),
             matched,
             answers,
@@ -407,19 +410,23 @@ impl Consensus {
     }
 }
 
-/// The settings of openraft. It manages the log and the leases; elections are ours.
+/// The settings of openraft. It manages the log; elections and leases are ours.
+///
+/// Its time limits cannot change while it runs. So they are at the ceiling of ours, which follow the measured times
+/// (`core::round_trips`) and always end first.
 fn settings(config: &Config, clock: &Clock) -> Result<openraft::Config> {
     let ms = |d: Duration| (clock.stretch(d).as_millis() as u64).max(1);
     let election = &config.election;
-    let (heartbeat, lease) =
-        (election.heartbeat.max(HEARTBEAT_TTL), election.dispatch_lease().max(LONGEST_LEASE));
-    let patience = VOTE_TTL.max((heartbeat + lease) / 2);
+    let heartbeat = election.heartbeat.max(HEARTBEAT_TTL);
+    let patience = LONGEST_EXCHANGE.max(heartbeat * 2);
+    let lease =
+        Limit::LEASE.at_least(election.dispatch_lease().max(patience * 2)).of(LONGEST_EXCHANGE);
     let entries = config.limits.log_entries;
     let settings = openraft::Config {
         cluster_name: "hustings".into(),
         heartbeat_interval: ms(heartbeat),
-        // Also the timeout of RequestVote and TransferLeader.
-        election_timeout_min: ms(patience).min(ms(lease).saturating_sub(1)),
+        // How long a successor waits for its disk in a handover.
+        election_timeout_min: ms(patience),
         election_timeout_max: ms(lease),
         enable_elect: false,
         // Our own loop triggers the heartbeats, since a leader without a quorum must fall silent.

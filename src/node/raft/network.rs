@@ -19,6 +19,7 @@ use hustings_core::election::addresses::Addresses;
 use hustings_core::election::answers::Answers;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto as pb;
+use hustings_core::round_trips::{LONGEST_EXCHANGE, Limit};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
@@ -29,20 +30,36 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{LogIdOptionExt, OptionalSend, RaftNetworkFactory};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Time before an unreachable peer is tried again.
 const BACKOFF: Duration = Duration::from_millis(20);
-/// Longest time for sending one snapshot.
-const SNAPSHOT_TTL: Duration = Duration::from_secs(60);
 
 type Reply<T> = Result<T, RPCError<TypeConfig>>;
+
+/// The start of the snapshot that each member is getting now.
+#[derive(Default)]
+pub(crate) struct SnapshotsSent(Mutex<BTreeMap<NodeId, Weak<MonotonicTime>>>);
+
+impl SnapshotsSent {
+    /// The transfer counts as running until the result is dropped.
+    fn begin(&self, to: NodeId, now: MonotonicTime) -> Arc<MonotonicTime> {
+        let (mut all, running) = (lock(&self.0), Arc::new(now));
+        all.retain(|_, other| other.strong_count() > 0);
+        all.insert(to, Arc::downgrade(&running));
+        running
+    }
+
+    pub(super) fn running_since(&self, to: NodeId) -> Option<MonotonicTime> {
+        lock(&self.0).get(&to)?.upgrade().map(|since| *since)
+    }
+}
 
 /// Creates a [`Link`] for each member.
 #[derive(Clone)]
@@ -61,6 +78,7 @@ pub(crate) struct Network {
     pub(crate) matched: Arc<Matched>,
     pub(crate) answers: Arc<Mutex<Answers>>,
     pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) snapshots_sent: Arc<SnapshotsSent>,
 }
 
 impl Network {
@@ -180,7 +198,7 @@ impl NetStreamAppend<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Reply<BoxStream<'s, Reply<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -214,7 +232,7 @@ impl NetStreamAppend<TypeConfig> for Link {
             let mut requests = requests.boxed();
             let answers = match &self.heartbeats {
                 Some(sender) => {
-                    let asked = requests.next().await.map(|it| sender.ask(it, option.hard_ttl()));
+                    let asked = requests.next().await.map(|it| sender.ask(it));
                     stream::iter(OptionFuture::from(asked).await).boxed()
                 }
                 None => self.open(requests).await?,
@@ -239,10 +257,17 @@ impl NetVote<TypeConfig> for Link {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Reply<VoteResponse<TypeConfig>> {
-        let (target, peers) = (self.locate(), &self.network.peers);
-        let answer = peers.request_vote(&target, request.to_proto(), option.soft_ttl()).await;
+        let (target, Network { peers, clock, elector, .. }) = (self.locate(), &self.network);
+        let begun = clock.now();
+        // A late vote still counts, unless a later election has begun.
+        let answer = peers.request_vote(&target, request.to_proto(), LONGEST_EXCHANGE).await;
+        let now = clock.now();
+        match &answer {
+            Ok(_) => lock(elector).on_vote_answered(now, target.node, now.since(begun)),
+            Err(_) => lock(elector).on_unanswered(target.node),
+        }
         let mut response = VoteResponse::<TypeConfig>::from_proto(answer.map_err(unreachable)?)
             .map_err(unreachable)?;
         let term = response.vote.leader_id().term;
@@ -281,7 +306,8 @@ impl NetSnapshot<TypeConfig> for Link {
         let (sent, covered) = (self.network.clock.now(), snapshot.meta.last_log_id.index());
         let pieces = snapshot.snapshot.pieces();
         let (target, peers) = (self.locate(), &self.network.peers);
-        let call = peers.install_snapshot(&target, head, pieces, SNAPSHOT_TTL);
+        let _running = self.network.snapshots_sent.begin(target.node, sent);
+        let call = peers.install_snapshot(&target, head, pieces);
         let answer = tokio::select! {
             biased;
             closed = pin!(cancel) => return Err(closed.into()),
@@ -299,10 +325,11 @@ impl NetTransferLeader<TypeConfig> for Link {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Reply<TransferLeaderResponse<TypeConfig>> {
         let (target, peers, transfer) = (self.locate(), &self.network.peers, request.to_proto());
-        let answer = peers.transfer_leader(&target, transfer, option.soft_ttl()).await;
+        let ttl = lock(&self.network.elector).limit(Limit::ANSWER, target.node);
+        let answer = peers.transfer_leader(&target, transfer, ttl).await;
         Ok(transfer_answer(&request, answer.map_err(unreachable)?))
     }
 }

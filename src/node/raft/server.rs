@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use hustings_core::MonotonicTime;
+use hustings_core::election::RaftRole;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::membership::is_stranger;
 use hustings_core::election::voter::{Position, refusal};
@@ -38,8 +39,8 @@ fn stranger(node: NodeId) -> Error {
 }
 
 impl Consensus {
-    /// RequestVote. Only Raft's rules decide. A voter that suspects the leader, or runs plain Raft, does not wait for
-    /// the end of the lease.
+    /// RequestVote. Only Raft's rules decide. A voter that suspects the leader, runs plain Raft, or leads without a
+    /// quorum does not wait for the end of openraft's lease.
     pub async fn on_request_vote(&self, request: pb::VoteRequest) -> Result<pb::VoteResponse> {
         let is_transfer = request.leadership_transfer;
         let request = VoteRequest::<TypeConfig>::from_proto(request)?;
@@ -49,7 +50,8 @@ impl Consensus {
             return Err(stranger(NodeId(*leader_id.node_id())));
         }
         self.observe_raft();
-        let ignores_lease = self.elector().ignores_lease(self.clock.now());
+        let has_lost_quorum = self.raft_view().role == RaftRole::Leader && !self.holds_lease();
+        let ignores_lease = has_lost_quorum || self.elector().ignores_lease(self.clock.now());
         let mut response = match is_transfer || ignores_lease {
             true => self.vote_despite_lease(request).await?,
             false => self.raft.vote(request).await.map_err(stopped)?,
@@ -284,7 +286,14 @@ impl Consensus {
             elector.on_told(heartbeat.told);
         }
         let load = *lock(&self.load);
-        HeartbeatReply { term, score: elector.tell_score(), load, last_log: view.last_log }
+        let handovers = elector.own_handovers(self.clock.now());
+        HeartbeatReply {
+            term,
+            score: elector.tell_score(),
+            load,
+            last_log: view.last_log,
+            handovers,
+        }
     }
 
     /// A stream that never sends. Its end tells the other side that this process is gone.
@@ -294,8 +303,13 @@ impl Consensus {
 
     /// Gives the elector the present state of Raft, before it is asked for a decision.
     pub(super) fn observe_raft(&self) {
-        let (now, view) = (self.clock.now(), self.raft_view());
+        let log = &self.stores.log;
+        let write = log.take_write_time().map(|time| self.clock.unstretch(time));
+        let (now, is_saving_vote, view) =
+            (self.clock.now(), log.is_saving_vote(), self.raft_view());
         self.note_role(&view);
-        self.elector().on_raft_changed(now, view);
+        let mut elector = self.elector();
+        elector.set_disk(write, is_saving_vote);
+        elector.on_raft_changed(now, view);
     }
 }

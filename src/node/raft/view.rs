@@ -15,6 +15,7 @@ use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::round_trips::Limit;
 use openraft::alias::StoredMembershipOf;
 use openraft::metrics::RaftDataMetrics;
+use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::{ReadPolicy, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -200,12 +201,15 @@ impl Consensus {
     /// Confirms with a quorum that this node still leads, and waits until everything committed so far is applied here
     /// (Raft's ReadIndex). Reads never rely on a lease.
     pub async fn confirm(&self) -> Result<()> {
+        let most = self.quorum_limit(Limit::CONFIRMATION);
         let read = async {
             self.wait_while_silent().await;
             self.matched.close(self.raft_view().term);
-            self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await
+            // openraft would keep the read for the whole of its lease.
+            let kept = self.clock.stretch(most * 2);
+            let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(kept);
+            self.raft.ensure_linearizable(option).await
         };
-        let most = self.elector().quorum_limit(Limit::CONFIRMATION);
         let problem = match tokio::time::timeout(self.clock.stretch(most), read).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => error.to_string(),

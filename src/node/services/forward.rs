@@ -108,7 +108,7 @@ impl Forwarder {
         {
             return Ok(Route::Leader(way.clone()));
         }
-        let channel = self.dialler.between_nodes(&tune(self.endpoint(&leader)?, WINDOW));
+        let channel = self.dialler.between_nodes(tune(self.endpoint(&leader)?, WINDOW));
         let way = Way { node: leader.node, term: leader.term, channel };
         *kept = Some((leader.address, way.clone()));
         Ok(Route::Leader(way))

@@ -108,6 +108,7 @@ impl Peer {
         if !self.injector.answer(from).await {
             // The answer is lost. The caller must not notice that, so nothing is sent until it has given up.
             tokio::time::sleep(HELD).await;
+            return Err(Status::unavailable("the answer was lost"));
         }
         answer.map(Response::new)
     }
@@ -229,6 +230,11 @@ impl PeerService for Peer {
         self.envelopes.check_member(envelope.as_ref())?;
         // A tether carries no messages, so link faults do not apply.
         Ok(Response::new(self.consensus()?.on_tether()))
+    }
+
+    async fn probe(&self, request: Request<pb::ProbeRequest>) -> Reply<pb::ProbeResponse> {
+        let work = async { Ok(wire_raft::probe_response(self.consensus()?.on_probe())) };
+        self.serve(request.into_inner().envelope, work).await
     }
 
     async fn meet(&self, request: Request<pb::MeetRequest>) -> Reply<pb::MeetResponse> {

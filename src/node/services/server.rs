@@ -7,6 +7,7 @@ use super::relay::Relay;
 use crate::net::acceptor::{Acceptor, TlsSource};
 use crate::net::access::{Entrance, GateLayer};
 use crate::net::dialling::FRAME;
+use crate::net::progress::{NO_PING_TIMEOUT, Progress, Silence};
 use crate::net::socket::Socket;
 use crate::net::tunnel::Pipe;
 use crate::proto::blob_service_server::BlobServiceServer;
@@ -15,7 +16,7 @@ use crate::proto::peer_service_server::PeerServiceServer;
 use crate::proto::relay_service_server::RelayServiceServer;
 use crate::tls::Tls;
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,9 +31,8 @@ const WINDOW: u32 = 2 << 20;
 const STREAMS_PER_CONNECTION: u32 = 1_024;
 /// Maximum size of a call's headers in bytes.
 const HEADER_BYTES: u32 = 16 << 10;
-/// A connection without incoming data is probed after the first time, and closed without an answer after the second.
-const PROBE_EVERY: Duration = Duration::from_secs(10);
-const PROBE_TTL: Duration = Duration::from_secs(20);
+const SILENCE: Silence =
+    Silence { ping_after: Duration::from_secs(10), timeout: Duration::from_secs(20) };
 /// A connection is closed if its caller resets more than this many streams before they are handled.
 const HASTY_RESETS: usize = 64;
 /// A connection is closed after more than this many streams were reset because of the caller's errors.
@@ -106,8 +106,8 @@ async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, e
         .max_frame_size(FRAME)
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
         .http2_max_header_list_size(HEADER_BYTES)
-        .http2_keepalive_interval(Some(PROBE_EVERY))
-        .http2_keepalive_timeout(Some(PROBE_TTL))
+        .http2_keepalive_interval(Some(SILENCE.ping_after))
+        .http2_keepalive_timeout(Some(NO_PING_TIMEOUT))
         .http2_max_pending_accept_reset_streams(Some(HASTY_RESETS))
         .http2_max_local_error_reset_streams(Some(FAULTY_RESETS))
         .layer(GateLayer(entrance))
@@ -119,7 +119,9 @@ async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, e
         .add_service(client)
         .add_service(RelayServiceServer::from_arc(services.relay))
         .add_service(BlobServiceServer::new(Blobs { room: Room::default(), ..services.blobs }))
-        .serve_with_incoming(incoming);
+        .serve_with_incoming(
+            incoming.map_ok(|socket| socket.watched(Progress::default(), Some(SILENCE))),
+        );
     // The server ends only with the node; it retries after accept errors.
     let _ = server.await;
 }

@@ -14,13 +14,14 @@ use crate::net::succession::LeaderHint;
 use crate::net::wire;
 use crate::platform::{lock, spawn};
 use crate::proto as pb;
-use crate::raft::Voter;
+use crate::raft::{Consensus, Voter};
 use crate::registry::OwnFunctions;
 use hustings_core::config::Config;
 use hustings_core::election::RaftRole;
 use hustings_core::election::membership::VoterInfo;
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::election::recovery::Standing;
+use hustings_core::election::slowness::Delay;
 use hustings_core::error::Error;
 use hustings_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,6 +104,12 @@ impl StatusService {
         if let Some(consensus) = self.view.consensus.as_ref().filter(|_| !response.removed) {
             let view = consensus.view();
             response.role = role_out(view.role, leads) as i32;
+            if let Some(missing) =
+                self.admission.founding.missing().filter(|_| view.voters.is_empty())
+            {
+                (response.role, response.missing_founders) = (pb::Role::Founding as i32, missing);
+            }
+            response.slow = self.slow_parts(consensus);
             response.term = view.term;
             response.last_log_index = view.last_log.1;
             response.voters = view.voters.len() as u32;
@@ -157,6 +164,18 @@ impl StatusService {
         }
         response.standing = Some(self.standing(response.leader_node != 0).to_proto());
         Ok(response)
+    }
+
+    fn slow_parts(&self, consensus: &Consensus) -> Vec<pb::SlowPart> {
+        let named = consensus.delays().into_iter();
+        let part = |(name, delay): (String, Delay)| pb::SlowPart {
+            node: delay.node.0,
+            part: delay.part.into_str().to_owned(),
+            seconds: delay.time.as_secs_f64(),
+            text: delay.describe(&name, &self.view.me.name),
+            name,
+        };
+        named.filter(|(_, delay)| delay.is_slow).map(part).collect()
     }
 
     fn standing(&self, has_leader: bool) -> Standing {

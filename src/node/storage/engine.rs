@@ -46,6 +46,8 @@ pub(crate) enum Change {
     /// Removes all entries up to this one.
     Purge(LogId),
     Vote(Vote),
+    /// The candidate of the stored vote has won.
+    Elected(Vote),
     /// Entries up to this one are known to be committed.
     Committed(LogId),
 }
@@ -193,6 +195,7 @@ impl Engine {
                         voted = true;
                         state.vote = Some(vote.to_proto());
                     }
+                    Change::Elected(vote) => state.vote = Some(vote.to_proto()),
                     Change::Committed(last) => state.committed = Some(last.to_proto()),
                 }
             }

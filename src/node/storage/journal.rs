@@ -12,6 +12,7 @@ use super::Owner;
 use super::disk::Pace;
 use super::engine::{Change, Engine};
 use super::health::Health;
+use crate::clock::{Clock, START};
 use crate::platform::lock;
 use crate::platform::spawn;
 use crate::storage::log_store::size_of_entry;
@@ -22,6 +23,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
@@ -29,6 +31,8 @@ use tokio::sync::oneshot;
 const MAX_COMMIT_BYTES: usize = 8 << 20;
 /// Maximum number of jobs in one transaction.
 const MAX_COMMIT_JOBS: usize = 4_096;
+/// The time of a larger transaction says more about its size than about the disk.
+const MAX_MEASURED_BYTES: usize = 256 << 10;
 
 type Answer = oneshot::Sender<io::Result<()>>;
 
@@ -47,6 +51,7 @@ pub(crate) struct Journal {
     health: Arc<Health>,
     halted: Arc<AtomicBool>,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
+    last_write: Arc<Mutex<Option<Duration>>>,
 }
 
 impl Journal {
@@ -54,6 +59,7 @@ impl Journal {
     pub(super) fn start(engine: Engine, owner: Arc<Owner>, health: Arc<Health>) -> Result<Self> {
         let (queue, jobs) = unbounded_channel();
         let halted = Arc::new(AtomicBool::new(false));
+        let last_write = Arc::<Mutex<Option<Duration>>>::default();
         let pace = owner.disk.pace();
         let path = owner.disk.path("");
         let writer = Writer {
@@ -62,6 +68,8 @@ impl Journal {
             health: health.clone(),
             halted: halted.clone(),
             committed: None,
+            elected: None,
+            last_write: last_write.clone(),
         };
         let thread = match pace {
             Pace::Virtual(_) => {
@@ -75,7 +83,7 @@ impl Journal {
                 Some(started.map_err(|error| Error::Storage { path, problem: problem(error) })?)
             }
         };
-        Ok(Journal { queue, health, halted, thread: Arc::new(Mutex::new(thread)) })
+        Ok(Journal { queue, health, halted, thread: Arc::new(Mutex::new(thread)), last_write })
     }
 
     /// Appends `entries`. `flushed` is notified when they are durable.
@@ -96,6 +104,17 @@ impl Journal {
     /// Saves a vote; it is durable when this returns.
     pub(crate) async fn save_vote(&self, vote: Vote) -> io::Result<()> {
         self.change(Change::Vote(vote)).await
+    }
+
+    /// Stores with the next transaction that the candidate of the durable vote has won. If a crash comes first, the
+    /// vote is still that one.
+    pub(crate) fn save_elected(&self, vote: Vote) -> io::Result<()> {
+        self.note(Change::Elected(vote))
+    }
+
+    /// How long the last small transaction took on tokio's clock; `None` if there was none since the last call.
+    pub(crate) fn take_write_time(&self) -> Option<Duration> {
+        lock(&self.last_write).take()
     }
 
     /// Removes the entries from `first_gone` on; durable when this returns.
@@ -160,6 +179,9 @@ struct Writer {
     halted: Arc<AtomicBool>,
     /// The last committed entry, not written yet.
     committed: Option<LogId>,
+    /// The vote whose candidate has won, not written yet.
+    elected: Option<Vote>,
+    last_write: Arc<Mutex<Option<Duration>>>,
 }
 
 impl Writer {
@@ -167,7 +189,7 @@ impl Writer {
         let mut jobs = Vec::new();
         while let Some(first) = queue.blocking_recv() {
             drain(&mut queue, first, &mut jobs);
-            if !self.perform(&mut jobs) {
+            if !self.perform(&mut jobs, &Clock::start()) {
                 break;
             }
         }
@@ -177,31 +199,38 @@ impl Writer {
         let mut jobs = Vec::new();
         while let Some(first) = queue.recv().await {
             jobs.push(first);
+            let clock = Clock::start();
             if let Pace::Virtual(latency) = self.owner.disk.pace() {
                 self.health.simulate(self.owner.disk.as_ref(), latency).await;
             }
             if let Some(first) = jobs.pop() {
                 drain(&mut queue, first, &mut jobs);
             }
-            if !self.perform(&mut jobs) {
+            if !self.perform(&mut jobs, &clock) {
                 break;
             }
         }
     }
 
-    /// Writes `jobs` and answers them. Returns false when the writer must end.
-    fn perform(&mut self, jobs: &mut Vec<Job>) -> bool {
+    /// Writes `jobs` and answers them. `clock` started with the work. Returns false when the writer must end.
+    fn perform(&mut self, jobs: &mut Vec<Job>, clock: &Clock) -> bool {
         if self.halted.load(Ordering::Acquire) {
             return false;
         }
         for job in jobs.iter() {
-            if let Job::Change(Change::Committed(last), _) = job {
-                self.committed = Some(*last);
+            match job.change() {
+                Some(Change::Committed(last)) => self.committed = Some(*last),
+                Some(Change::Elected(vote)) => self.elected = Some(*vote),
+                _ => {}
             }
         }
         let closing = jobs.iter().any(|job| matches!(job, Job::Close(_)));
-        if let Err(error) = self.commit(jobs, closing) {
-            self.health.fail(error);
+        match self.commit(jobs, closing) {
+            Ok(true) if jobs.iter().map(Job::size).sum::<usize>() <= MAX_MEASURED_BYTES => {
+                *lock(&self.last_write) = Some(clock.now().since(START));
+            }
+            Ok(_) => {}
+            Err(error) => self.health.fail(error),
         }
         if closing || self.health.failure().is_some() {
             // Close the database before the answers, so that a caller can open it again at once.
@@ -212,20 +241,24 @@ impl Writer {
         !closing
     }
 
-    /// Writes the changes of `jobs`. A new commit index alone causes no transaction; it is written with the next other
-    /// change, or on closing.
-    fn commit(&mut self, jobs: &[Job], closing: bool) -> Result<()> {
+    /// Writes the changes of `jobs`, and returns whether that needed a transaction. A new commit index or a won
+    /// election alone causes none; it is written with the next other change, or on closing.
+    fn commit(&mut self, jobs: &[Job], closing: bool) -> Result<bool> {
         if let Some(error) = self.health.failure() {
             return Err(error.clone());
         }
-        let Some(engine) = &mut self.engine else { return Ok(()) };
-        let urgent = |change: &&Change| !matches!(change, Change::Committed(_));
+        let Some(engine) = &mut self.engine else { return Ok(false) };
+        let urgent =
+            |change: &&Change| !matches!(change, Change::Committed(_) | Change::Elected(_));
         let mut changes = jobs.iter().filter_map(Job::change).filter(urgent).peekable();
-        if changes.peek().is_none() && !(closing && self.committed.is_some()) {
-            return Ok(());
+        let is_deferred = self.committed.is_some() || self.elected.is_some();
+        if changes.peek().is_none() && !(closing && is_deferred) {
+            return Ok(false);
         }
         let committed = self.committed.take().map(Change::Committed);
-        engine.commit(changes.chain(&committed))
+        // It comes first, so that a later vote replaces it.
+        let elected = self.elected.take().map(Change::Elected);
+        engine.commit(elected.iter().chain(changes).chain(&committed)).map(|()| true)
     }
 }
 

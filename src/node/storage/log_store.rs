@@ -13,6 +13,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Maximum bytes of entries in one append, unless a single entry is larger.
 pub(crate) const MAX_APPEND_BYTES: u64 = 1 << 20;
@@ -25,6 +26,7 @@ struct Inner {
     entries: BTreeMap<u64, Entry>,
     bytes: u64,
     vote: Option<Vote>,
+    is_saving_vote: bool,
     committed: Option<LogId>,
     purged: Option<LogId>,
 }
@@ -152,6 +154,16 @@ impl LogStore {
         lock(&self.inner).vote
     }
 
+    /// True while a vote is on its way to the disk.
+    pub(crate) fn is_saving_vote(&self) -> bool {
+        lock(&self.inner).is_saving_vote
+    }
+
+    /// See [`Journal::take_write_time`].
+    pub(crate) fn take_write_time(&self) -> Option<Duration> {
+        self.journal.as_ref()?.take_write_time()
+    }
+
     /// The last entry, or the last purged one.
     pub fn last(&self) -> Option<LogId> {
         lock(&self.inner).last()
@@ -239,10 +251,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        if let Some(journal) = &self.journal {
-            journal.save_vote(*vote).await?;
+        let is_given = self.vote().is_some_and(|given| given.leader_id() == vote.leader_id());
+        match &self.journal {
+            // A new leader and its voters need not wait for their disks a second time.
+            Some(journal) if is_given && vote.is_committed() => journal.save_elected(*vote)?,
+            Some(journal) => {
+                lock(&self.inner).is_saving_vote = true;
+                journal.save_vote(*vote).await?;
+            }
+            None => {}
         }
-        lock(&self.inner).vote = Some(*vote);
+        let mut inner = lock(&self.inner);
+        (inner.vote, inner.is_saving_vote) = (Some(*vote), false);
         Ok(())
     }
 

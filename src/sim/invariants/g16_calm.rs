@@ -28,7 +28,8 @@ impl Promise for Calm {
                 self.excused = at;
             }
             Fact::Voted { voter, term, candidate, .. } if voter == candidate => {
-                let needless = term > self.highest && at > self.excused + SETTLED;
+                let needless =
+                    self.highest > 0 && term > self.highest && at > self.excused + SETTLED;
                 let since = at.saturating_sub(self.excused);
                 return needless.then(|| {
                     format!(

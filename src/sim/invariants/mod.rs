@@ -30,11 +30,9 @@ pub(crate) use g21_paper::PaperFact;
 pub(crate) use task_facts::TaskFact;
 
 use crate::recovery::Cut;
-use crate::world::NetworkModel;
 use hustings_core::config::Config;
 use hustings_core::ids::{LogIndex, NodeId, TaskId, Term};
 use hustings_core::messages::Change;
-use hustings_core::round_trips::Limit;
 use hustings_core::state::command::Batch;
 use replay::{Past, Replay};
 use std::collections::BTreeSet;
@@ -58,6 +56,9 @@ pub enum Fact {
     },
     /// The answer of `voter` to an append reached `leader`.
     Answered { leader: NodeId, voter: NodeId },
+    /// `peer` answered a probe or a vote request of `node`. The time includes its disk. If both are the same node, it
+    /// is that of its own disk.
+    Exchanged { node: NodeId, peer: NodeId, is_vote: bool, took: Duration },
     /// `node` applied the entry at `index`.
     Applied {
         node: NodeId,
@@ -151,7 +152,7 @@ pub struct Observer {
     violations: Vec<Violation>,
     facts: u64,
     config: Config,
-    /// The longest lease of a leader.
+    /// The lease of a leader whose exchanges are quick.
     lease: Duration,
     /// `None` if the cluster is never recovered.
     replay: Option<Replay>,
@@ -159,16 +160,9 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// `voters` is the first group; faults delay messages by `fault` at most.
-    pub fn new(
-        config: &Config,
-        ways: &NetworkModel,
-        fault: Duration,
-        voters: BTreeSet<NodeId>,
-    ) -> Self {
-        // Nodes measure round trips and add a margin for their variation.
-        let trip = (ways.longest_trip() + fault * 2) * if ways.loss > 0.0 { 10 } else { 3 };
-        let lease = Limit::LEASE.at_least(config.election.dispatch_lease()).of(trip);
+    /// `voters` is the first group.
+    pub fn new(config: &Config, voters: BTreeSet<NodeId>) -> Self {
+        let lease = config.election.dispatch_lease();
         let mut observer = Observer {
             promises: Vec::new(),
             violations: Vec::new(),

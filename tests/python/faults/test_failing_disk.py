@@ -77,8 +77,8 @@ def shim(tmp_path_factory: pytest.TempPathFactory) -> Path:
 class Voters:
     """Three nodes, each in front of a disk whose faults are written into a file."""
 
-    def __init__(self, folder: Path, shim: Path) -> None:
-        self.folder, self.shim = folder, shim
+    def __init__(self, folder: Path, shim: Path, profile: str) -> None:
+        self.folder, self.shim, self.profile = folder, shim, profile
         self.places = [f"127.0.0.1:{port}" for port in free_ports(3)]
         self.processes = [self.start(i) for i in range(3)]
 
@@ -86,7 +86,7 @@ class Voters:
         name = f"n{i + 1}"
         command = [sys.executable, "-m", "hustings", "node", "--name", name, "--json"]
         command += ["--listen", self.places[i], "--voters", "3", "--join", ",".join(self.places)]
-        command += ["--tasks", "sample_tasks", "--profile", "ci", "--slots", "1"]
+        command += ["--tasks", "sample_tasks", "--profile", self.profile, "--slots", "1"]
         command += ["--data-dir", str(self.folder / name)]
         env = {"LD_PRELOAD": str(self.shim), "TEST_DISK_FAULT": str(self.fault(i))}
         pipe = subprocess.PIPE
@@ -112,8 +112,8 @@ class Voters:
 
 
 @pytest.fixture
-def voters(tmp_path: Path, shim: Path) -> Iterator[Voters]:
-    made = Voters(tmp_path, shim)
+def voters(tmp_path: Path, shim: Path, request: pytest.FixtureRequest) -> Iterator[Voters]:
+    made = Voters(tmp_path, shim, getattr(request, "param", "ci"))
     yield made
     made.close()
 
@@ -150,13 +150,22 @@ def test_a_leader_whose_disk_fails_ends_with_its_error_and_comes_back_with_its_s
 
 
 @pytest.mark.slow
-def test_slow_disks_only_delay_work(voters: Voters) -> None:
+@pytest.mark.parametrize("voters", ["lan"], indirect=True)
+def test_slow_disks_are_named_and_only_delay_work_and_failovers(voters: Voters) -> None:
     with hs.Cluster.connect(*voters.places, timeout=60) as client:
         work(client, 5)
         eventually(lambda: client.snapshot().quorum.startswith("3 of 3"))
         for i in range(3):
             voters.strike(i, "slow 250")
         work(client, 40)
+
+        def slow_disks():
+            work(client, 1)
+            return {x["name"] for x in client._client.status()["slow"] if x["part"] == "disk"}
+
+        eventually(lambda: slow_disks() == {"n1", "n2", "n3"})
+        voters.processes[int(client.wait_leader().name[1:]) - 1].kill()
+        work(client, 5)
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ import time
 import pytest
 
 import hustings as hs
-from harness import eventually
+from harness import eventually, run_command
 from processes import free_ports
 
 LEVELS = (0.95, 0.8, 0.65, 0.5, 0.35, 0.2, 0.05)
@@ -55,8 +55,13 @@ def test_founders_wait_for_the_last_of_them() -> None:
             node.enter()
         with pytest.raises(hs.WaitTimeoutError):
             nodes[0].wait_ready(0.7)
+        eventually(lambda: nodes[0]._single.status()["missing_founders"] == [places[2]])
+        assert nodes[0].role == "founding"
+        told = " ".join(run_command("status", "--connect", places[0]).stdout.split())
+        assert f"n1 waits for 1 founder at {places[2]}. A new cluster needs all its" in told
         nodes[2].start()
         eventually(lambda: all(node.leader for node in nodes))
+        assert {node.role for node in nodes} <= {"leader", "follower", "candidate"}
     finally:
         for node in nodes:
             node.abort()

@@ -116,6 +116,17 @@ def test_resigning_prefers_another_voter_and_tasks_do_not_wait_for_it(names):
         assert (second.held, group.wait_leader().name == leader.name) == (True, names == "a")
 
 
+@pytest.mark.slow
+def test_jobs_that_resign_reach_the_worst_voter_before_a_better_one_again():
+    names = []
+    nodes = [make(name, idle=idle)[0] for name, idle in zip("abc", (0.9, 0.8, 0.7), strict=True)]
+    with hs.Node.start_all(nodes) as group:
+        for node in group:
+            node.on_elected(lambda lead, name=node.name: (names.append(name), lead.resign()))
+        eventually(lambda: len(names) >= 3)
+    assert sorted(names[:3]) == ["a", "b", "c"]
+
+
 def test_a_job_that_asks_for_a_handover_does_not_wait_for_itself():
     successors = []
     with hs.Node.start_all(make(idle=0.9)) as group:

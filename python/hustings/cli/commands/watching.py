@@ -186,8 +186,9 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         return 0 if leader is not None else 1
     for problem in problems[:MAX_PROBLEMS]:
         print(_wrap("problem", sentence(problem)))
-        if problem["command"]:
+        if problem["command"] or problem["kind"] == "missing_founders":
             print(_wrap("", problem["advice"]))
+        if problem["command"]:
             print(" " * 8 + escape(shlex.join(["hustings", *problem["command"]])))
     print(f"leader  {'none' if leader is None else f'{in_one_line(leader.name)}, term {now.term}'}")
     if now.succession:
@@ -203,6 +204,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(_wrap("warning", recovery.describe_recovery(status["recovery"])))
     if full := [member["name"] for member in status["members"] if member["disk_full"]]:
         print(_wrap("disk", f"full on {', '.join(full)}"))
+    for slow in status["slow"]:
+        print(_wrap("slow", slow["text"]))
     print(f"level   {_level(status)}")
     for fault in faults:
         print(f"fault   {in_one_line(fault)}")

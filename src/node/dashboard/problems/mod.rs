@@ -17,6 +17,7 @@ const STALE_S: f64 = 15.0;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 enum Kind {
+    MissingFounders,
     NoMajority,
     NoLeader,
     Disk,

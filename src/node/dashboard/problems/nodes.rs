@@ -2,6 +2,7 @@
 
 use super::history::{Cut, History, side_of, sides};
 use super::{Kind, Problem, joined, list, names, now, number, plural, text};
+use crate::membership::founding::WITHOUT_FOUNDERS;
 use serde_json::{Value, json};
 
 /// For so long after the loss of a leader, the voters may not have asked each other yet.
@@ -18,6 +19,12 @@ pub(super) fn find(
     apart: &[String],
     led_at: Option<f64>,
 ) -> Vec<Problem> {
+    if let missing @ [_, ..] = list(&status["missing_founders"]) {
+        let (founders, addresses) =
+            (plural(missing.len() as f64, "founder"), names(missing.iter().map(text)));
+        let parts = json!([{ "quote": name(&status["me"]) }, " waits for ", founders, " at ", addresses, "."]);
+        return vec![Problem::new(Kind::MissingFounders, parts, format!("{WITHOUT_FOUNDERS}."))];
+    }
     let all = list(&status["members"]);
     let is_alive = |wanted: &str| all.iter().any(|it| name(it) == wanted && it["alive"] == true);
     let mut members: Vec<_> =
