@@ -90,6 +90,11 @@ pub enum Event {
         node: NodeId,
         message: ToLeader,
     },
+    /// An exchange with `node` takes at least this long.
+    SessionMeasured {
+        node: NodeId,
+        exchange: Duration,
+    },
     /// The leader's stream to `node` has broken.
     SessionBroken {
         node: NodeId,

@@ -81,6 +81,8 @@ impl Limit {
     pub(crate) const REACHABLE: Limit = reading(5.0, 1_000);
     /// A handover by request, with the repair if it fails.
     pub const HANDOVER: Limit = writing(10.0, 1_000);
+    /// The silence of a member, which includes the opening of its session. The lower bound is its lease.
+    pub(crate) const SESSION: Limit = reading(8.0, 0);
     /// Extra time for a call on a new connection: connecting, the TLS handshake and the request.
     pub const CALL: Limit = reading(5.0, 0);
 
@@ -102,36 +104,46 @@ impl Limit {
 
 /// The last times of one exchange or operation. They must not overlap, or one pause would count several times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Samples(VecDeque<Duration>);
+pub struct Samples {
+    in_order: VecDeque<Duration>,
+    /// Limits are read far more often than a sample is taken.
+    sorted: Vec<Duration>,
+}
 
 impl Samples {
     pub fn take(&mut self, sample: Duration) {
-        if self.0.len() == SAMPLES {
-            self.0.pop_front();
+        if self.in_order.len() == SAMPLES
+            && let Some(oldest) = self.in_order.pop_front()
+        {
+            self.sorted.remove(self.sorted.partition_point(|it| *it < oldest));
         }
-        self.0.push_back(sample.min(LONGEST_EXCHANGE));
+        let sample = sample.min(LONGEST_EXCHANGE);
+        self.in_order.push_back(sample);
+        self.sorted.insert(self.sorted.partition_point(|it| *it < sample), sample);
+    }
+
+    /// No pause lengthens this, however old the samples are.
+    pub fn shortest(&self) -> Duration {
+        self.nth_shortest(0)
     }
 
     /// The time within which an answer usually arrives; zero without samples.
     pub fn usual(&self) -> Duration {
-        self.nth_shortest(self.0.len().saturating_sub(2))
+        self.nth_shortest(self.sorted.len().saturating_sub(2))
     }
 
     pub fn median(&self) -> Duration {
-        self.nth_shortest(self.0.len().saturating_sub(1) / 2)
+        self.nth_shortest(self.sorted.len().saturating_sub(1) / 2)
     }
 
     /// False while the samples disagree, so that further ones may change the result.
     pub(crate) fn is_steady(&self) -> bool {
-        let longest = self.nth_shortest(self.0.len().saturating_sub(1));
-        longest <= (self.nth_shortest(0) * 2).max(NEGLIGIBLE)
+        let longest = self.sorted.last().copied().unwrap_or_default();
+        longest <= (self.shortest() * 2).max(NEGLIGIBLE)
     }
 
     fn nth_shortest(&self, n: usize) -> Duration {
-        let mut sorted = [Duration::ZERO; SAMPLES];
-        sorted.iter_mut().zip(&self.0).for_each(|(place, sample)| *place = *sample);
-        sorted[..self.0.len()].sort_unstable();
-        sorted[n]
+        self.sorted.get(n).copied().unwrap_or_default()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reports what a node sees of the others: voters whose processes end or that are slow, and a long time without a leader.
+//! Reports what a node sees of the others: voters that end or are slow, and a long time without a leader.
 
 use crate::driver::leadership::LeaderTracker;
 use crate::log::history::History;

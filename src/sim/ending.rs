@@ -22,7 +22,9 @@ pub(super) async fn serve_again(
     ledger: &Arc<Ledger>,
     suspicion_max: Duration,
 ) -> Option<Duration> {
-    let (began, limit) = (world.elapsed(), suspicion_max * HEALING_SUSPICIONS);
+    let limit = (suspicion_max * HEALING_SUSPICIONS)
+        .max(world.slowest_exchange() * crate::slowness::EXCHANGES);
+    let began = world.elapsed();
     let mut written = None;
     while world.elapsed() < began + limit {
         world.clock.sleep(LOOK_EVERY).await;

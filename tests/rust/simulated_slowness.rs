@@ -45,7 +45,7 @@ fn slow(trips: [u64; 3], syncs: [u64; 3], pauses: [u64; 3], seed: u64) -> Spec {
     }
 }
 
-/// Each time for all voters, for one, for two, and with another one for each.
+/// Each time for all voters, for one, for two, and with another one for each. `SLOW_SEEDS` repeats that.
 fn sweep(spec: impl Fn([u64; 3], u64) -> Spec) {
     let seeds: u64 = std::env::var("SLOW_SEEDS").map_or(1, |text| text.parse().unwrap());
     let mut problems = Vec::new();
@@ -55,16 +55,7 @@ fn sweep(spec: impl Fn([u64; 3], u64) -> Spec) {
         for (kind, mut times) in (0..).zip([[t, t, t], [t, 1, 1], [t, t, 1], [t, t / 3, t / 10]]) {
             let seed = round * 101 + step * 5 + kind;
             times.rotate_right(seed as usize % 3);
-            let spec = spec(times, seed);
-            let (killed, exchange) = (spec.script[0].at, spec.script[0].at / EXCHANGES);
-            let run = simulate(spec).unwrap();
-            let last = run.reigns.last().map_or(0, |reign| reign.term);
-            println!(
-                "FIG {times:?} {seed} terms {last} gap {:.1} first {:.1} skipped {}",
-                longest_gap(&run, killed - exchange).div_duration_f64(exchange),
-                run.acknowledged.first().map_or(99.0, |it| it.0.div_duration_f64(exchange)),
-                run.skipped.len()
-            );
+            let run = simulate(spec(times, seed)).unwrap();
             if !run.violations.is_empty() || run.reigns.len() < 2 {
                 problems.push(format!(
                     "{times:?}, seed {seed}: {} leaders, {:?}",
@@ -154,7 +145,7 @@ fn neither_a_partition_nor_a_pause_nor_past_slowness_delays_the_next_failover() 
     for (fault, after) in [
         ((Action::Isolate(node()), Action::Heal), 2.0),
         ((Action::Freeze(node()), Action::Resume(node())), 2.0),
-        ((Action::Link(None, None, late), Action::Heal), 40.0),
+        ((Action::Link(None, None, late), Action::Heal), 90.0),
     ] {
         let took = failover(Some(fault.clone()), after);
         assert!(took <= usual + secs(0.03), "{fault:?}: {took:?} instead of {usual:?}");

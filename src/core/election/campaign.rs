@@ -21,7 +21,8 @@ const ROUND_DELAYS: u32 = 7;
 const ORDERLY_TRIES: u32 = 3;
 /// After this many rounds that were lost to another candidate, voters must ignore preference.
 const PATIENT_TRIES: u32 = 8;
-/// After as many rounds of any kind, only one round in this many is recorded, so that a long partition does not fill the history.
+/// After as many rounds of any kind, only one round in this many is recorded, so that a long partition does not fill
+/// the history.
 const RECORDED_EVERY: u32 = 16;
 /// The backoff grows with every lost round, up to this many rank delays of the profile,
 const MAX_BACKOFF: u32 = 25;

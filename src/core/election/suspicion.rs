@@ -80,7 +80,7 @@ impl Gaps {
         let difference = x - self.mean_us;
         self.mean_us += weight * difference;
         self.variance = (1.0 - weight) * (self.variance + weight * difference * difference);
-        self.peak_us = x.max(self.peak_us * PEAK_KEPT);
+        self.peak_us = x.max(self.peak_us * PEAK_KEPT).min(most.as_micros() as f64);
         self.count = self.count.saturating_add(1);
     }
 }

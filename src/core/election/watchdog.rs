@@ -1,4 +1,4 @@
-//! The last resort: if polls fail for long although a majority answers, a voter campaigns without one, as in plain Raft.
+//! The last resort: if polls fail for long although a majority answers, a voter campaigns without one.
 //!
 //! This does not apply to a voter that reaches no majority, or that is told of a leader or an election. Its campaigns
 //! would only raise its term, and so depose a healthy leader once the two meet again.

@@ -233,6 +233,9 @@ impl Engine {
             Event::FromWorker { node, message } => {
                 self.lead(now, env, |s, state, out| s.on_worker(now, state, node, message, out));
             }
+            Event::SessionMeasured { node, exchange } => {
+                self.lead(now, env, |s, _, _| s.on_session_measured(node, exchange));
+            }
             Event::SessionBroken { node, refused } => {
                 self.lead(now, env, |s, _, out| s.on_broken(now, node, refused, out));
             }

@@ -8,6 +8,7 @@ use crate::messages::{Effect, NodeStatus};
 use crate::outbox::Outbox;
 use crate::record::Cause;
 use crate::record::{Record, RecordKind};
+use crate::round_trips::Limit;
 use crate::state::ClusterState;
 use crate::state::command::{Command, ReleaseCause};
 use crate::state::notes::Recovery;
@@ -53,17 +54,23 @@ impl Scheduler {
         out: &mut Outbox,
     ) {
         self.excuse_own_pause(now);
-        let lease = self.config.limits.worker_lease;
+        let lease = Limit::SESSION.at_least(self.config.limits.worker_lease);
         while let Some(node) = self.leases.pop(now) {
             let Some(worker) = self.workers.get(&node).filter(|worker| !worker.lost) else {
                 continue;
             };
-            let due = worker.heard.after(lease);
+            let due = worker.heard.after(lease.of(worker.exchange));
             if due > now {
                 self.leases.watch(node, due);
             } else {
                 self.on_silence(now, state, node, out);
             }
+        }
+    }
+
+    pub(crate) fn on_session_measured(&mut self, node: NodeId, exchange: Duration) {
+        if let Some(worker) = self.workers.get_mut(&node) {
+            worker.exchange = exchange;
         }
     }
 

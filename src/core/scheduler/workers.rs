@@ -10,6 +10,7 @@ use crate::registry::{Code, Registry};
 use crate::state::command::Member;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How often a node without work sends its status within `limits.worker_lease`.
 pub(crate) const IDLE_STATUSES_PER_LEASE: u32 = 3;
@@ -42,6 +43,8 @@ pub struct WorkerState {
     pub speed: Speed,
     /// Number of steps to the leader, each within its reach; `None`: out of reach.
     pub(crate) hops: Option<u32>,
+    /// The least time of an exchange with the node. A long one lengthens its lease.
+    pub(super) exchange: Duration,
     /// The node's lease has ended, and the leader still waits for its long attempts.
     pub is_silent: bool,
     /// The waiting tasks were taken back, and no attempt has ended since. The node gets no tasks in advance.

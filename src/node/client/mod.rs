@@ -283,12 +283,20 @@ impl Client {
             None => dialler(options.tls.as_deref())?,
         };
         let shared = Arc::new(Shared::new(options, seeds, dialler)?);
+        let is_late = async {
+            tokio::time::sleep(shared.options.timeout).await;
+            // However short the timeout, healthy nodes get the time for a first answer.
+            if lock(&shared.contact).trouble.is_empty() {
+                tokio::time::sleep(peers::STATUS_TIMEOUT.saturating_sub(shared.options.timeout))
+                    .await;
+            }
+        };
         let found = tokio::select! {
             biased;
             error = shared.peers.refused_by_all() => return Err(error),
-            found = tokio::time::timeout(shared.options.timeout, shared.find_node(None)) => found,
+            found = shared.find_node(None) => found,
+            () = is_late => return Err(shared.nobody_answers(addresses)),
         };
-        let found = found.map_err(|_| shared.nobody_answers(addresses))?;
         lock(&shared.contact).connected = Some(found.address.clone());
         shared.heed_rules(found.rules.as_ref());
         Ok(Client::start(shared, Some(found)))

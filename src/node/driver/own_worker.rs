@@ -42,6 +42,10 @@ impl<T: WorkerTransport> WorkerTransport for OwnWorker<T> {
     fn round_trip(&self, to: &Member) -> Duration {
         if self.is_own(to) { Duration::ZERO } else { self.others.round_trip(to) }
     }
+
+    fn quickest_exchange(&self, to: &Member) -> Duration {
+        self.others.quickest_exchange(to)
+    }
 }
 
 impl<T> OwnWorker<T> {

@@ -14,7 +14,7 @@ use futures::future::OptionFuture;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, NodeId, Term};
 use hustings_core::messages::{Ended, Event, NodeStatus, ToLeader, ToWorker};
-use hustings_core::round_trips::LONGEST_EXCHANGE;
+use hustings_core::round_trips::{LONGEST_EXCHANGE, Limit};
 use hustings_core::state::active::spec_bytes;
 use hustings_core::state::command::{Function, Member};
 use prost::Message;
@@ -39,6 +39,8 @@ const SETTLED_WAIT: Duration = Duration::from_millis(20);
 const SETTLED_FULL: usize = 4;
 /// Longest time to open a stream; enough for a connection and a second in each direction on a slow network.
 const OPEN: Duration = Duration::from_millis(2_500);
+/// A smaller change in the time of an exchange is not reported.
+const NOTICEABLE: Duration = Duration::from_millis(100);
 
 type Instruction = (ToWorker, Attached);
 
@@ -158,8 +160,14 @@ async fn run(
     report: Report,
 ) {
     let (mut refusals, mut instructions) = (0, Queue { instructions, members: None });
-    let mut patience = OPEN;
+    let (mut patience, mut told) = (OPEN, Duration::ZERO);
     loop {
+        let exchange = transport.quickest_exchange(&member);
+        if exchange.abs_diff(told) >= NOTICEABLE {
+            report(Event::SessionMeasured { node: member.id, exchange });
+            told = exchange;
+        }
+        patience = patience.max(Limit::CALL.of(exchange));
         match serve(
             &speaker,
             transport.as_ref(),

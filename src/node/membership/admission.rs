@@ -158,6 +158,12 @@ impl AdmissionCalls {
             protocol: *PROTOCOLS.end(),
             oldest_protocol: *PROTOCOLS.start(),
             probe,
+            // The other half is for this call itself.
+            probe_extra_ms: self
+                .dialler
+                .paths
+                .measured_way(address)
+                .map_or(0, |way| way.as_millis() as u32 / 2),
         };
         let within = if probe { CALL + PROBE } else { CALL };
         let endpoint = endpoint(address)?;

@@ -344,7 +344,8 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Nobody);
+        let connection = request.extensions().get::<super::socket::Connection>();
+        let caller = connection.map_or(Caller::Nobody, |it| it.caller.clone());
         match check(&caller, &self.entrance, &request) {
             Ok(()) => Either::Right(CALLER.scope(caller, self.inner.call(request))),
             Err(status) => Either::Left(ready(Ok(status.into_http()))),

@@ -4,7 +4,7 @@ use super::blob_connection::BlobConnection;
 use super::blob_wire::{self, collect, error_in, pieces};
 use super::dialling::{Dialler, FRAME};
 use super::fault_injector::FaultInjector;
-use super::progress::{Progress, Silence};
+use super::progress::Silence;
 use crate::content::region::Region;
 use crate::net::value_transport::{
     Peer, Put, Receipt, StoreAnswer, StoreRequest, Transfer, TransferError, ValueTransport,
@@ -193,7 +193,7 @@ impl BlobPeer<'_> {
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
             .max_frame_size(FRAME);
-        let progress = Progress::default();
+        let progress = self.dialler.blobs.part();
         let channel = self.dialler.watched(endpoint, SILENCE, false).marking(progress.clone());
         let channel =
             channel.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;

@@ -189,10 +189,15 @@ impl Connector {
         // The other end waits no longer.
         let most = Acceptor::NODE.patience;
         let shaken = shake_hands(stream, address::host(place), connector, expected);
-        tokio::time::timeout(most, shaken).await.unwrap_or_else(|_| {
-            let problem = format!("connected, but no word within {most:?}");
-            Err(io::Error::new(io::ErrorKind::TimedOut, problem).into())
-        })
+        let clock = Clock::start();
+        let socket = tokio::time::timeout(most, shaken).await.map_err(|_| {
+            io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("connected, but no word within {most:?}"),
+            )
+        })??;
+        self.dialler.paths.on_handshake(place, clock.now().since(START));
+        Ok(socket)
     }
 }
 

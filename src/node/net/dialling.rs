@@ -35,6 +35,8 @@ pub(crate) const FRAME: u32 = 64 << 10;
 pub struct Dialler {
     pub(super) secrecy: Option<TlsSource>,
     pub(crate) paths: Paths,
+    /// Stands for all transfers of blobs that this node has begun.
+    pub(crate) blobs: Progress,
     /// Connections for blobs that are idle now.
     pub(super) spare: Arc<SpareChannels>,
     /// Set in tasks: all connections go through the node that runs the task; see [`crate::services::runner_socket`].

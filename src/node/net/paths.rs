@@ -19,6 +19,8 @@ struct Path {
     connects: Samples,
     /// The time of calls that the node answers at once.
     exchanges: Samples,
+    /// Half the time of TLS handshakes, which take two round trips.
+    handshakes: Samples,
     /// Alive while a call is measured. Others are not, or one pause would count several times.
     measured: Weak<()>,
     progress: Progress,
@@ -27,6 +29,21 @@ struct Path {
 impl Paths {
     pub(super) fn on_connected(&self, address: &str, took: Duration) {
         self.with(address, |path| path.connects.take(took));
+    }
+
+    pub(super) fn on_handshake(&self, address: &str, took: Duration) {
+        self.with(address, |path| path.handshakes.take(took / 2));
+    }
+
+    /// The time that an exchange takes at best; zero if it is unknown.
+    pub(crate) fn quickest(&self, address: &str) -> Duration {
+        let quickest = |path: &Path| {
+            [&path.connects, &path.exchanges, &path.handshakes]
+                .map(Samples::shortest)
+                .into_iter()
+                .max()
+        };
+        lock(&self.0).get(address).and_then(quickest).unwrap_or_default()
     }
 
     /// The time of a round trip in the network alone; zero if it is unknown.
@@ -40,7 +57,7 @@ impl Paths {
     }
 
     /// The same; `None` if nothing was measured yet.
-    pub(super) fn measured_way(&self, address: &str) -> Option<Duration> {
+    pub(crate) fn measured_way(&self, address: &str) -> Option<Duration> {
         let usual = |path: &Path| path.connects.usual().max(path.exchanges.usual());
         lock(&self.0)
             .get(address)

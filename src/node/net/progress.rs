@@ -10,9 +10,12 @@
 //! HTTP/2 demands that frames of unknown type are ignored, so other programs and earlier releases are not disturbed.
 
 use crate::platform::lock;
+use futures::task::AtomicWaker;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -31,11 +34,25 @@ pub(super) type Writer<'a> = Pin<&'a mut (dyn AsyncWrite + Unpin)>;
 
 /// When a transfer last moved. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct Progress {
+    moved: Arc<Mutex<Option<Instant>>>,
+    /// The same for the group of transfers that this one belongs to.
+    group: Option<Arc<Mutex<Option<Instant>>>>,
+}
 
 impl Progress {
+    /// The progress of one of the transfers that this stands for.
+    pub(crate) fn part(&self) -> Progress {
+        Progress { moved: Arc::default(), group: Some(self.moved.clone()) }
+    }
+
     pub(crate) fn mark(&self) {
-        *lock(&self.0) = Some(Instant::now());
+        let now = Some(Instant::now());
+        self.group.iter().chain([&self.moved]).for_each(|moved| *lock(moved) = now);
+    }
+
+    fn after(&self, since: Instant) -> Option<Instant> {
+        lock(&self.moved).filter(|moved| *moved > since)
     }
 
     /// Waits for `work`; `None` once nothing has moved for `patience`.
@@ -50,7 +67,29 @@ impl Progress {
                 .await
             {
                 Ok(result) => return Some(result),
-                Err(_) => since = lock(&self.0).filter(|moved| *moved > since)?,
+                Err(_) => since = self.after(since)?,
+            }
+        }
+    }
+}
+
+/// Lets a service send receipts on the connection of its caller.
+#[derive(Clone, Debug, Default)]
+pub struct Receipts(Arc<(AtomicBool, AtomicWaker)>);
+
+impl Receipts {
+    /// Waits for `work`. The caller's transfer counts as moving while `onward` moves, since it waits for that.
+    pub(crate) async fn during<T>(&self, onward: &Progress, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            let since = Instant::now();
+            if let Ok(result) = tokio::time::timeout(RECEIPT_EVERY * 4, work.as_mut()).await {
+                return result;
+            }
+            if onward.after(since).is_some() {
+                let (is_wanted, reader) = &*self.0;
+                is_wanted.store(true, Relaxed);
+                reader.wake();
             }
         }
     }
@@ -68,6 +107,7 @@ pub(crate) struct Silence {
 /// Watches the bytes of one HTTP/2 connection.
 pub(super) struct Traffic {
     progress: Progress,
+    pub(super) receipts: Receipts,
     silence: Option<(Silence, Pin<Box<Sleep>>)>,
     heard: Instant,
     /// The timer runs for the answer to a ping. It starts anew for that, in case this process was the paused one.
@@ -85,6 +125,7 @@ impl Traffic {
     pub(super) fn new(progress: Progress, silence: Option<Silence>) -> Self {
         Traffic {
             progress,
+            receipts: Receipts::default(),
             silence: silence.map(|it| (it, Box::pin(tokio::time::sleep(it.ping_after)))),
             heard: Instant::now(),
             is_pinged: false,
@@ -96,12 +137,29 @@ impl Traffic {
     }
 
     /// Notes the bytes that were read from `wire`, and sends a receipt if one is due.
-    pub(super) fn on_read(&mut self, news: &[u8], mut wire: Writer<'_>, context: &mut Context<'_>) {
+    pub(super) fn on_read(&mut self, news: &[u8], wire: Writer<'_>, context: &mut Context<'_>) {
         self.hear();
         if news.len() >= BULK || news.ends_with(RECEIPT) {
             self.progress.mark();
         }
         let is_due = news.len() >= BULK && self.heard - self.confirmed >= RECEIPT_EVERY;
+        self.send_receipt(is_due, wire, context);
+    }
+
+    /// Nothing can be read now. Ready once the connection has been silent for too long.
+    pub(super) fn poll_idle(
+        &mut self,
+        wire: Writer<'_>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Error> {
+        let (is_wanted, reader) = &*self.receipts.0;
+        reader.register(context.waker());
+        let is_due = is_wanted.swap(false, Relaxed);
+        self.send_receipt(is_due, wire, context);
+        self.poll_silence(context)
+    }
+
+    fn send_receipt(&mut self, is_due: bool, mut wire: Writer<'_>, context: &mut Context<'_>) {
         if is_due && self.is_between_frames && self.owed.is_empty() {
             (self.owed, self.confirmed) = (RECEIPT, self.heard);
         }
@@ -139,8 +197,7 @@ impl Traffic {
         self.is_between_frames = true;
     }
 
-    /// Ready once the connection has been silent for too long.
-    pub(super) fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let Some((silence, timer)) = &mut self.silence else { return Poll::Pending };
         loop {
             ready!(timer.as_mut().poll(context));
@@ -180,6 +237,7 @@ mod tests {
     use crate::net::tunnel::{Pipe, pipes};
     use crate::platform::spawn;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tonic::transport::server::Connected;
 
     const SECOND: Duration = Duration::from_secs(1);
     const SILENCE: Silence =
@@ -214,6 +272,27 @@ mod tests {
         assert_eq!((answer, given_up.as_secs()), (None, 60));
         assert_eq!((read.unwrap_err().kind(), closed.as_secs()), (io::ErrorKind::TimedOut, 66));
         assert!(receipts.chunks(RECEIPT.len()).all(|frame| frame == RECEIPT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sender_waits_while_its_receiver_passes_the_bytes_on() {
+        let ((near, far), progress, begun) = (pipes(), Progress::default(), Instant::now());
+        let (mut near, mut far) = (watched(near, &progress), watched(far, &Progress::default()));
+        let (receipts, onward) = (far.connect_info().receipts, Progress::default());
+        far.flush().await.unwrap();
+        spawn(async move { far.read(&mut [0]).await });
+        spawn(async move { near.read_to_end(&mut Vec::new()).await });
+        let copy = onward.part();
+        let copying = async move {
+            for _ in 0..40 {
+                tokio::time::sleep(SECOND / 10).await;
+                copy.mark();
+            }
+            std::future::pending::<()>().await;
+        };
+        spawn(async move { receipts.during(&onward, copying).await });
+        progress.limit(SECOND * 2, std::future::pending::<()>()).await;
+        assert_eq!(begun.elapsed().as_secs(), 6);
     }
 
     #[tokio::test(start_paused = true)]

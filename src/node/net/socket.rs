@@ -2,7 +2,7 @@
 //! connection errors.
 
 use super::access::Caller;
-use super::progress::{Progress, Silence, Traffic, Writer};
+use super::progress::{Progress, Receipts, Silence, Traffic, Writer};
 use super::tunnel::Pipe;
 use crate::platform::forks::ClosedOnFork;
 use crate::platform::sockets::LocalStream;
@@ -261,7 +261,7 @@ impl AsyncRead for Socket {
         if let Socket { traffic: Some(traffic), wire, .. } = &mut *self {
             if polled.is_ready() {
                 traffic.on_read(&into.filled()[before..], wire.writer(), context);
-            } else if let Poll::Ready(silent) = traffic.poll_silence(context) {
+            } else if let Poll::Ready(silent) = traffic.poll_idle(wire.writer(), context) {
                 return Poll::Ready(Err(silent));
             }
         }
@@ -314,10 +314,18 @@ impl AsyncWrite for Socket {
     }
 }
 
-impl Connected for Socket {
-    type ConnectInfo = Caller;
+/// What a service knows of the connection of a call.
+#[derive(Clone)]
+pub struct Connection {
+    pub caller: Caller,
+    pub receipts: Receipts,
+}
 
-    fn connect_info(&self) -> Caller {
-        self.caller.clone()
+impl Connected for Socket {
+    type ConnectInfo = Connection;
+
+    fn connect_info(&self) -> Connection {
+        let receipts = self.traffic.as_ref().map(|it| it.receipts.clone()).unwrap_or_default();
+        Connection { caller: self.caller.clone(), receipts }
     }
 }

@@ -52,6 +52,11 @@ pub trait WorkerTransport: Send + Sync {
     fn round_trip(&self, _to: &Member) -> Duration {
         Duration::ZERO
     }
+
+    /// The time that an exchange with a member takes at best, with its proxies; 0 if unknown.
+    fn quickest_exchange(&self, _to: &Member) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// An idle node's request for work.
@@ -122,6 +127,10 @@ impl WorkerTransport for GrpcWorkerTransport {
 
     fn round_trip(&self, to: &Member) -> Duration {
         self.dialler.paths.round_trip(&to.address)
+    }
+
+    fn quickest_exchange(&self, to: &Member) -> Duration {
+        self.dialler.paths.quickest(&to.address)
     }
 }
 

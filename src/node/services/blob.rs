@@ -8,6 +8,7 @@ use crate::membership::ClusterView;
 use crate::net::blob_calls::BlobPeer;
 use crate::net::blob_wire::{blob_in, collect, error_out, pieces, put_in, store_request_in};
 use crate::net::dialling::Dialler;
+use crate::net::socket::Connection;
 use crate::net::value_transport::{Receipt, Transfer, TransferError};
 use crate::proto as pb;
 use crate::proto::blob_service_server::BlobService;
@@ -136,12 +137,15 @@ async fn take(room: &Arc<Semaphore>, blob: BlobRef) -> Option<OwnedSemaphorePerm
 #[tonic::async_trait]
 impl BlobService for Blobs {
     async fn put(&self, request: Request<Streaming<pb::PutRequest>>) -> Reply<pb::PutResponse> {
+        let connection = request.extensions().get::<Connection>();
+        let receipts = connection.map(|it| it.receipts.clone()).unwrap_or_default();
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap_or_default();
         let head = first.head.ok_or_else(|| Status::invalid_argument("head: missing"))?;
         let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
         let Receipt { holders, is_listed } = if head.offer {
-            self.take_offer(&head)
+            receipts
+                .during(&self.dialler.blobs, self.take_offer(&head))
                 .await?
                 .ok_or_else(|| error_out(blob, TransferError::NeedsContent))?
         } else {
@@ -152,7 +156,8 @@ impl BlobService for Blobs {
                 let content = collect(blob, all).await.map_err(|status| broken = Some(status));
                 content.map(Some).map_err(|()| TransferError::NeedsContent)
             };
-            let stored = self.store(&head, blob, receive).await;
+            let stored =
+                receipts.during(&self.dialler.blobs, self.store(&head, blob, receive)).await;
             stored.map_err(|error| broken.unwrap_or_else(|| error_out(blob, error)))?
         };
         Ok(Response::new(pb::PutResponse { holders, is_listed }))

@@ -30,6 +30,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
 use hustings_core::messages::{Event, ToLeader};
 use hustings_core::record::{Record, RecordKind};
+use hustings_core::round_trips::LONGEST_EXCHANGE;
 use hustings_core::state::command::Member;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -412,7 +413,10 @@ impl Peer {
             Some(refused) => return Err(unwelcome(&refused)),
         }
         // An admission displaces the member with the same address, so the word of a worker is not enough.
-        if (request.probe || access::calling_worker().is_some()) && !self.reaches(&member).await {
+        let extra = Duration::from_millis(request.probe_extra_ms.into());
+        if (request.probe || access::calling_worker().is_some())
+            && !self.reaches(&member, extra).await
+        {
             response.unreachable = true;
             return Ok(response);
         }
@@ -461,13 +465,14 @@ impl Peer {
     }
 
     /// True if the newcomer itself answers at its address, or needs none.
-    async fn reaches(&self, member: &Member) -> bool {
+    async fn reaches(&self, member: &Member, extra: Duration) -> bool {
         if relayed_node(&member.address).is_some() {
             return true;
         }
         let dialler = self.dialler.to_member(Some(&member.name)).directly();
         let head = pb::TunnelRequest { to_node: member.id.0, ..Default::default() };
-        let opened = tokio::time::timeout(PROBE, tunnel::open(&dialler, &member.address, head));
+        let most = PROBE + extra.min(LONGEST_EXCHANGE);
+        let opened = tokio::time::timeout(most, tunnel::open(&dialler, &member.address, head));
         matches!(opened.await, Ok(Ok(_)))
     }
 

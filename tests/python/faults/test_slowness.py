@@ -14,7 +14,6 @@ from harness import eventually, run_command, whole
 from processes import Group, Spec
 from slow_link import SlowLink
 
-pytestmark = pytest.mark.slow
 
 
 def make_group(folder, **changes):
@@ -38,6 +37,7 @@ def accept(cluster):
     assert cluster.submit(abs, -1).accepted(60)
 
 
+@pytest.mark.slow
 def test_voters_behind_slow_proxies_name_their_links_and_replace_their_leader(tmp_path):
     group = make_group(tmp_path)
     with contextlib.ExitStack() as stack:
@@ -54,6 +54,7 @@ def test_voters_behind_slow_proxies_name_their_links_and_replace_their_leader(tm
             assert 'hustings_voter_is_slow{voter="n2",part="link"} 1' in answer.read().decode()
         # However short the wait, the cluster has its quorum.
         leader = cluster.wait_leader(0.001)
+        hs.Cluster.connect(*group.places, timeout=0).close()
         with pytest.raises(hs.WaitTimeoutError):
             cluster.submit(abs, -1).accepted(0.001)
         group[leader.name].kill()
@@ -86,6 +87,7 @@ def test_voters_that_never_run_at_the_same_time_replace_their_leader(tmp_path):
             thread.join()
 
 
+@pytest.mark.slow
 def test_a_script_on_a_slow_link_sends_its_tasks_once(tmp_path):
     group, size = make_group(tmp_path, voters=1), 40_000
     with SlowLink(group.places[0], bytes_per_s=400_000) as link:
@@ -97,6 +99,7 @@ def test_a_script_on_a_slow_link_sends_its_tasks_once(tmp_path):
             assert link.bytes_sent < 1.2 * size * len(futures)
 
 
+@pytest.mark.slow
 def test_a_new_voter_on_a_slow_link_gets_the_state_once(tmp_path):
     size, settings = 40_000, tmp_path / "settings.toml"
     settings.write_text("[limits]\nlog_entries = 100\n")

@@ -60,7 +60,8 @@ def elections(config, **options):
         hs.loads.steps((0, 0.7), (1.0, 0.0), (9, 0.0), memory=0.6, uptime_s=50),
         hs.loads.steps((0, 0.5), (1.7, 0.0), (9, 0.0), memory=0.7, uptime_s=100),
     ]
-    script = [(0.3, "freeze", "leader"), *((0.6, "resume", name) for name in ("n1", "n2", "n3"))]
+    # The first freeze comes before the heartbeats are measured, when the patience is greatest.
+    script = [(0.15, "freeze", "leader"), *((0.7, "resume", name) for name in ("n1", "n2", "n3"))]
     # Scores change the number of messages, so with random delays they would change any run.
     jitter = 0 if config.election.plain else 0.08
     script += [(3.5, "delay", "leader", None, 0.02, jitter), (4.5, "freeze", "leader")]

@@ -88,9 +88,9 @@ def test_a_voter_of_plain_raft_may_campaign_for_as_long_as_it_is_cut_off():
     assert run.violations == ()
 
 
-def test_voters_that_are_too_far_apart_to_found_a_cluster_are_an_error():
-    with pytest.raises(hs.ConfigError, match=r"latency_s.*cannot found"):
-        hs.Simulation(3, latency_s=(0.6, 0.6)).run(seconds=5)
+def test_voters_that_are_far_apart_found_a_cluster():
+    run = hs.Simulation(3, latency_s=(0.6, 0.6)).run(seconds=15)
+    assert (len(run.changes), run.violations) == (1, ())
 
 
 @pytest.mark.slow

@@ -28,6 +28,17 @@ fn an_attempt_is_waited_for_as_long_as_it_has_run_between_the_lease_and_the_pati
 }
 
 #[test]
+fn the_lease_of_a_distant_node_lasts_for_eight_exchanges() {
+    let mut bench = running_for(Config::default(), 500);
+    bench
+        .tell(Event::SessionMeasured { node: WORKER, exchange: std::time::Duration::from_secs(1) });
+    bench.hear_nothing(8_000 - 2 * TICK_MS);
+    assert_eq!(bench.holder(1), Some(WORKER));
+    bench.hear_nothing(4 * TICK_MS);
+    assert_eq!(bench.holder(1), None);
+}
+
+#[test]
 fn an_attempt_is_not_waited_for_beyond_its_timeout() {
     let mut bench = Bench::new(0);
     bench.join(WORKER);

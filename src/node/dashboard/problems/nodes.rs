@@ -22,7 +22,8 @@ pub(super) fn find(
     if let missing @ [_, ..] = list(&status["missing_founders"]) {
         let (founders, addresses) =
             (plural(missing.len() as f64, "founder"), names(missing.iter().map(text)));
-        let parts = json!([{ "quote": name(&status["me"]) }, " waits for ", founders, " at ", addresses, "."]);
+        let me = json!({ "quote": name(&status["me"]) });
+        let parts = json!([me, " waits for ", founders, " at ", addresses, "."]);
         return vec![Problem::new(Kind::MissingFounders, parts, format!("{WITHOUT_FOUNDERS}."))];
     }
     let all = list(&status["members"]);
