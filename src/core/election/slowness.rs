@@ -62,7 +62,11 @@ pub(super) struct SlowParts(BTreeMap<(NodeId, Part), (u32, bool)>);
 impl Elector {
     /// The delays of this voter and of the others that answer it.
     pub fn delays(&self) -> Vec<Delay> {
-        self.measured().into_iter().filter(|delay| !self.is_silent(delay.node)).collect()
+        let heard = self.measured().into_iter().filter(|delay| !self.is_silent(delay.node));
+        // A part that is quick now is not shown as slow while its checks are counted.
+        heard
+            .map(|it| Delay { is_slow: it.is_slow && it.time >= it.part.threshold() / 2, ..it })
+            .collect()
     }
 
     /// Compares the delays with their thresholds, about once a second. Returns those that became slow or quick.

@@ -83,11 +83,18 @@ impl Client {
     /// Asks all nodes. If one leads a new cluster, waits at most `patience` until that has its feature level.
     async fn ask_all(&self, patience: Duration) -> (Option<Respondent>, Vec<Respondent>, String) {
         let clock = Clock::start();
-        let end = clock.now().after(patience.min(GATHERING));
+        let (began, peers) = (clock.now(), &self.shared.peers);
         loop {
-            let answers = self.shared.peers.ask_all().await;
+            let answers = peers.ask_all().await;
             let is_gathering = answers.0.as_ref().is_some_and(|leader| leader.status.is_gathering);
-            if !is_gathering || clock.now() >= end {
+            // The limit for a leader that has never answered may be too short. The others show how slow the paths are.
+            let ways = answers.1.iter().map(|other| peers.dialler().way(&other.address));
+            let most = match answers.0.is_none() && names_leader(&answers.1) {
+                true => ways.max().unwrap_or_default(),
+                false if is_gathering => patience.min(GATHERING),
+                false => Duration::ZERO,
+            };
+            if clock.now().since(began) >= most {
                 return answers;
             }
             tokio::time::sleep(GATHERING_CHECK).await;

@@ -176,12 +176,20 @@ impl BlobPeer<'_> {
             None => self.dial().await.map_err(|s| error_in(address, &s))?,
         };
         let (progress, most) = (connection.progress.clone(), patience + dialler.way(address));
+        let begun = tokio::time::Instant::now();
         let answer = match progress.limit(most, call(&mut connection)).await {
             Some(answer) => answer.map_err(|status| error_in(address, &status)),
             None => Err(TransferError::Unavailable(format!("{address}: silent for {most:.1?}"))),
         };
-        if !matches!(answer, Err(TransferError::Unavailable(_))) {
-            dialler.spare.keep(address, connection);
+        match &answer {
+            Err(TransferError::Unavailable(problem)) if progress.after(begun + STALL).is_some() => {
+                let ran = begun.elapsed();
+                tracing::warn!(
+                    "the transfer of a large value broke off after {ran:.0?}, and begins anew: {problem}"
+                );
+            }
+            Err(TransferError::Unavailable(_)) => {}
+            _ => dialler.spare.keep(address, connection),
         }
         answer
     }

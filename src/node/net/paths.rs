@@ -53,10 +53,14 @@ impl Paths {
 
     /// The additional time that a call to `address` needs because its answers are slow.
     pub(crate) fn way(&self, address: &str) -> Duration {
-        self.measured_way(address).unwrap_or_else(|| Limit::CALL.of_stranger())
+        let has_answered =
+            lock(&self.0).get(address).is_some_and(|path| path.exchanges != Samples::default());
+        // A proxy accepts at once, so a quick connection alone says nothing.
+        let least = if has_answered { Duration::ZERO } else { Limit::CALL.of_stranger() };
+        self.measured_way(address).unwrap_or_default().max(least)
     }
 
-    /// The same; `None` if nothing was measured yet.
+    /// The same by the measurements alone; `None` if nothing was measured yet.
     pub(crate) fn measured_way(&self, address: &str) -> Option<Duration> {
         let usual = |path: &Path| path.connects.usual().max(path.exchanges.usual());
         lock(&self.0)

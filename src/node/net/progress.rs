@@ -51,7 +51,8 @@ impl Progress {
         self.group.iter().chain([&self.moved]).for_each(|moved| *lock(moved) = now);
     }
 
-    fn after(&self, since: Instant) -> Option<Instant> {
+    /// The last move, if it was after `since`.
+    pub(super) fn after(&self, since: Instant) -> Option<Instant> {
         lock(&self.moved).filter(|moved| *moved > since)
     }
 

@@ -19,8 +19,6 @@ use tokio::sync::Notify;
 
 /// Longest time between two checks of a waiting script. A lease may end while the node is frozen.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// A cluster that is still below the feature level after this time is reported.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Shared {
     decisions: Mutex<Leadership>,
@@ -139,7 +137,8 @@ impl Consensus {
             };
             let now = self.clock.now();
             if !Feature::Leadership.exists_at(level)
-                && now.since(*below_level_since.get_or_insert(now)) > LEVEL_TIMEOUT
+                && now.since(*below_level_since.get_or_insert(now))
+                    > self.quorum_limit(Limit::FEATURE_LEVEL)
                 && !std::mem::replace(&mut has_warned, true)
             {
                 tracing::warn!(
