@@ -15,7 +15,6 @@ from processes import Group, Spec
 from slow_link import SlowLink
 
 
-
 def make_group(folder, **changes):
     options = ["--allow-pickle", "--metrics", "127.0.0.1:0"]
     return Group(Spec(folder, **{"disk": False, "slots": 0, "options": options, **changes}))
