@@ -85,6 +85,8 @@ impl Limit {
     pub const HANDOVER: Limit = writing(10.0, 1_000);
     /// The silence of a member, which includes the opening of its session. The lower bound is its lease.
     pub(crate) const SESSION: Limit = reading(8.0, 0);
+    /// One operation of a disk, until it counts as hung. The lower bound is `limits.disk_timeout_s`.
+    pub const HUNG_DISK: Limit = writing(3.0, 0);
     /// Extra time for a call on a new connection: connecting, the TLS handshake and the request.
     pub const CALL: Limit = reading(5.0, 0);
 

@@ -9,6 +9,7 @@ use crate::storage::Storage;
 use hustings_core::election::handover::HandoverReason;
 use hustings_core::messages::Event;
 use hustings_core::record::{Cause, Record, RecordKind};
+use hustings_core::round_trips::Limit;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -40,7 +41,11 @@ impl DiskWatch {
             let open = self.storage.health().oldest_operation();
             checks = if open.is_some() && open == oldest { checks + 1 } else { 0 };
             oldest = open;
-            let (is_hung, is_full) = (checks >= CHECKS, self.storage.is_full());
+            // A disk whose writes all take long is slow, and would otherwise hang at each of them.
+            let limit = Limit::HUNG_DISK.at_least(self.timeout);
+            let most = self.consensus.as_ref().map_or(self.timeout, |it| it.disk_limit(limit));
+            let (is_hung, is_full) =
+                (self.timeout * checks >= most * CHECKS, self.storage.is_full());
             if std::mem::replace(&mut known, (is_hung, is_full)) != (is_hung, is_full) {
                 self.on_change(is_hung, is_full);
             }

@@ -85,6 +85,12 @@ fn voters_with_slow_disks_elect_and_commit() {
 }
 
 #[test]
+fn disks_that_are_always_slower_than_their_timeout_do_not_count_as_hung() {
+    let run = simulate(slow(NONE, [8_000; 3], NONE, 1)).unwrap();
+    assert!(run.violations.is_empty() && run.reigns.len() >= 2, "{:?}", run.violations);
+}
+
+#[test]
 fn throttled_voters_elect_and_commit() {
     sweep(|times, seed| slow(NONE, NONE, times, seed));
 }

@@ -71,6 +71,11 @@ impl Elector {
         OwnDelays { disk: self.disk, processor: self.detector.lateness() }
     }
 
+    /// `limit` for a write to this node's disk.
+    pub fn disk_limit(&self, limit: Limit) -> Duration {
+        limit.of(self.writes.usual())
+    }
+
     /// `limit` for an exchange with `node`.
     pub fn limit(&self, limit: Limit, node: NodeId) -> Duration {
         limit.of(self.exchange(node, limit.writes))

@@ -107,12 +107,12 @@ pub(super) fn quorum_of<'a>(found: impl Iterator<Item = &'a StatusResponse>) -> 
 }
 
 /// Corrects a status for which no leader vouches: only a leader knows who lives. A member that was `asked` and is not
-/// among those that `answered` is not alive.
+/// among those that `answered` is not alive, unless it is the leader that the node hears.
 pub(super) fn mark_silent(status: &mut StatusResponse, asked: &[String], answered: &[NodeId]) {
     for told in &mut status.members {
         let Some(member) = &told.member else { continue };
         if asked.contains(&member.address) {
-            told.alive = answered.contains(&NodeId(member.id));
+            told.alive = answered.contains(&NodeId(member.id)) || member.id == status.leader_node;
         }
     }
 }

@@ -32,6 +32,8 @@ const SLOWEST: u64 = 256 << 10;
 /// A frozen node is noticed sooner, because it does not answer pings.
 const SILENCE: Silence =
     Silence { ping_after: Duration::from_secs(2), timeout: Duration::from_secs(10) };
+/// A transfer that fails after it has moved for this long is reported.
+const LONG: Duration = Duration::from_secs(2);
 /// Timeout of a call without content.
 const QUESTION: Duration = Duration::from_secs(2);
 const WINDOW: u32 = 4 << 20;
@@ -182,7 +184,7 @@ impl BlobPeer<'_> {
             None => Err(TransferError::Unavailable(format!("{address}: silent for {most:.1?}"))),
         };
         match &answer {
-            Err(TransferError::Unavailable(problem)) if progress.after(begun + STALL).is_some() => {
+            Err(TransferError::Unavailable(problem)) if progress.after(begun + LONG).is_some() => {
                 let ran = begun.elapsed();
                 tracing::warn!(
                     "the transfer of a large value broke off after {ran:.0?}, and begins anew: {problem}"

@@ -41,6 +41,11 @@ impl Consensus {
         self.elector().quorum_limit(limit)
     }
 
+    /// `limit` for a write to this node's disk.
+    pub(crate) fn disk_limit(&self, limit: Limit) -> Duration {
+        self.elector().disk_limit(limit)
+    }
+
     /// Probes `target` for ever.
     pub(super) async fn measure(&self, target: &Target) {
         let mut pause = PAUSE.0;
