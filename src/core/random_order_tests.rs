@@ -10,7 +10,7 @@ use crate::load::Load;
 use crate::messages::{Change, Event, Finished, FromClient, ToClient};
 use crate::rng::SeededRng;
 use crate::scheduler::Scheduler;
-use crate::scheduler::explanation::explain;
+use crate::scheduler::explain::explanation::explain;
 use crate::state::command::{
     AssignCause, Codec, Function, FunctionSource, Member, Outcome, Payload, Report, TaskSpec,
     Timing,

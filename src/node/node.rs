@@ -21,7 +21,7 @@ use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::messages::Event;
 use hustings_core::proto;
 use hustings_core::record::{Record, RecordKind};
-use hustings_core::scheduler::demand::Demand;
+use hustings_core::scheduler::explain::demand::Demand;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
 use hustings_core::state::requests::NodeRequests;

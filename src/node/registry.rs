@@ -6,7 +6,7 @@ use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::FunctionHash;
 use hustings_core::registry::Registry;
-use hustings_core::scheduler::calendar::Plan;
+use hustings_core::scheduler::extensions::calendar::Plan;
 use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
 use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
 use hustings_core::task::Declaration;

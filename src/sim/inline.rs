@@ -12,7 +12,7 @@ use hustings_core::messages::{
 };
 use hustings_core::registry::Registry;
 use hustings_core::scheduler::Scheduler;
-use hustings_core::scheduler::explanation::{Explanation, explain};
+use hustings_core::scheduler::explain::explanation::{Explanation, explain};
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome};
 use hustings_core::testing::{Notice, TestCluster};

@@ -6,7 +6,7 @@ use crate::places::Place;
 use crate::total_queue::Kind;
 use crate::world::World;
 use hustings_core::ids::{FunctionHash, NodeId, SessionId, TaskId, Term};
-use hustings_core::scheduler::schedules::ScheduleChange;
+use hustings_core::scheduler::extensions::schedules::ScheduleChange;
 use hustings_core::state::command::{FunctionRef, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Pace, Schedule};
 use hustings_node::driver::Request;

@@ -35,9 +35,9 @@ _POLL_S = 0.02
 _BATCH = 1_000
 _MAX_LISTED = 100_000
 _STEP_RETRY = re.compile(r"it waits another \S+ s for retry ")
-"""See ``core/scheduler/suspension.rs``."""
+"""See ``core/scheduler/explain/suspension.rs``."""
 _HELD = "it is held until"
-"""See ``core/scheduler/explanation.rs``."""
+"""See ``core/scheduler/explain/explanation.rs``."""
 _LAST_LOOK_S = 1.0
 """Timeout of each request for the last state."""
 _PATIENCE_S = 3.0

@@ -1,9 +1,9 @@
 //! What the leader does after an entry is committed. The log has already decided; this code only follows.
 
 use super::Scheduler;
-use super::diagnoses::other_call;
-use super::pending_tasks::Place;
-use super::queue::Turn;
+use super::explain::diagnoses::other_call;
+use super::queue::lines::Turn;
+use super::queue::pending_tasks::Place;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{
@@ -12,7 +12,7 @@ use crate::messages::{
 use crate::outbox::Outbox;
 use crate::proto::DiagnosisKind;
 use crate::record::{Record, RecordKind};
-use crate::scheduler::workers::WorkerState;
+use crate::scheduler::nodes::workers::WorkerState;
 use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder, spec_bytes};
 use crate::state::command::{AssignCause, Command, Member, ReleaseCause, TaskSpec};

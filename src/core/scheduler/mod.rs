@@ -8,56 +8,18 @@
 //! After an election each node reports what it holds. A task that the log assigned to a node which does not hold it is
 //! assigned again. A cancellation takes a task back as a steal does, and is answered once the log has decided.
 
-mod avoidance;
-pub mod calendar;
-mod cancellation;
+pub(crate) mod assign;
 mod changes;
-mod deadlines;
-mod deadlocks;
-pub mod demand;
-mod diagnoses;
-pub(crate) mod durations;
-pub mod explanation;
-pub mod failing_nodes;
-mod followers;
-mod full_store;
-mod functions;
-pub(crate) mod holdings;
-mod idle_workers;
-mod intake;
-mod leases;
-pub(crate) mod limited;
-mod load_records;
+pub mod explain;
+pub mod extensions;
 mod log_clock;
-pub mod pending_steals;
-mod pending_tasks;
-pub(crate) mod placement;
-mod placing;
-pub(crate) mod pools;
+pub mod nodes;
 mod proposals;
 mod queries;
 pub(crate) mod queue;
-pub(crate) mod reach;
-mod replacements;
 mod rules;
-mod scan;
-mod schedule_changes;
-pub mod schedules;
-mod sessions;
-mod shared_machine;
 mod sorted_vec_map;
-mod speculation;
-mod stalls;
-mod starts;
-pub(crate) mod stealing;
-mod successors;
-mod survey;
-pub mod suspension;
-mod time_left;
-mod values;
-mod voters;
-mod worker_outbox;
-pub(crate) mod workers;
+pub mod steal;
 
 use crate::MonotonicTime;
 use crate::config::Config;
@@ -73,36 +35,36 @@ use crate::state::command::{AssignCause, Command, ReleaseCause, TaskSpec};
 use crate::state::notes::Note;
 use crate::values::uploads::{Denial, Holders, Purpose};
 use crate::values::{Lease, Stamp, ValueCommand};
-use calendar::TimeZones;
-use cancellation::Cancellations;
-use deadlines::TimeLimits;
-use diagnoses::Diagnoses;
-use durations::{Durations, Kind};
-use failing_nodes::FailingNodes;
-use followers::Followers;
-use functions::ClientFunctions;
-use idle_workers::IdleWorkers;
-use leases::Leases;
-use load_records::LoadRecords;
-use pending_steals::PendingSteals;
-use pending_tasks::PendingTasks;
-use pools::Pools;
+use assign::durations::{Durations, Kind};
+use assign::pools::Pools;
+use assign::reach::Reach;
+use explain::diagnoses::Diagnoses;
+use extensions::calendar::TimeZones;
+use extensions::replacements::Replacements;
+use extensions::schedules::Schedules;
+use extensions::speculation::Copies;
+use extensions::values::ValueTracker;
+use nodes::failing_nodes::FailingNodes;
+use nodes::leases::Leases;
+use nodes::load_records::LoadRecords;
+use nodes::time_left::LastStarts;
+use nodes::voters::Voters;
+use nodes::worker_outbox::WorkerOutbox;
+use nodes::workers::{WorkerState, Workers};
 use proposals::Proposals;
-use queue::Turn;
-use reach::Reach;
-use replacements::Replacements;
+use queue::cancellation::Cancellations;
+use queue::deadlines::TimeLimits;
+use queue::followers::Followers;
+use queue::functions::ClientFunctions;
+use queue::lines::Turn;
+use queue::pending_tasks::PendingTasks;
+use queue::scan::Scan;
 use rules::FittedLimits;
-use scan::Scan;
-use schedules::Schedules;
-use speculation::Copies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use time_left::LastStarts;
-use values::ValueTracker;
-use voters::Voters;
-use worker_outbox::WorkerOutbox;
-use workers::{WorkerState, Workers};
+use steal::idle_workers::IdleWorkers;
+use steal::pending_steals::PendingSteals;
 
 pub use log_clock::LogClock;
 
@@ -140,7 +102,7 @@ pub struct Scheduler {
     // The tasks.
     pending: PendingTasks,
     scan: Scan,
-    /// Tasks whose results are on their way into the log; see [`successors`].
+    /// Tasks whose results are on their way into the log; see [`extensions::successors`].
     succeeding: BTreeSet<TaskId>,
     /// The last step has placed a whole slice.
     has_more_to_place: bool,
@@ -162,7 +124,7 @@ pub struct Scheduler {
 
 /// What a part reads of the cluster at one moment.
 #[derive(Clone, Copy)]
-struct View<'a> {
+pub(crate) struct View<'a> {
     now: MonotonicTime,
     state: &'a ClusterState,
     workers: &'a Workers,
@@ -219,9 +181,9 @@ impl Scheduler {
         }
     }
 
-    /// [`time_left::needed_until`] for an attempt that starts now.
+    /// [`nodes::time_left::needed_until`] for an attempt that starts now.
     pub(super) fn needed_until(&self, now: MonotonicTime, spec: &TaskSpec) -> u64 {
-        time_left::needed_until(self.log_clock.wall_ms(now), spec)
+        nodes::time_left::needed_until(self.log_clock.wall_ms(now), spec)
     }
 
     /// Notes the time of the log. A follower does so too, since it may lead next.

@@ -1,12 +1,12 @@
 //! What drivers, operators and autoscalers read of the scheduler.
 
-use super::failing_nodes::Ban;
-use super::holdings::TaskCost;
-use super::limited::Limited;
-use super::pending_steals::PendingSteals;
-use super::queue::PRIORITIES;
-use super::schedules::ScheduleRow;
-use super::workers::Workers;
+use super::extensions::limited::Limited;
+use super::extensions::schedules::ScheduleRow;
+use super::nodes::failing_nodes::Ban;
+use super::nodes::holdings::TaskCost;
+use super::nodes::workers::Workers;
+use super::queue::lines::PRIORITIES;
+use super::steal::pending_steals::PendingSteals;
 use super::{LogClock, Scheduler};
 use crate::MonotonicTime;
 use crate::config::Limits;

@@ -13,7 +13,7 @@ use crate::values::capacity::Capacity;
 use crate::values::external::STORE_BYTES;
 
 #[derive(Debug, Default)]
-pub(super) struct FittedLimits {
+pub(crate) struct FittedLimits {
     configured: Limits,
     limits: Limits,
     has_store: bool,

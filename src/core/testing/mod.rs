@@ -23,7 +23,7 @@ use crate::engine::{Engine, EngineOptions};
 use crate::ids::{FencingToken, NodeId, SessionId, TaskId, Term};
 use crate::messages::{Assignment, Effect, Ended, Event, ToClient};
 use crate::record::Record;
-use crate::scheduler::schedules::ScheduleChange;
+use crate::scheduler::extensions::schedules::ScheduleChange;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Member, Report};
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use super::tasks::{PLACES, REASONS, TaskTally};
 use crate::driver::views::LeaderMetrics;
 use crate::outcome_kinds::OUTCOMES;
 use hustings_core::election::slowness::Delay;
-use hustings_core::scheduler::schedules::ScheduleRow;
+use hustings_core::scheduler::extensions::schedules::ScheduleRow;
 
 /// The text of one scrape. `non_voter` is given on nodes without Raft.
 pub(super) fn write(

@@ -1,6 +1,6 @@
 //! The rules of time zones, from the newer of the system's database and the one that is compiled in.
 
-use hustings_core::scheduler::calendar::TimeZones;
+use hustings_core::scheduler::extensions::calendar::TimeZones;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 

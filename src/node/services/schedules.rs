@@ -8,7 +8,7 @@ use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{BlobRef, TaskId};
-use hustings_core::scheduler::schedules::{ScheduleChange, ScheduleRow};
+use hustings_core::scheduler::extensions::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
 use hustings_core::state::schedules::Schedule;
 use hustings_core::task::id_bytes;

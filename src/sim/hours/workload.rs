@@ -7,7 +7,7 @@ use super::{Broken, EPOCH_MS, HoursSim, sweeps, workflows};
 use hustings_core::feature::Feature;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
-use hustings_core::scheduler::schedules::ScheduleChange;
+use hustings_core::scheduler::extensions::schedules::ScheduleChange;
 use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap, Schedule};
 use hustings_core::task::{CachedCall, Input as Awaited, KeyParts, Limit};

@@ -370,7 +370,7 @@ class Step:
         if not isinstance(error, Retry):
             text = words.partition(": ")[2].encode(errors="replace").decode()
             self.run.step_errors[place.key] = type(error).__name__, text
-        # `why()` shows this name; see `core/scheduler/suspension.rs`.
+        # `why()` shows this name; see `core/scheduler/explain/suspension.rs`.
         name = f"retry {call.failures} of {self._policy.retries} of step {call.name} ({words:.120})"
         _log.info("in %.1f s comes %s", ms / 1000, name)
         return place.record("sleeping", ms=ms, name=name) if ms else place.record("elapsed")

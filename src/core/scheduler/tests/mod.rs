@@ -27,7 +27,7 @@ mod time_left;
 mod times;
 
 use super::Scheduler;
-use super::explanation::explain;
+use super::explain::explanation::explain;
 use crate::MonotonicTime;
 use crate::config::{Config, OutOfReach, Placement};
 use crate::engine::EngineOptions;

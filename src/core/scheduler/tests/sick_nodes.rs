@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::record::RecordKind;
-use crate::scheduler::failing_nodes::SICK_AFTER;
+use crate::scheduler::nodes::failing_nodes::SICK_AFTER;
 
 const SICK: NodeId = NodeId(2);
 

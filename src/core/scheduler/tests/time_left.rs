@@ -1,7 +1,7 @@
 //! Tests nodes that will stop at a known time.
 
 use super::*;
-use crate::scheduler::demand::Demand;
+use crate::scheduler::explain::demand::Demand;
 
 const MINUTE_MS: u64 = 60_000;
 const OTHER: NodeId = NodeId(2);

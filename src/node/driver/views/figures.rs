@@ -6,7 +6,7 @@ use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::NodeStatus;
 use hustings_core::proto::StoreStatus;
-use hustings_core::scheduler::schedules::ScheduleRow;
+use hustings_core::scheduler::extensions::schedules::ScheduleRow;
 use std::collections::BTreeSet;
 
 /// Schedules that are told apart.

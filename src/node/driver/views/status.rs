@@ -6,7 +6,7 @@ use crate::net::wire;
 use hustings_core::messages::NodeStatus;
 use hustings_core::proto as pb;
 use hustings_core::scheduler::Scheduler;
-use hustings_core::scheduler::pending_steals::PendingSteals;
+use hustings_core::scheduler::steal::pending_steals::PendingSteals;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Member;
 use hustings_core::state::limits::LimitedKey;

@@ -1,0 +1,128 @@
+//! Checks a client's change to a schedule, and turns it into commands.
+
+use super::calendar::Plan;
+use super::schedules::ScheduleChange;
+use super::shared_machine::fit_to_nodes;
+use crate::MonotonicTime;
+use crate::feature::Feature;
+use crate::ids::FunctionHash;
+use crate::messages::Refusal;
+use crate::scheduler::Scheduler;
+use crate::scheduler::nodes::time_left::check_timeout;
+use crate::scheduler::queue::intake::without_unused_code;
+use crate::state::ClusterState;
+use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
+use crate::state::schedules::{Fire, MAX_SCHEDULES, Schedule};
+use std::sync::Arc;
+
+impl Scheduler {
+    /// The commands for a change that a client asked for, or an error text.
+    pub fn change_schedule(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        change: ScheduleChange,
+    ) -> Result<Vec<Command>, String> {
+        if !state.supports(Feature::Schedules) {
+            return Err("schedules need feature level 2: all nodes must run this release".into());
+        }
+        let find = |name: &str| {
+            state.schedules().get(name).ok_or_else(|| {
+                let known = state.schedules().keys().map(String::as_str);
+                format!("no schedule {name:?}{}", crate::config::did_you_mean(name, known))
+            })
+        };
+        match change {
+            ScheduleChange::Put(mut schedule, functions) => {
+                schedule.check()?;
+                schedule.task.fit_to_level(state.level());
+                Plan::new(&schedule.pace, self.schedules.time_zones())?;
+                if schedule.task.has_blobs() && !state.lists_uploads() {
+                    return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
+                                must run this release"
+                        .into());
+                }
+                if schedule.task.bundle.is_some() && !state.supports(Feature::Bundles) {
+                    return Err(format!(
+                        "code that travels with its tasks needs feature level {}",
+                        Feature::Bundles.level()
+                    ));
+                }
+                if schedule.task.concurrency > 0 && !state.supports(Feature::SharedRunners) {
+                    return Err(format!(
+                        "concurrency= needs feature level {}",
+                        Feature::SharedRunners.level()
+                    ));
+                }
+                check_timeout(self.limits.get(), &schedule.task)
+                    .map_err(|_| "its timeout is over limits.longest_timeout_s")?;
+                if schedule.task.blobs().any(|blob| state.lacks(blob)) {
+                    return Err("its large arguments are not stored; make the call again".into());
+                }
+                let known = state.schedules().get(&schedule.name);
+                if known.is_some_and(|known| known.schedule.declared_ms > 0) {
+                    let name = &schedule.name;
+                    return Err(format!(
+                        "schedule {name:?} is declared by the nodes' own code; change it there, or give name="
+                    ));
+                }
+                if known.is_none() && state.schedules().len() >= MAX_SCHEDULES {
+                    return Err(format!("there are {MAX_SCHEDULES} schedules; remove some first"));
+                }
+                let due_ms = self.schedules.first_due(now, &self.log_clock, &schedule.pace);
+                let due_ms = due_ms.ok_or("cron: that time never comes")?;
+                let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
+                let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
+                let task =
+                    Arc::new(TaskSpec { function: function.into(), ..(*schedule.task).clone() });
+                let task = self.with_concurrency(task, || state.supports(Feature::SharedRunners));
+                let task = fit_to_nodes(state, self.limits.get(), without_unused_code(state, task));
+                let schedule = Arc::new(Schedule { task, ..schedule });
+                commands.push(Command::PutSchedule { schedule, due_ms });
+                Ok(commands)
+            }
+            ScheduleChange::Remove(name) => {
+                find(&name)?;
+                Ok(vec![Command::DropSchedule { name }])
+            }
+            ScheduleChange::Pause(name, paused) => {
+                let pace = &find(&name)?.schedule.pace;
+                let due_ms =
+                    self.schedules.first_due(now, &self.log_clock, pace).unwrap_or(u64::MAX);
+                Ok(vec![Command::PauseSchedule { name, paused, due_ms }])
+            }
+            ScheduleChange::Run(name, task) => {
+                find(&name)?;
+                let by_hand = Some(task);
+                let scheduled_for_ms = if state.has_journals() {
+                    self.schedules.wall_now(now, &self.log_clock)
+                } else {
+                    0
+                };
+                let fire =
+                    Fire { name, due_ms: 0, next_ms: 0, run: true, by_hand, scheduled_for_ms };
+                Ok(vec![Command::FireSchedule(fire)])
+            }
+        }
+    }
+
+    /// Registers the function of a schedule, and returns how its runs refer to it.
+    fn bring(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        functions: &[Arc<Function>],
+        task: &TaskSpec,
+    ) -> Result<(Vec<Command>, FunctionHash), String> {
+        let brought = self.functions.brought(state, functions);
+        let hash =
+            self.bind(now, state, &brought, &task.function).map_err(|refusal| match refusal {
+                Refusal::UnknownFunction { name, hint } => {
+                    format!("no node knows a function {name:?}{hint}")
+                }
+                other => format!("function {:?}: {other:?}", task.function.name),
+            })?;
+        let kept = brought.into_iter().filter(|(known, _)| *known == hash);
+        Ok((kept.map(|(_, function)| self.functions.register(function)).collect(), hash))
+    }
+}

@@ -1,0 +1,296 @@
+//! The leader's part in large values: it admits uploads, tracks downloads, and keeps a full store from stalling tasks.
+
+use super::full_store::FullStore;
+use crate::MonotonicTime;
+use crate::feature::Feature;
+use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
+use crate::messages::Finished;
+use crate::outbox::Outbox;
+use crate::scheduler::View;
+use crate::scheduler::nodes::voters::Voters;
+use crate::scheduler::nodes::workers::{WorkerState, Workers};
+use crate::scheduler::queue::pending_tasks::PendingTasks;
+use crate::scheduler::rules::FittedLimits;
+use crate::state::ClusterState;
+use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
+use crate::state::values::distinct_bytes;
+use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, Uploads};
+use crate::values::{Lease, Stamp, ValueCommand};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between checks for results that are delivered.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// So many delivered bytes cause a check at once, so that the next results can reuse the memory of dropped ones.
+const CHECK_AFTER_BYTES: u64 = 8 << 20;
+/// Time between sweeps, and between checks for a deadlock.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// A result whose download no client will confirm is protected from eviction for this long. Its client may be
+/// reconnecting, or be of a release that does not confirm.
+const UNCONFIRMED: Duration = Duration::from_secs(5);
+/// Tasks in one command.
+const DELIVERED_PER_COMMAND: usize = 4_096;
+
+/// The leader's state about values that is not in the log.
+#[derive(Debug, Default)]
+pub(crate) struct ValueTracker {
+    uploads: Uploads,
+    /// Connected clients that confirm their downloads, with the sizes of the results that they have not confirmed yet.
+    downloads: BTreeMap<SessionId, BTreeMap<TaskId, u64>>,
+    /// Bytes that they have confirmed since the last check.
+    delivered_bytes: u64,
+    /// Undelivered results, with the time from which they count as delivered unless a client downloads them.
+    releases: BTreeMap<TaskId, MonotonicTime>,
+    /// Functions whose tasks are not started, because too many of their results wait for room.
+    throttled: BTreeSet<Arc<FunctionRef>>,
+    full_store: FullStore,
+    /// An upload was refused since the last check.
+    was_full: bool,
+    next_check: MonotonicTime,
+    next_sweep: MonotonicTime,
+}
+
+impl ValueTracker {
+    /// An outcome was sent to a client.
+    pub(crate) fn on_delivery(&mut self, session: SessionId, finished: &Finished) {
+        if let Outcome::Value(value) = &finished.outcome
+            && let Some(blob) = value.blob
+            && let Some(tasks) = self.downloads.get_mut(&session)
+        {
+            tasks.insert(finished.task, blob.size);
+        }
+    }
+
+    /// A client that confirms its downloads has finished those of `tasks`.
+    pub(crate) fn on_downloaded(
+        &mut self,
+        now: MonotonicTime,
+        session: SessionId,
+        tasks: &[TaskId],
+    ) {
+        let open = self.downloads.entry(session).or_default();
+        for (task, size) in tasks.iter().filter_map(|task| open.remove_entry(task)) {
+            self.releases.insert(task, now);
+            self.delivered_bytes += size;
+        }
+        if self.delivered_bytes >= CHECK_AFTER_BYTES {
+            self.next_check = now;
+        }
+    }
+
+    pub(crate) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
+        let open = self.downloads.remove(&session).unwrap_or_default();
+        self.releases.extend(open.into_keys().map(|task| (task, now.after(UNCONFIRMED))));
+    }
+
+    /// True if the task must stay queued until waiting results have found room. A task with large inputs may start,
+    /// since its end frees them.
+    pub(crate) fn holds_back(&self, spec: &TaskSpec) -> bool {
+        self.throttled.contains(&spec.function) && !spec.has_large_inputs()
+    }
+
+    /// The undelivered results that no client needs protected any more.
+    fn take_delivered(&mut self, now: MonotonicTime, state: &ClusterState) -> Vec<TaskId> {
+        let undelivered = state.retention().undelivered();
+        self.releases.retain(|task, _| undelivered.contains(task));
+        let downloading: BTreeSet<&TaskId> =
+            self.downloads.values().flat_map(BTreeMap::keys).collect();
+        let is_due = |task: &&TaskId| {
+            let at = self.releases.entry(**task).or_insert(now.after(UNCONFIRMED));
+            let is_due = *at <= now && !downloading.contains(task);
+            if is_due {
+                // The command is proposed again if it does not enter the log.
+                *at = now.after(UNCONFIRMED);
+            }
+            is_due
+        };
+        undelivered.iter().filter(is_due).copied().collect()
+    }
+
+    /// True once after an upload was refused for lack of room.
+    pub(crate) fn take_was_full(&mut self) -> bool {
+        std::mem::take(&mut self.was_full)
+    }
+
+    /// Admits an upload and returns its stamp. `nonce` is a random number.
+    pub(crate) fn begin_upload(
+        &mut self,
+        View { now, state, workers, .. }: View<'_>,
+        (voters, limits): (&Voters, &FittedLimits),
+        upload: (BlobRef, Purpose),
+        nonce: u64,
+    ) -> Result<Stamp, Denial> {
+        let will_rise = state.supports(Feature::ListedValues)
+            || state
+                .next_level(voters.ids())
+                .is_some_and(|level| Feature::ListedValues.exists_at(level))
+            || voters.are_joining(now, state);
+        if will_rise && !state.lists_uploads() {
+            // The value would not be listed, and its task would be refused a moment later.
+            return Err(Denial::Busy);
+        }
+        if voters.is_majority_full(workers) && !state.uses_store() {
+            let text = "the disks of a majority of the voters are full; see `hustings status`";
+            return Err(Denial::Full(text.to_owned()));
+        }
+        let stamp = Stamp { index: state.applied(), nonce };
+        let frees = match upload.1 {
+            Purpose::Result(Some(task)) => state.freed_by(task),
+            Purpose::Result(None) | Purpose::Argument => 0,
+        };
+        let store = (state.blobs(), state.lists_uploads() && !limits.is_overfull(), frees);
+        let begun = self.uploads.begin(store, limits.get(), upload, stamp);
+        if begun.is_err() {
+            self.next_check = now;
+            self.was_full |= matches!(begun, Err(Denial::Full(_)));
+        }
+        begun.map(|()| stamp)
+    }
+
+    /// The command that lists an uploaded value; `None` if the upload must be repeated.
+    pub(crate) fn finish_upload(
+        &mut self,
+        stamp: Stamp,
+        lease: Lease,
+        holders: &Holders,
+        voters: &Voters,
+    ) -> Option<ValueCommand> {
+        self.uploads.finish(stamp, lease, holders, voters.ids())
+    }
+
+    pub(crate) fn bypass_upload(&mut self, stamp: Stamp) {
+        self.uploads.bypass(stamp);
+    }
+
+    pub(crate) fn end_upload(&mut self, stamp: Stamp) {
+        self.uploads.end(stamp);
+    }
+
+    /// Proposes what has become due. Nothing here is urgent, so it needs no timer of its own.
+    pub(crate) fn check(
+        &mut self,
+        view: View<'_>,
+        limits: &mut FittedLimits,
+        pending: &mut PendingTasks,
+        out: &mut Outbox,
+    ) {
+        let (View { now, state, workers, log_clock }, limit) = (view, limits.get().blobs_bytes);
+        if now < self.next_check {
+            return;
+        }
+        (self.next_check, self.delivered_bytes) = (now.after(CHECK_EVERY), 0);
+        self.throttle(state, workers, limits.for_waiting_results(), pending);
+        if !state.lists_uploads() {
+            return;
+        }
+        let delivered = self.take_delivered(now, state);
+        let delivered = delivered.chunks(DELIVERED_PER_COMMAND).map(<[TaskId]>::to_vec);
+        let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
+        if now >= self.next_sweep {
+            self.next_sweep = now.after(SWEEP_EVERY);
+            if limits.is_overfull() {
+                limits.outdate();
+            }
+            let is_asked = workers.values().any(|worker| worker.status.values.needs_sweep);
+            if is_asked || state.is_overdue(log_clock.log_ms(now)) {
+                let floor = self.uploads.floor(state.applied());
+                commands.push(ValueCommand::Sweep { floor });
+            }
+            commands.extend(self.break_deadlock(view, pending, limit));
+        }
+        if !commands.is_empty() {
+            out.propose(commands.into_iter().map(Command::Value));
+        }
+    }
+
+    /// A waiting result takes no slot. So that they do not fill the memory of the nodes, their functions are not
+    /// started again while too many wait.
+    pub(crate) fn throttle(
+        &mut self,
+        state: &ClusterState,
+        workers: &Workers,
+        limit: u64,
+        pending: &mut PendingTasks,
+    ) {
+        let bytes: u64 = waiting_results(workers).map(|(_, size)| size).sum();
+        let is_many = bytes > limit / HEADROOM;
+        let tasks = waiting_results(workers).filter(|_| is_many);
+        let live = tasks.filter_map(|(task, _)| state.live().get(&task));
+        let throttled: BTreeSet<_> = live.map(|live| live.spec.function.clone()).collect();
+        if throttled != self.throttled {
+            self.throttled = throttled;
+            pending.unpark(false);
+        }
+    }
+
+    /// Fails the task with the most values if no waiting result can ever get room, because the tasks that hold the
+    /// store cannot end before those results.
+    fn break_deadlock(
+        &mut self,
+        view: View<'_>,
+        pending: &PendingTasks,
+        limit: u64,
+    ) -> Option<ValueCommand> {
+        let (state, mut full_store) = (view.state, std::mem::take(&mut self.full_store));
+        let found = full_store.deadlock(view, pending, |spec| self.holds_back(spec), limit);
+        self.full_store = full_store;
+        let (task, bytes) = found?;
+        let live = state.live().get(&task)?;
+        let own = distinct_bytes(state.blobs_of(live));
+        let reason = format!(
+            "the store of large values is full: tasks that cannot end before a waiting result has room \
+             hold {bytes} bytes, this one {own} of them, and the limit is {limit} \
+             (limits.blobs_bytes); raise it, keep fewer results waiting, or \
+             give data_dir=, with which its default follows the disk instead of the memory"
+        );
+        Some(ValueCommand::Abandon { task, reason })
+    }
+}
+
+/// Results that wait on their nodes for room, with their sizes.
+pub(super) fn waiting_results(workers: &Workers) -> impl Iterator<Item = (TaskId, u64)> {
+    let living = workers.values().filter(|worker| !worker.lost);
+    living.flat_map(|worker| worker.status.values.waiting.iter().copied())
+}
+
+/// Returns a function that tells how many bytes of the task's values a node has on its machine. A node that computed
+/// a result has that one. Without an external store, voters have all.
+pub(crate) fn local_bytes<'a>(
+    state: &ClusterState,
+    workers: &'a Workers,
+    voters: &Voters,
+    spec: &TaskSpec,
+) -> impl Fn(&WorkerState) -> u64 + use<'a> {
+    let host_of = |node: &NodeId| workers.get(node).map(|worker| worker.member.host());
+    let mut bytes: BTreeMap<&str, u64> = BTreeMap::new();
+    for input in &spec.inputs {
+        let size = input.value.as_ref().and_then(|value| value.blob).map(|blob| blob.size);
+        let host = state.outcome(input.task).and_then(|finished| host_of(&finished.node));
+        if let (Some(size), Some(host)) = (size, host) {
+            *bytes.entry(host).or_default() += size;
+        }
+    }
+    if !state.uses_store() {
+        let all = spec.blobs().map(|blob| blob.size).sum();
+        bytes.extend(voters.ids().iter().filter_map(host_of).map(|host| (host, all)));
+    }
+    move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_downloads_are_released_without_waiting_for_the_next_check() {
+        let (now, session) = (MonotonicTime::default(), SessionId(1));
+        let sizes = [(TaskId(1), CHECK_AFTER_BYTES - 1), (TaskId(2), 1)];
+        let (downloads, next_check) = ([(session, sizes.into())].into(), now.after(CHECK_EVERY));
+        let mut tracker = ValueTracker { downloads, next_check, ..ValueTracker::default() };
+        tracker.on_downloaded(now, session, &[TaskId(1), TaskId(1), TaskId(3)]);
+        assert_eq!(tracker.next_check, next_check);
+        tracker.on_downloaded(now, session, &[TaskId(2)]);
+        assert_eq!(tracker.next_check, now);
+    }
+}

@@ -1,0 +1,186 @@
+//! Keeps a task away from the nodes on which it has failed, and from those that are banned from its function.
+//!
+//! A node that fails at once is always free, so a retry must wait for the others while they are busy. They may be busy
+//! for ever, so that wait is bounded: the more often the node has failed in a row, the longer it is.
+//!
+//! The log has the nodes on which a task has failed, but not which nodes are sick.
+
+use super::failing_nodes::LONGEST;
+use super::holdings::TaskCost;
+use crate::scheduler::Scheduler;
+
+use super::workers::WorkerState;
+use crate::MonotonicTime;
+use crate::ids::NodeId;
+use crate::messages::{Effect, Ended};
+use crate::outbox::Outbox;
+use crate::record::{Record, RecordKind};
+use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
+use crate::task::{FunctionRef, Report, Retry, TaskSpec};
+use std::collections::BTreeMap;
+
+/// How long a retry waits for other nodes after one failure of its function on a node, and at most.
+const FIRST_PATIENCE_MS: u64 = 10_000;
+const LONGEST_PATIENCE_MS: u64 = 3_600_000;
+/// The same bound for a task with a limit, whose key waits with it.
+const LONGEST_LIMITED_PATIENCE_MS: u64 = 60_000;
+
+impl Scheduler {
+    /// The nodes that must not get this task now. `live` is `None` for a new submission.
+    pub(crate) fn avoided(
+        &self,
+        now: MonotonicTime,
+        (spec, live): (&TaskSpec, Option<&ActiveTask>),
+        charge: &TaskCost,
+    ) -> Vec<NodeId> {
+        let has_failed = live.is_some_and(|live| live.failed_on().next().is_some());
+        if self.failing_nodes.is_empty() && !has_failed {
+            return Vec::new();
+        }
+        let bans = || self.failing_nodes.bans_of(&spec.function);
+        let mut avoided: Vec<_> = bans()
+            .filter(|(_, ban)| !ban.is_sick && !ban.is_lifted)
+            .map(|(node, _)| node)
+            .collect();
+        let sick =
+            bans().filter(|(node, ban)| ban.is_sick && !self.may_probe(now, (spec, live), *node));
+        let sick: Vec<_> = sick.map(|(node, _)| node).collect();
+        let failed_on = live.map(|live| self.recently_failed_on(now, live)).unwrap_or_default();
+        // A retry holds up its limit, so it does not wait for busy nodes where only some inputs fail.
+        let (healthy, suspected): (Vec<_>, Vec<_>) = failed_on.into_iter().partition(|node| {
+            spec.limit.is_some() && self.failing_nodes.fails_only_some(&spec.function, *node)
+        });
+        // Each group is avoided only if a node is left.
+        let groups = [(sick, true), (suspected, true), (healthy, false)];
+        for (group, may_wait) in groups.into_iter().filter(|(group, _)| !group.is_empty()) {
+            let is_left = |worker: &&WorkerState| {
+                !avoided.contains(&worker.member.id)
+                    && !group.contains(&worker.member.id)
+                    && (may_wait || worker.holds.slots() + charge.slots() <= worker.slots())
+            };
+            if self
+                .workers
+                .values()
+                .filter(is_left)
+                .any(|worker| self.will_take(now, worker, spec, charge))
+            {
+                avoided.extend(group);
+            }
+        }
+        avoided
+    }
+
+    /// True if the node takes such a task once it has room. Its session may be about to open.
+    fn will_take(
+        &self,
+        now: MonotonicTime,
+        worker: &WorkerState,
+        spec: &TaskSpec,
+        charge: &TaskCost,
+    ) -> bool {
+        worker.could_run(charge)
+            && !worker.is_silent
+            && !worker.status.draining
+            && worker.hops.is_some()
+            && worker.member.lasts_until(self.needed_until(now, spec))
+    }
+
+    /// True if this task may find out whether a sick node works again. It must have an attempt to spare, unless no
+    /// such task has come for long.
+    fn may_probe(
+        &self,
+        now: MonotonicTime,
+        (spec, live): (&TaskSpec, Option<&ActiveTask>),
+        node: NodeId,
+    ) -> bool {
+        let is_untried = live.is_none_or(|live| live.failed_on().next().is_none());
+        self.failing_nodes.ban_of(&spec.function, node).is_some_and(|ban| {
+            ban.is_sick
+                && ban.is_lifted
+                && ((is_untried && spec.retries > 0) || now.since(ban.until) >= LONGEST)
+        })
+    }
+
+    fn patience_ms(&self, spec: &TaskSpec, node: NodeId) -> u64 {
+        let longest =
+            if spec.limit.is_some() { LONGEST_LIMITED_PATIENCE_MS } else { LONGEST_PATIENCE_MS };
+        let doublings =
+            self.failing_nodes.failures_in_a_row(&spec.function, node).saturating_sub(1);
+        (FIRST_PATIENCE_MS << doublings.min(u32::BITS)).min(longest)
+    }
+
+    /// The nodes on which the task has failed, as long as it waits for others.
+    fn recently_failed_on(&self, now: MonotonicTime, live: &ActiveTask) -> Vec<NodeId> {
+        let (since_ms, now_ms) = (live.retry_due_ms(), self.log_ms(now));
+        // Half of the time until its deadline is left for the attempt.
+        let most_ms = live.end_by_ms().map_or(u64::MAX, |by_ms| by_ms.saturating_sub(since_ms) / 2);
+        let waits = |node: &NodeId| {
+            now_ms.saturating_sub(since_ms) < self.patience_ms(&live.spec, *node).min(most_ms)
+        };
+        live.failed_on().map(|step| step.node).filter(waits).collect()
+    }
+
+    /// Counts the end of an attempt for or against its node. Returns the node's failures in a row with this function.
+    pub(super) fn judge_node(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        ended: &Ended,
+        out: &mut Outbox,
+    ) -> u32 {
+        let error = match &ended.report {
+            Report::Value(_) if !self.failing_nodes.is_empty() => None,
+            Report::Failure(failure)
+                if failure.retry == Retry::AfterBackoff || failure.is_of_step() =>
+            {
+                Some(failure.in_short())
+            }
+
+            Report::TimedOut(_) => Some("it timed out".to_owned()),
+            Report::Crashed(text) => Some(text.clone()),
+            _ => return 0,
+        };
+        let live =
+            state.live().get(&ended.task).filter(|live| live.attempt_of(ended.token).is_some());
+        let Some(live) = live else { return 0 };
+        let (function, times) = (&*live.spec.function, (now, self.log_ms(now)));
+        if let Some(error) = error {
+            let assigned_ms = live.story.steps.last().map_or(0, |step| step.at_ms);
+            let is_first = live.failed_on().all(|step| step.node != node);
+            if self.failing_nodes.on_failed(
+                times,
+                (function, node),
+                (assigned_ms, is_first),
+                &error,
+            ) {
+                self.record_health(function, node, out);
+            }
+            return self.failing_nodes.failures_in_a_row(function, node);
+        }
+        if self.failing_nodes.on_succeeded(times.1, function, node) {
+            self.record_health(function, node, out);
+        }
+        let failed: BTreeMap<_, _> = live.failed_on().map(|step| (step.node, step.at_ms)).collect();
+        for (other, failed_ms) in failed {
+            if self.failing_nodes.on_succeeded_elsewhere(times, (function, other), failed_ms, node)
+            {
+                self.record_health(function, other, out);
+            }
+        }
+        0
+    }
+
+    fn record_health(&self, function: &FunctionRef, node: NodeId, out: &mut Outbox) {
+        let (name, place) = (&function.name, self.workers.name_of(node));
+        let (kind, detail) = match self.failing_nodes.ban_of(function, node) {
+            Some(ban) => (
+                RecordKind::NodeAvoided,
+                format!("{name} fails on {place} and succeeds elsewhere: {}", ban.error),
+            ),
+            None => (RecordKind::NodeRecovered, format!("{name} succeeds on {place} again")),
+        };
+        out.push(Effect::Record(Record::new(kind).subject(node).name(name).detail(detail)));
+    }
+}

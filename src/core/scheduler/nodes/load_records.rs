@@ -1,0 +1,54 @@
+//! Records the load of each node at intervals.
+
+use super::workers::Workers;
+use crate::MonotonicTime;
+use crate::ids::Term;
+use crate::messages::Effect;
+use crate::outbox::Outbox;
+use crate::record::{Record, RecordKind};
+use std::time::Duration;
+
+/// With more nodes than this, the interval grows, so that the number of records stays the same.
+const LOAD_RECORDED: usize = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct LoadRecords {
+    interval: Duration,
+    next: MonotonicTime,
+}
+
+impl LoadRecords {
+    pub(crate) fn new(interval: Duration, next: MonotonicTime) -> Self {
+        LoadRecords { interval, next }
+    }
+
+    pub(crate) fn interval(&self) -> Duration {
+        self.interval
+    }
+
+    pub(crate) fn next(&self) -> MonotonicTime {
+        self.next
+    }
+
+    pub(crate) fn check(
+        &mut self,
+        now: MonotonicTime,
+        term: Term,
+        workers: &Workers,
+        out: &mut Outbox,
+    ) {
+        if now < self.next {
+            return;
+        }
+        self.next = now.after(self.interval * (workers.len() / LOAD_RECORDED).max(1) as u32);
+        for worker in workers.values() {
+            let record = Record::new(RecordKind::Loaded)
+                .term(term)
+                .subject(worker.member.id)
+                .score(worker.status.score)
+                .value(worker.assigned_count() as f64)
+                .detail(&worker.member.name);
+            out.push(Effect::Record(record));
+        }
+    }
+}

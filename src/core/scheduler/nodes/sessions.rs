@@ -1,0 +1,449 @@
+//! The leader's sessions with the nodes: who may join, what each node holds, its status, its reports and its position.
+
+use crate::MonotonicTime;
+use crate::error::Error;
+use crate::feature::Feature;
+use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
+use crate::load::Position;
+use crate::messages::{Assignment, Effect, Ended, NodeStatus, ToWorker};
+use crate::outbox::Outbox;
+use crate::record::{Cause, Record, RecordKind};
+use crate::registry::Registry;
+use crate::scheduler::Scheduler;
+use crate::scheduler::nodes::workers::WorkerState;
+use crate::state::ClusterState;
+use crate::state::command::{Command, Failure, Member, ReleaseCause, Report};
+use crate::task::{Marks, Retry};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Function names in one command.
+const NAMES: usize = 256;
+
+impl Scheduler {
+    /// Checks whether `newcomer` may join. It is refused if it was removed, if it does not support the feature level,
+    /// if it is an earlier incarnation of a member, if its name or id belongs to a living member elsewhere, or if there
+    /// is no room.
+    pub fn refuse_newcomer(&self, state: &ClusterState, newcomer: &Member) -> Option<Error> {
+        if state.is_expelled(newcomer.id) {
+            return Some(Error::Removed { node: newcomer.name.clone() });
+        }
+        if newcomer.knows() < state.level() {
+            return Some(Error::below_level(&newcomer.name, newcomer.knows(), state.level()));
+        }
+        if let Some(worker) = self.workers.get(&newcomer.id) {
+            let (known, given) = (worker.member.incarnation, newcomer.incarnation);
+            if known > given {
+                return Some(Error::incarnation_mismatch(newcomer.id, known, given));
+            }
+            // Without a session the address is only what the log remembers: the node may have moved since.
+            if worker.answers() && worker.member.address != newcomer.address {
+                return Some(Error::node_id_in_use(newcomer.id, &worker.member.address));
+            }
+        }
+        let living = |worker: &&WorkerState| !worker.lost && !worker.is_silent;
+        let rival = self.workers.values().filter(living).find(|worker| {
+            worker.member.name == newcomer.name
+                && worker.member.id != newcomer.id
+                && worker.member.address != newcomer.address
+        });
+        if let Some(rival) = rival {
+            let (name, address) = (newcomer.name.clone(), rival.member.address.clone());
+            return Some(Error::NodeNameInUse { name, address });
+        }
+        let max = self.config.limits.members;
+        let full = self.workers.len() as u64 >= max && !self.workers.contains_key(&newcomer.id);
+        full.then(|| Error::InvalidPeers {
+            problem: format!("the cluster has {max} members, its limit (limits.members)"),
+        })
+    }
+
+    pub(crate) fn on_join(&mut self, state: &ClusterState, member: Member, out: &mut Outbox) {
+        // If the member was moved while running, its position at the start is outdated.
+        let member = match state.members().get(&member.id) {
+            Some(known)
+                if (known.incarnation, &known.address) == (member.incarnation, &member.address) =>
+            {
+                Member { position: known.position, ..member }
+            }
+            _ => member,
+        };
+        // The node that used this address before is gone, because two processes cannot share a port. A silent node
+        // also yields its name.
+        let is_silent = |node| self.workers.get(&node).is_some_and(|worker| worker.is_silent);
+        let previous: Vec<NodeId> = state
+            .members()
+            .values()
+            .filter(|m| m.address == member.address || (m.name == member.name && is_silent(m.id)))
+            .filter(|m| m.id != member.id)
+            .map(|m| m.id)
+            .collect();
+        for node in previous {
+            let gone = Command::Remove { node };
+            self.give_up(
+                MonotonicTime(0),
+                gone,
+                node,
+                (Cause::ADDRESS_TAKEN, "its address was taken over"),
+                out,
+            );
+        }
+        // After a restart the node has forgotten its assignments.
+        let known = state.members().get(&member.id);
+        if known.is_some_and(|known| known.incarnation < member.incarnation) {
+            let gone = Command::Remove { node: member.id };
+            self.give_up(
+                MonotonicTime(0),
+                gone,
+                member.id,
+                (Cause::STARTED_AGAIN, "it was started again"),
+                out,
+            );
+        }
+        if state.members().get(&member.id) == Some(&member) {
+            // The node is a member already, but its session may have been given up.
+            if self.workers.get(&member.id).is_some_and(|worker| !worker.open && !worker.lost) {
+                out.open_session(member);
+            }
+        } else {
+            out.propose([Command::Admit(member)]);
+        }
+    }
+
+    /// A node sent its registered functions. New names are written to the log, so that their tasks are accepted even
+    /// while the node is away.
+    pub(crate) fn on_registry(
+        &mut self,
+        state: &ClusterState,
+        node: NodeId,
+        registry: Arc<Registry>,
+        out: &mut Outbox,
+    ) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        self.failing_nodes.forget_node(node);
+        let is_new = |name: &&String| state.meaning(name) != Some(FunctionHash(0));
+        let names: Vec<String> = registry.functions().keys().filter(is_new).cloned().collect();
+        self.schedules.on_registry(state, &registry);
+        worker.registry = Some(registry);
+        let offers = names.chunks(NAMES).map(|names| Command::Offer(names.to_vec()));
+        if !names.is_empty() {
+            out.propose(offers);
+        }
+    }
+
+    pub(crate) fn on_inventory(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        (node, incarnation): (NodeId, u64),
+        held: &[(TaskId, FencingToken)],
+        out: &mut Outbox,
+    ) {
+        // If the node was restarted, it may have started attempts that it no longer holds. They end when the new
+        // incarnation joins, and its session opens again then. Until then it gets no work.
+        let is_known =
+            |worker: &&mut WorkerState| !worker.lost && worker.member.incarnation == incarnation;
+        let Some(worker) = self.workers.get_mut(&node).filter(is_known) else { return };
+        worker.heard = now;
+        if worker.is_silent {
+            let name = &worker.member.name;
+            let record = Record::new(RecordKind::PeerUp).subject(node).name(name);
+            out.push(Effect::Record(record.detail(format!("{name}: it is heard again"))));
+        }
+        (worker.open, worker.is_silent) = (true, false);
+        self.steals.forget_revocations(worker);
+        self.reach.on_session_changed();
+        // An earlier leader may have assigned these.
+        let started: BTreeSet<TaskId> = worker.status.started().collect();
+        for (task, _) in worker.holds.iter().filter(|(task, _)| !started.contains(task)) {
+            if let Some(live) = state.live().get(&task) {
+                self.pending.note_unstarted(state, &live.spec, node);
+            }
+        }
+        let there: BTreeSet<(TaskId, FencingToken)> = held.iter().copied().collect();
+        // Attempts that the node gave back are on their way to another node. If they were sent again, they would run on
+        // both.
+        let live = worker.holds.iter().filter(|(_, held)| !held.leaving);
+        let live = live.map(|(task, held)| (task, held.token));
+        let missing: Vec<(TaskId, FencingToken)> =
+            live.filter(|pair| !there.contains(pair)).collect();
+        let is_stale = |(task, token): &(TaskId, FencingToken)| {
+            worker.holds.token(*task) != Some(*token)
+                || worker.holds.get(*task).is_some_and(|held| held.leaving)
+        };
+        let stale: Vec<(TaskId, FencingToken)> = held
+            .iter()
+            .copied()
+            .filter(is_stale)
+            .filter(|(task, token)| state.finishing(*task, *token).is_none())
+            .collect();
+        let again = |(task, token): (TaskId, FencingToken)| {
+            let live = state.live().get(&task)?;
+            let attempt = live.attempt_of(token)?.attempt;
+            let (spec, end_by_ms) = (live.spec.clone(), self.end_by(Some(live)));
+            Some(Assignment { spec, token, attempt, end_by_ms })
+        };
+        let assignments: Vec<Assignment> = missing.into_iter().filter_map(again).collect();
+        // Sent at the end of this step, if this leader may dispatch.
+        for assignment in assignments {
+            self.to_workers.assign(node, assignment);
+        }
+        if !stale.is_empty() {
+            out.tell_worker(node, ToWorker::Revoke(stale.iter().map(|(task, _)| *task).collect()));
+            out.tell_worker(node, ToWorker::Abandon(stale));
+        }
+    }
+
+    /// A node sent its status and the progress of its tasks.
+    pub(crate) fn hear(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        mut status: NodeStatus,
+        out: &mut Outbox,
+    ) {
+        self.pass_on_progress(state, std::mem::take(&mut status.progress), out);
+        self.on_status(now, state, node, status);
+        self.check_stall(now, state, node);
+    }
+
+    pub(super) fn on_status(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        status: NodeStatus,
+    ) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        worker.heard = now;
+        let speed = worker.speed.ratio();
+        let begun = worker.holds.note_running(now, &status.running, &self.durations, speed);
+        worker.holds.note_paused(&status.paused);
+        let waiting_changed = worker.status.values.waiting != status.values.waiting;
+        if worker.status.values.room != status.values.room {
+            self.limits.outdate();
+        }
+        self.pending.note_status(now, node, &status);
+        worker.status = status;
+        if waiting_changed {
+            let limit = self.limits.for_waiting_results();
+            self.values.throttle(state, &self.workers, limit, &mut self.pending);
+        }
+        for task in begun {
+            if let Some(live) = state.live().get(&task) {
+                self.watch_attempt(now, live);
+            }
+        }
+    }
+
+    pub(crate) fn on_reported(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        reports: Vec<Ended>,
+        out: &mut Outbox,
+    ) {
+        if let Some(worker) = self.workers.get_mut(&node) {
+            worker.heard = now;
+        }
+        let mut commands = Vec::with_capacity(reports.len());
+        let has_successors = state.blocked() > 0 || !state.limited_keys().is_empty();
+        for ended in reports {
+            let (task, token) = (ended.task, ended.token);
+            let repeated = state.retention().get(task).is_some_and(|done| done.reported == token);
+            if repeated {
+                self.to_workers.settle(node, task);
+            } else {
+                // A node that keeps failing would look fast, and its function short.
+                if self.judge_node(now, state, node, &ended, out) <= 1 {
+                    self.learn(now, node, &ended);
+                }
+                self.pending.note_begun(now, task, node);
+                self.note_end(now, state, node, (task, token));
+                let Ended { mut report, output, .. } = ended;
+                if has_successors && let Report::Value(result) = &report {
+                    self.expect_success(now, state, (task, token), result);
+                }
+                if let Report::Failure(failure) = &mut report
+                    && !state.supports(Feature::RetryReports)
+                {
+                    // Voters of an older release do not know this field and would wait for a different time.
+                    failure.retry = Retry::default();
+                }
+                if !state.supports(Feature::CacheRecords) {
+                    report = report.with_reads(None);
+                }
+                if !state.supports(Feature::Cache) {
+                    report = report.marked(Marks::NONE);
+                }
+                commands.push(match report {
+                    Report::NotLoaded(failure) => {
+                        self.on_not_loaded(now, state, node, (task, token), failure)
+                    }
+                    Report::Stopped if !state.supports(Feature::RetryReports) => {
+                        self.to_workers.settle(node, task);
+                        let cause = ReleaseCause::HandedBack;
+                        Command::Release { task, replaces: token, cause }
+                    }
+                    report => Command::Complete { task, token, node, report, output },
+                });
+            }
+        }
+        if !commands.is_empty() {
+            out.propose(commands);
+        }
+    }
+
+    /// `node` could not load a function. This costs the task nothing while another node can run it, or if nodes
+    /// registered the function and may load it later. If a client sent the function and all nodes have failed since
+    /// the task was assigned, it fails.
+    fn on_not_loaded(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        (task, token): (TaskId, FencingToken),
+        failure: Failure,
+    ) -> Command {
+        let live = state.live().get(&task).filter(|live| live.attempt_of(token).is_some());
+        if let Some(live) = live {
+            let (charge, function) = (self.cost_of(&live.spec), &live.spec.function);
+            self.failing_nodes.on_not_loaded(now, function, node, &failure);
+            let now_ms = self.log_ms(now);
+            let tried_ms = now_ms.saturating_sub(live.story.first_tried_ms().unwrap_or(now_ms));
+            let tried = Duration::from_millis(tried_ms);
+            let may = |worker: &WorkerState| {
+                // If failures are slow, the first node is allowed again before the last one has failed.
+                let failed = self.failing_nodes.last(function, worker.member.id);
+                worker.could_run(&charge)
+                    && !self.failing_nodes.cannot_load(function, worker.member.id)
+                    && failed.is_none_or(|failed| now.since(failed) > tried)
+            };
+            if function.hash == FunctionHash(0) || self.workers.values().any(may) {
+                return Command::Release { task, replaces: token, cause: ReleaseCause::NotLoaded };
+            }
+            self.failing_nodes.forget(function);
+        }
+        let (report, output) = (Report::Failure(failure), Bytes::new());
+        Command::Complete { task, token, node, report, output }
+    }
+
+    /// An attempt ended on the node, so its next one has probably started. Another task may take its place at once, and
+    /// shares the log entry that says how the attempt ended.
+    fn note_end(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        (task, token): (TaskId, FencingToken),
+    ) {
+        let worker = self.workers.get_mut(&node);
+        let next = worker.and_then(|worker| worker.note_end(now, task, token));
+        if let Some(live) = next.and_then(|task| state.live().get(&task)) {
+            self.watch_attempt(now, live);
+        }
+    }
+
+    /// Learns the usual duration and result size of the kind, and the speed of the node.
+    fn learn(&mut self, now: MonotonicTime, node: NodeId, ended: &Ended) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        let Some(held) = worker.holds.get(ended.task).filter(|held| held.token == ended.token)
+        else {
+            return;
+        };
+        // The node cannot have run the attempt for longer than it held it.
+        let took = ended.took.min(now.since(held.since));
+        let whole = matches!(ended.report, Report::Value(_) | Report::Failure(_));
+        if !whole || took.is_zero() {
+            return;
+        }
+        let kind = held.charge.kind;
+        // A call that shares its slot mostly waits, which says nothing about its node.
+        if let Some(usual_us) =
+            self.durations.known_us(kind).filter(|_| held.charge.share.is_none())
+        {
+            worker.speed.learn(usual_us, took);
+        }
+        if self.durations.learn(kind, took) {
+            self.pending.on_duration(kind, &self.durations);
+        }
+        if let Report::Value(result) = &ended.report {
+            self.durations.learn_result(kind, result.blob.map_or(0, |blob| blob.size));
+        }
+    }
+
+    /// An operator sets the position of a member.
+    pub(crate) fn on_move_asked(
+        &mut self,
+        state: &ClusterState,
+        node: NodeId,
+        position: Position,
+        out: &mut Outbox,
+    ) {
+        if let Some(member) = state.members().get(&node) {
+            let member = Member { position, ..member.clone() };
+            out.propose([Command::Admit(member)]);
+        }
+    }
+
+    /// Adds or replaces a member in the leader's view.
+    pub(crate) fn seat(&mut self, mut worker: WorkerState) {
+        let node = worker.member.id;
+        let me = self.workers.get(&self.me).map(|worker| &worker.member);
+        match me.filter(|_| node != self.me && !self.reach.relays()) {
+            Some(me) => worker.hops = self.reach.may_assign(me, &worker.member).then_some(1),
+            None => self.reach.on_moved(),
+        }
+        if node != self.me {
+            let due = worker.heard.after(self.config.limits.worker_lease);
+            self.leases.watch(node, due);
+        }
+        self.workers.insert(worker);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::scheduler::nodes::workers::WorkerState;
+
+    fn member(id: u64, name: &str, address: &str) -> Member {
+        let (name, address) = (name.to_owned(), address.to_owned());
+        Member { id: NodeId(id), name, address, ..Member::default() }
+    }
+
+    fn check(newcomer: &Member, lost: bool, max: f64, expected: Option<&str>) {
+        let mut config = Config::default();
+        config.set("limits.members", max).unwrap();
+        let mut leader =
+            Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 1, 0);
+        let mut worker = WorkerState::new(member(1, "a", "h:1"), MonotonicTime(0));
+        (worker.lost, worker.open) = (lost, !lost);
+        leader.workers.insert(worker);
+        let state = ClusterState::default();
+        let refused = leader.refuse_newcomer(&state, newcomer).map(|e| e.to_string());
+        match (refused, expected) {
+            (None, None) => {}
+            (Some(text), Some(part)) => assert!(text.contains(part), "{text}"),
+            other => panic!("{newcomer:?}: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_newcomer_is_refused_for_a_taken_name_or_id_and_for_lack_of_room() {
+        check(&member(2, "b", "h:2"), false, 2.0, None);
+        check(&member(2, "a", "h:2"), false, 2.0, Some("in use"));
+        check(&member(1, "b", "h:2"), false, 2.0, Some("is alive at h:1"));
+        check(&member(1, "a", "h:2"), false, 2.0, Some("is alive at h:1"));
+        check(&member(2, "b", "h:2"), false, 1.0, Some("limits.members"));
+        // The same node again, a new node at the same address, and the name of a node that is gone.
+        check(&member(1, "a", "h:1"), false, 1.0, None);
+        check(&member(2, "a", "h:1"), false, 2.0, None);
+        check(&member(2, "a", "h:2"), true, 2.0, None);
+    }
+}

@@ -1,0 +1,84 @@
+//! Keeps tasks with a timeout away from nodes that will stop before it is over.
+//!
+//! A node announces its end by its wall clock, and the leader compares that with its own. Clocks that differ can make
+//! an attempt run again elsewhere, but lose none.
+
+use super::worker_outbox::WorkerOutbox;
+use super::workers::Workers;
+use crate::MonotonicTime;
+use crate::config::Limits;
+use crate::ids::{NodeId, TaskId};
+use crate::messages::Refusal;
+use crate::scheduler::LogClock;
+use crate::scheduler::queue::deadlines::{Deadlines, LOOK_AGAIN};
+use crate::state::ClusterState;
+use crate::state::command::TaskSpec;
+use std::time::Duration;
+
+/// Until when a node must last for an attempt that starts at `wall_ms`; 0 for a task without a timeout.
+pub(crate) fn needed_until(wall_ms: u64, spec: &TaskSpec) -> u64 {
+    if spec.timeout_ms == 0 { 0 } else { wall_ms.saturating_add(spec.timeout_ms) }
+}
+
+/// Refuses a task that no node will ever have enough time for.
+pub(crate) fn check_timeout(limits: &Limits, spec: &TaskSpec) -> Result<(), Refusal> {
+    let limit_ms = limits.longest_timeout.as_millis() as u64;
+    match limit_ms > 0 && spec.timeout_ms > limit_ms {
+        true => Err(Refusal::TimeoutTooLong { timeout_ms: spec.timeout_ms, limit_ms }),
+        false => Ok(()),
+    }
+}
+
+/// For tasks on nodes that will stop, the last moment at which they may start there.
+#[derive(Debug, Default)]
+pub(crate) struct LastStarts(Deadlines);
+
+impl LastStarts {
+    pub(crate) fn next(&self) -> Option<MonotonicTime> {
+        self.0.next()
+    }
+
+    pub(crate) fn forget(&mut self, task: TaskId) {
+        self.0.forget(task);
+    }
+
+    /// Plans a check for the last moment at which the task may start on `node`. It may have to wait there.
+    pub(crate) fn watch(
+        &mut self,
+        (now, log_clock): (MonotonicTime, &LogClock),
+        workers: &Workers,
+        spec: &TaskSpec,
+        node: NodeId,
+    ) {
+        if spec.timeout_ms == 0 {
+            return;
+        }
+        let ends_ms = workers.get(&node).map_or(0, |worker| worker.member.ends_ms);
+        if ends_ms > 0 {
+            let left_ms = (ends_ms + 1).saturating_sub(needed_until(log_clock.wall_ms(now), spec));
+            self.0.watch(spec.id, now.after(Duration::from_millis(left_ms)));
+        }
+    }
+
+    /// Asks for the tasks back that have waited on their nodes until too little time is left.
+    pub(crate) fn check(
+        &mut self,
+        (now, log_clock): (MonotonicTime, &LogClock),
+        state: &ClusterState,
+        workers: &mut Workers,
+        to_workers: &mut WorkerOutbox,
+    ) {
+        while let Some(task) = self.0.pop(now) {
+            let Some(live) = state.live().get(&task) else { continue };
+            let Some(worker) = live.holder.and_then(|holder| workers.get(&holder.node)) else {
+                continue;
+            };
+            let has_time =
+                worker.member.lasts_until(needed_until(log_clock.wall_ms(now), &live.spec));
+            if !has_time && !worker.status.running.contains(&task) {
+                to_workers.ask_back(workers, state, task);
+                self.0.watch(task, now.after(LOOK_AGAIN));
+            }
+        }
+    }
+}

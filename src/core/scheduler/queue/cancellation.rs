@@ -1,0 +1,142 @@
+//! Cancels tasks. Only its node knows whether a task has started, so the leader first asks for the task back. The
+//! client gets its answer once the log has decided, so that the answer holds under the next leader too.
+
+use crate::MonotonicTime;
+use crate::ids::TaskId;
+use crate::messages::Effect;
+use crate::outbox::Outbox;
+use crate::scheduler::nodes::worker_outbox::WorkerOutbox;
+use crate::scheduler::nodes::workers::Workers;
+use crate::state::ClusterState;
+use crate::state::command::Command;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Longest wait for a silent node that is not given up. Its task may have started, so it is not cancelled then.
+const NODE_WAIT: Duration = Duration::from_secs(5);
+
+/// Requests to cancel tasks that have no answer yet.
+#[derive(Debug, Default)]
+pub(crate) struct Cancellations {
+    requests: BTreeMap<u64, Request>,
+    /// The requests that wait for each task.
+    tasks: BTreeMap<TaskId, Vec<u64>>,
+    /// Tasks that may have started, each with the time until which the leader waits for its node. For every other task
+    /// in `tasks`, the cancellation is proposed.
+    undecided: BTreeMap<TaskId, MonotonicTime>,
+}
+
+#[derive(Debug)]
+struct Request {
+    /// Number of tasks that the answer waits for.
+    open: usize,
+    cancelled: Vec<TaskId>,
+}
+
+enum Start {
+    NotStarted,
+    Started,
+    Unknown,
+}
+
+impl Cancellations {
+    pub(crate) fn next(&self) -> Option<MonotonicTime> {
+        self.undecided.values().min().copied()
+    }
+
+    /// True if the cancellation of the task is on its way into the log. No node may get the task any more.
+    pub(crate) fn is_proposed(&self, task: TaskId) -> bool {
+        self.tasks.contains_key(&task) && !self.undecided.contains_key(&task)
+    }
+
+    /// The command that cancels the task, if a request waits for this decision.
+    pub(crate) fn decide(&mut self, task: TaskId) -> Option<Command> {
+        self.undecided.remove(&task).map(|_| Command::Cancel { task })
+    }
+
+    /// The task has an outcome, or goes on. Answers the requests that wait for no other task.
+    pub(crate) fn end(&mut self, task: TaskId, is_cancelled: bool, out: &mut Outbox) {
+        let Some(requests) = self.tasks.remove(&task) else { return };
+        self.undecided.remove(&task);
+        for request in requests {
+            let Some(waiting) = self.requests.get_mut(&request) else { continue };
+            waiting.open -= 1;
+            waiting.cancelled.extend(is_cancelled.then_some(task));
+            if waiting.open == 0 {
+                let cancelled = std::mem::take(&mut waiting.cancelled);
+                self.requests.remove(&request);
+                out.push(Effect::AnswerCancel { request, cancelled });
+            }
+        }
+    }
+
+    pub(crate) fn on_request(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        request: u64,
+        mut tasks: Vec<TaskId>,
+        kill: bool,
+        out: &mut Outbox,
+    ) {
+        tasks.retain(|task| state.live().contains_key(task));
+        if tasks.is_empty() {
+            return out.push(Effect::AnswerCancel { request, cancelled: Vec::new() });
+        }
+        self.requests.insert(request, Request { open: tasks.len(), cancelled: Vec::new() });
+        let mut commands = Vec::new();
+        for task in tasks {
+            let requests = self.tasks.entry(task).or_default();
+            if requests.is_empty() {
+                self.undecided.insert(task, now.after(NODE_WAIT));
+            }
+            requests.push(request);
+            if kill {
+                commands.extend(self.decide(task));
+            }
+        }
+        if !commands.is_empty() {
+            out.propose(commands);
+        }
+    }
+
+    /// Cancels the tasks that have not started, spares those that have, and asks the nodes about the rest.
+    pub(crate) fn check(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        workers: &mut Workers,
+        to_workers: &mut WorkerOutbox,
+        out: &mut Outbox,
+    ) {
+        if self.undecided.is_empty() {
+            return;
+        }
+        let mut commands = Vec::new();
+        for (task, until) in self.undecided.clone() {
+            match start_of(workers, state, task) {
+                Start::NotStarted => commands.extend(self.decide(task)),
+                Start::Unknown if now < until => to_workers.ask_back(workers, state, task),
+                Start::Started | Start::Unknown => self.end(task, false, out),
+            }
+        }
+        if !commands.is_empty() {
+            out.propose(commands);
+        }
+    }
+}
+
+/// The state may be some entries ahead of this leader's view. Then the start is unknown until the changes arrive.
+fn start_of(workers: &Workers, state: &ClusterState, task: TaskId) -> Start {
+    let Some(live) = state.live().get(&task) else { return Start::Unknown };
+    let Some(holder) = live.holder else { return Start::NotStarted };
+    let Some(worker) = workers.get(&holder.node) else { return Start::Unknown };
+    let held = worker.holds.get(task).filter(|held| held.token == holder.token);
+    if live.copy.is_some() || worker.status.running.contains(&task) {
+        Start::Started
+    } else if held.is_some_and(|held| held.leaving) {
+        Start::NotStarted
+    } else {
+        Start::Unknown
+    }
+}

@@ -1,0 +1,464 @@
+//! Requests of clients to the leader (submit, follow) and the answers to them.
+
+use crate::MonotonicTime;
+use crate::config::did_you_mean;
+use crate::feature::Feature;
+use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
+use crate::messages::{Effect, Finished, Progress, Refusal, ToClient, ToWorker};
+use crate::outbox::Outbox;
+use crate::scheduler::Scheduler;
+use crate::scheduler::extensions::shared_machine::fit_to_nodes;
+use crate::scheduler::nodes::time_left::check_timeout;
+use crate::scheduler::nodes::workers::WorkerState;
+use crate::state::ClusterState;
+use crate::state::active::spec_bytes;
+use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
+use crate::state::values::distinct_bytes;
+use crate::task::Declaration;
+use crate::task::mapped_function;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// When a client may submit again after the queue was full.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Removes what a client has sent about its code, where that has no effect. A function that nodes registered runs with
+/// their code; `map` names a chunk of calls after their function. Older nodes would ignore the plain function.
+pub(crate) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
+    let is_registered = || {
+        let name = &spec.function.name;
+        state.meaning(mapped_function(name)) == Some(FunctionHash(0))
+    };
+    if spec.bundle.is_some() && is_registered() {
+        Arc::make_mut(&mut spec).bundle = None;
+    }
+    if spec.plain_function != FunctionHash(0) && !state.supports(Feature::Bundles) {
+        Arc::make_mut(&mut spec).plain_function = FunctionHash(0);
+    }
+    spec
+}
+
+impl Scheduler {
+    pub(crate) fn on_submitted(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        session: SessionId,
+        functions: &[Arc<Function>],
+        tasks: Vec<Arc<TaskSpec>>,
+        out: &mut Outbox,
+    ) {
+        let brought = self.functions.brought(state, functions);
+        let bytes = brought.values().map(|function| function.source.size() as u64).sum();
+        let (mut wanted, mut commands) = (BTreeSet::new(), Vec::new());
+        for spec in tasks {
+            let task = spec.id;
+            match self.admit(now, state, (&brought, bytes), spec) {
+                Ok(spec) => {
+                    wanted.insert(spec.function.hash);
+                    commands.push(self.submit(now, state, spec));
+                }
+                Err(refusal) => out.tell_client(session, ToClient::Rejected { task, refusal }),
+            }
+        }
+        // Keep only functions that an accepted task uses.
+        let kept = brought.into_iter().filter(|(hash, _)| wanted.contains(hash));
+        let mut all: Vec<Command> =
+            kept.map(|(_, function)| self.functions.register(function)).collect();
+        all.append(&mut commands);
+        if !all.is_empty() {
+            out.propose(all);
+        }
+    }
+
+    /// Checks a task against the limits and resolves its function.
+    fn admit(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        (brought, brought_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
+        spec: Arc<TaskSpec>,
+    ) -> Result<Arc<TaskSpec>, Refusal> {
+        let limits = self.limits.get();
+        let oldest_ms =
+            self.log_clock.wall_ms(now).saturating_sub(limits.id_memory.as_millis() as u64);
+        let may_renew = spec.given_id.as_ref().is_some_and(|given| given.renew);
+        let is_old = spec.id.time_ms().is_some_and(|made| made < oldest_ms);
+        if is_old && !may_renew && !state.knows(spec.id) {
+            return Err(Refusal::IdExpired);
+        }
+        let (own_options, explicit) = (spec.own_options, spec.explicit);
+        let spec = self.with_declared(now, state, spec);
+        let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
+            true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
+            false => spec,
+        };
+        let mut spec = fit_to_nodes(state, limits, without_unused_code(state, spec));
+        spec.fit_to_level(state.level());
+        check_timeout(self.limits.get(), &spec)?;
+        if spec.has_blobs() {
+            let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
+            if bytes > limit {
+                return Err(Refusal::ValuesTooLarge { bytes, limit });
+            }
+        }
+        if spec.level() > state.level() {
+            let (needs, level) = (spec.level(), state.level());
+            if self.is_gathering(now, state) {
+                return Err(Refusal::Gathering);
+            }
+            let what = spec.newest_option().unwrap_or_default();
+            return Err(Refusal::BelowLevel { what, needs, level });
+        }
+        let (tasks, bytes) = self.proposals.unfinished(state);
+        let bytes = bytes + state.function_bytes() + brought_bytes;
+        let is_full =
+            tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes;
+        if is_full && !state.is_replayed(&spec) {
+            let detail = format!(
+                "{tasks} tasks, {bytes} bytes; limits.queued_tasks={}, limits.queued_bytes={}",
+                limits.queued_tasks, limits.queued_bytes
+            );
+            return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
+        }
+        let outcomes = state.retention().bytes();
+        if self.limits.is_overfull() && outcomes > limits.outcome_bytes && !state.is_replayed(&spec)
+        {
+            let detail = format!(
+                "outcomes take {outcomes} bytes, and limits.outcome_bytes has fallen to {} with the free disk space of \
+                 a voter",
+                limits.outcome_bytes
+            );
+            return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
+        }
+        let Some(hash) = self.find(state, brought, &spec.function) else {
+            let Some(function) = self.with_full_name(now, state, &spec.function).map(Arc::new)
+            else {
+                return Err(self.unknown_function(now, state, &spec.function));
+            };
+            let spec = Arc::new(TaskSpec { function, own_options, explicit, ..(*spec).clone() });
+            return self.admit(now, state, (brought, brought_bytes), spec);
+        };
+        if hash == spec.function.hash {
+            return Ok(spec);
+        }
+        let function = Arc::new(FunctionRef { name: spec.function.name.clone(), hash });
+        Ok(Arc::new(TaskSpec { function, ..(*spec).clone() }))
+    }
+
+    /// Adds what the declaration of a function says to a call by its name, whose submitter may not have seen it.
+    fn with_declared(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        mut spec: Arc<TaskSpec>,
+    ) -> Arc<TaskSpec> {
+        let declared = self.declared(&spec.function);
+        if spec.own_options || (!spec.workflow && declared.is_some_and(|own| own.0.workflow)) {
+            spec = self.with_own_options(&spec);
+        }
+        self.with_concurrency(spec, || {
+            state.supports(Feature::SharedRunners) || self.is_gathering(now, state)
+        })
+    }
+
+    pub(crate) fn with_concurrency(
+        &self,
+        mut spec: Arc<TaskSpec>,
+        is_supported: impl FnOnce() -> bool,
+    ) -> Arc<TaskSpec> {
+        if let Some(own) =
+            self.declared(&spec.function).filter(|own| own.0.is_coroutine && spec.concurrency == 0)
+        {
+            let shares = !spec.explicit.has("concurrency") && is_supported();
+            let spec = Arc::make_mut(&mut spec);
+            (spec.is_coroutine, spec.concurrency) =
+                (true, if shares { own.0.concurrency } else { 0 });
+        }
+        spec
+    }
+
+    fn declared(&self, FunctionRef { name, hash }: &FunctionRef) -> Option<&Declaration> {
+        if *hash != FunctionHash(0) {
+            return None;
+        }
+        let mut registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
+        registries.find(|registry| registry.functions().contains_key(name))?.declared(name)
+    }
+
+    /// The registries of the members, the one whose code was loaded last first.
+    pub fn registries(&self) -> Vec<Arc<crate::registry::Registry>> {
+        let mut all =
+            Vec::from_iter(self.workers.values().filter_map(|worker| worker.registry.clone()));
+        all.sort_by_key(|registry| std::cmp::Reverse(registry.declared_ms()));
+        all
+    }
+
+    fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
+        let registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
+        let name = &spec.function.name;
+        let mut call = TaskSpec { own_options: false, ..spec.clone() };
+        if let Some(own) = { registries }.find_map(|registry| registry.declared(name)) {
+            own.fill(&mut call);
+        }
+        Arc::new(call)
+    }
+
+    /// Resolves the function of a task. Returns the hash of a function that a client sent, or 0 for the function that
+    /// nodes registered under the name.
+    pub(crate) fn bind(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        brought: &BTreeMap<FunctionHash, Arc<Function>>,
+        function: &FunctionRef,
+    ) -> Result<FunctionHash, Refusal> {
+        self.find(state, brought, function)
+            .ok_or_else(|| self.unknown_function(now, state, function))
+    }
+
+    /// For `work`, the only function that nodes registered as `__main__.work` or in another module.
+    fn with_full_name(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        short: &FunctionRef,
+    ) -> Option<FunctionRef> {
+        let hash = FunctionHash(0);
+        let mut matches = state.function_names().filter(|known| {
+            known.strip_suffix(&short.name).is_some_and(|module| module.ends_with('.'))
+                && state.meaning(known) == Some(hash)
+        });
+        let name = matches.next()?.to_owned();
+        let is_only = matches.all(|other| other == name)
+            && !self.voters.are_connecting(now, state, &self.workers);
+        (is_only && short.hash == hash).then_some(FunctionRef { name, hash })
+    }
+
+    fn find(
+        &self,
+        state: &ClusterState,
+        brought: &BTreeMap<FunctionHash, Arc<Function>>,
+        function: &FunctionRef,
+    ) -> Option<FunctionHash> {
+        let (FunctionRef { name, hash }, by_name) = (function, FunctionHash(0));
+        let known_as = |worker: &WorkerState| {
+            worker.registry.as_ref().and_then(|r| r.functions().get(name).copied())
+        };
+        let mut registered = self.workers.values().filter_map(known_as);
+        let meaning = state.meaning(name);
+        if *hash == by_name {
+            let registered = meaning == Some(by_name) || registered.next().is_some();
+            let own = || brought.values().find(|f| f.name == *name).map(|f| f.hash);
+            match registered {
+                true => Some(by_name),
+                false => own().or(meaning).filter(|_| self.functions.takes_code()),
+            }
+        } else if self.functions.takes_code() {
+            (self.functions.holds(state, *hash) || brought.contains_key(hash)).then_some(*hash)
+        } else {
+            // A client need not send a function that a node has registered with the same hash.
+            registered.any(|known| known == *hash).then_some(by_name)
+        }
+    }
+
+    /// The refusal for an unknown function. In a new cluster it is temporary, because each voter sends its registered
+    /// functions only once its session is open.
+    fn unknown_function(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        function: &FunctionRef,
+    ) -> Refusal {
+        let FunctionRef { name, hash } = function;
+        if self.voters.are_connecting(now, state, &self.workers) {
+            return Refusal::Gathering;
+        }
+        let registered = state.meaning(name) == Some(FunctionHash(0));
+        let hint = match registered && *hash != FunctionHash(0) && !self.functions.takes_code() {
+            true => "; nodes registered another one under that name, and run no code that clients \
+                     send (--allow-pickle)"
+                .to_owned(),
+            false => {
+                did_you_mean(name, state.function_names().filter(|known| *known != name.as_str()))
+            }
+        };
+        Refusal::UnknownFunction { name: name.to_owned(), hint }
+    }
+
+    fn submit(&mut self, now: MonotonicTime, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
+        self.proposals.add_submission(spec_bytes(&spec));
+        // Queued tasks go first: a new task gets a node at once only if no queued one could use it. A known task has
+        // its place already, a delayed task needs none yet, and a cached call may need none.
+        let placed = state.knows(spec.id) || self.pending.place(spec.id).is_some();
+        let wanted =
+            !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty() && spec.cache.is_none();
+        let to = if wanted { self.place_at_once(now, state, &spec) } else { None };
+        Command::Submit { spec, to }
+    }
+
+    /// A submission joined an existing task. The client receives its outcome like the first submitter.
+    pub(crate) fn on_joined(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        task: TaskId,
+        existing: TaskId,
+        out: &mut Outbox,
+    ) {
+        // The same entry or a later one may have dropped the outcome.
+        let held = state.live().contains_key(&existing) || state.outcome(existing).is_some();
+        let answer = match held {
+            false => ToClient::Rejected { task, refusal: Refusal::OutcomeDropped },
+            true if existing == task => ToClient::Accepted(vec![task]),
+            true => ToClient::Joined { task, existing },
+        };
+        out.tell_client(session, answer);
+        if held {
+            self.follow_or_deny(state, session, vec![existing], out);
+        }
+    }
+
+    pub(crate) fn on_followed(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        tasks: Vec<TaskId>,
+        out: &mut Outbox,
+    ) {
+        let unknown = self.follow_known(state, session, tasks, out);
+        if !unknown.is_empty() {
+            out.push(Effect::ConfirmRead { session, tasks: unknown });
+        }
+    }
+
+    /// Like `on_followed`, after a quorum has confirmed that this leader is current. Tasks unknown here are unknown to
+    /// the cluster.
+    pub(crate) fn follow_or_deny(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        tasks: Vec<TaskId>,
+        out: &mut Outbox,
+    ) {
+        let mut unknown = Vec::new();
+        for task in self.follow_known(state, session, tasks, out) {
+            match state.joined_task(task) {
+                existing if existing == task => unknown.push(task),
+                existing => out.tell_client(session, ToClient::FollowInstead { task, existing }),
+            }
+        }
+        if !unknown.is_empty() {
+            out.tell_client(session, ToClient::Unknown(unknown));
+        }
+    }
+
+    /// Delivers outcomes and follows unfinished tasks. Returns the unknown ones.
+    fn follow_known(
+        &mut self,
+        state: &ClusterState,
+        session: SessionId,
+        tasks: Vec<TaskId>,
+        out: &mut Outbox,
+    ) -> Vec<TaskId> {
+        let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
+        for task in tasks {
+            if let Some(finished) = state.outcome(task) {
+                self.values.on_delivery(session, finished);
+                outcomes.push(finished.clone());
+            } else if state.live().contains_key(&task) || self.pending.place(task).is_some() {
+                // The submitter gets the outcome in any case.
+                if state.live().get(&task).is_none_or(|live| live.spec.session != session) {
+                    self.followers.add(session, task);
+                }
+                if let Some(progress) = self.progress_of(state, task) {
+                    out.tell_client(session, ToClient::Progress { task, progress });
+                }
+            } else {
+                unknown.push(task);
+            }
+        }
+        if !outcomes.is_empty() {
+            out.tell_client(session, ToClient::Outcomes(outcomes));
+        }
+        unknown
+    }
+
+    pub(crate) fn on_finished(
+        &mut self,
+        state: &ClusterState,
+        finished: &Arc<Finished>,
+        session: SessionId,
+        from: Option<NodeId>,
+        token: FencingToken,
+        out: &mut Outbox,
+    ) {
+        use crate::state::command::Outcome;
+        let task = finished.task;
+        self.pending.on_finished(task);
+        self.pending.note_ended(task);
+        self.deadlines.forget(task);
+        self.last_starts.forget(task);
+        self.schedules.on_finished(task);
+        self.steals.end(task, None);
+        self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);
+        if let Some(node) = from {
+            self.take_from(node, task, Some(token));
+            if !finished.outcome.is_cut_short() {
+                self.to_workers.settle(node, task);
+            } else if state.finishing(task, token).is_none() {
+                self.to_workers.withdraw(node, task);
+                out.tell_worker(node, ToWorker::Revoke(vec![task]));
+                out.tell_worker(node, ToWorker::Kill(vec![task]));
+            }
+        }
+        let followers = self.followers.take(task);
+        let submitter = (!followers.contains(&session)).then_some(session);
+        for session in followers.into_iter().chain(submitter) {
+            self.values.on_delivery(session, finished);
+            out.tell_client(session, ToClient::Outcomes(vec![finished.clone()]));
+        }
+    }
+
+    /// Tells clients the progress of the live attempts of their tasks.
+    pub(crate) fn pass_on_progress(
+        &mut self,
+        state: &ClusterState,
+        progress: Vec<(TaskId, FencingToken, Progress)>,
+        out: &mut Outbox,
+    ) {
+        for (task, token, progress) in progress {
+            if state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some()) {
+                self.on_progress(state, task, progress, out);
+            }
+        }
+    }
+
+    pub(crate) fn on_progress(
+        &mut self,
+        state: &ClusterState,
+        task: TaskId,
+        progress: Progress,
+        out: &mut Outbox,
+    ) {
+        let Some(live) = state.live().get(&task) else { return };
+        let others = self.followers.of(task).filter(|session| *session != live.spec.session);
+        for session in others.chain([live.spec.session]) {
+            out.tell_client(session, ToClient::Progress { task, progress: progress.clone() });
+        }
+        self.followers.note_progress(task, progress);
+    }
+
+    /// The last progress of an unfinished task. That of a workflow outlasts a change of leader.
+    pub(crate) fn progress_of(&self, state: &ClusterState, task: TaskId) -> Option<Progress> {
+        let stored =
+            || state.journal_of(&state.live().get(&task)?.spec)?.workflow()?.progress.as_ref();
+        self.followers.progress(task).or_else(stored).cloned()
+    }
+
+    pub(crate) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
+        self.values.on_session_closed(now, session);
+        self.followers.on_closed(session);
+    }
+}

@@ -1,0 +1,346 @@
+//! The tasks that have no node yet, and where each of them waits.
+
+use super::lines::{Parked, Queue, Spot, Turn};
+use crate::MonotonicTime;
+use crate::ids::{NodeId, TaskId};
+use crate::messages::NodeStatus;
+use crate::scheduler::LogClock;
+use crate::scheduler::assign::durations::{Durations, Kind};
+use crate::scheduler::extensions::limited::{Limited, Lot};
+use crate::scheduler::nodes::holdings::TaskCost;
+use crate::shared_map::SharedMap;
+use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
+use crate::task::{TaskSpec, mapped_function};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Until when a task is delayed that waits for a signal without a timeout.
+pub(crate) const NEVER: MonotonicTime = MonotonicTime(u64::MAX);
+
+/// The place of a queued task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// In `queue`.
+    Queued(Spot),
+    /// In `delayed`, until this time.
+    Delayed(MonotonicTime),
+    /// In `limited`.
+    Limited(Lot),
+    /// In `paused`; or its function was resumed, and the scan has not reached it.
+    Paused,
+    /// It waits until the task that it replaced has ended on this node.
+    Replacing(NodeId),
+    /// In a proposal for this node. `Some`: the place of its limit that it will take.
+    Proposed(NodeId, Option<u32>),
+}
+
+/// Each task is in the collection that its [`Place`] names, and in no other.
+#[derive(Debug, Default)]
+pub(crate) struct PendingTasks {
+    places: SharedMap<TaskId, Place>,
+    queue: Queue,
+    limited: Limited,
+    /// True for those that wait for no retry. `postponed` is their number.
+    delayed: SharedMap<(MonotonicTime, TaskId), bool>,
+    postponed: usize,
+    /// For each paused function, its tasks that would be queued otherwise. The log refuses to assign them in any case.
+    paused: BTreeMap<String, SharedMap<TaskId, ()>>,
+    /// Unfinished tasks whose results a task with large inputs waits for, wherever they are.
+    preferred: BTreeSet<TaskId>,
+}
+
+/// The task whose turn it is.
+#[derive(Clone, Copy)]
+pub(crate) struct Head {
+    pub task: TaskId,
+    pub is_limited: bool,
+    spot: Spot,
+}
+
+impl PendingTasks {
+    pub(crate) fn place(&self, task: TaskId) -> Option<&Place> {
+        self.places.get(&task)
+    }
+
+    /// The node for which the task is proposed.
+    pub(crate) fn proposed_to(&self, task: TaskId) -> Option<NodeId> {
+        if let Place::Proposed(node, _) = self.place(task)? { Some(*node) } else { None }
+    }
+
+    /// The first of the tasks that a queued one cannot pass; it may be that task itself.
+    pub(crate) fn first_before(&self, task: TaskId) -> Option<TaskId> {
+        match *self.place(task)? {
+            Place::Queued(spot) => self.queue.first_at(spot),
+            Place::Limited(lot) => self.limited.first_before(lot),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn queue(&self) -> &Queue {
+        &self.queue
+    }
+
+    pub(crate) fn limited(&self) -> &Limited {
+        &self.limited
+    }
+
+    pub(crate) fn postponed(&self) -> usize {
+        self.postponed
+    }
+
+    /// The waiting tasks of a function, if it is paused.
+    pub(crate) fn paused(&self, function: &str) -> Option<&SharedMap<TaskId, ()>> {
+        self.paused.get(self.pause_of(function))
+    }
+
+    /// The pause of a function also holds the chunks of its maps.
+    fn pause_of<'a>(&self, function: &'a str) -> &'a str {
+        let is_own = self.paused.is_empty() || self.paused.contains_key(function);
+        if is_own { function } else { mapped_function(function) }
+    }
+
+    /// True if no queued task can use a node now.
+    pub(crate) fn is_hopeless(&self) -> bool {
+        self.queue.is_hopeless() && self.limited.heads.is_hopeless()
+    }
+
+    /// True if some tasks have found no free place, so that later ones are tried.
+    pub(crate) fn has_passed(&self) -> bool {
+        self.queue.has_passed() || self.limited.heads.has_passed()
+    }
+
+    /// When the next delay ends or the next limit opens.
+    pub(crate) fn next(&self) -> Option<MonotonicTime> {
+        let delayed = self.delayed.first_key().map(|(due, _)| *due).filter(|due| *due != NEVER);
+        delayed.into_iter().chain(self.limited.next()).min()
+    }
+
+    pub(crate) fn push(
+        &mut self,
+        live: &ActiveTask,
+        turn: Turn,
+        charge: TaskCost,
+        durations: &Durations,
+    ) {
+        let (spec, task) = (&live.spec, live.spec.id);
+        // A task with large inputs goes before others of its priority, because its end makes room in the store.
+        let lead =
+            if spec.has_large_inputs() { 2 } else { u32::from(self.preferred.contains(&task)) };
+        let rank = (spec.priority, spec.depth().saturating_add(lead), turn);
+        let place = match &spec.limit {
+            Some(limit) => {
+                let order = (spec.priority, spec.depth(), live.number);
+                Place::Limited(self.limited.push(task, order, live.ready_ms, charge, &limit.key))
+            }
+            None => {
+                let length = durations.length(charge.kind);
+                let since_ms =
+                    if charge.avoids.is_some() { live.story.submitted_ms } else { live.ready_ms };
+                Place::Queued(self.queue.push(task, rank, since_ms, charge, length))
+            }
+        };
+        self.places.insert(task, place);
+    }
+
+    /// Lets the task go before others whenever it is queued from now on. Returns false if it did so already.
+    pub(crate) fn prefer(&mut self, task: TaskId) -> bool {
+        self.preferred.insert(task)
+    }
+
+    pub(crate) fn on_finished(&mut self, task: TaskId) {
+        self.preferred.remove(&task);
+        self.remove(task);
+    }
+
+    /// The first and the last task of each group whose tasks have found no node.
+    pub(crate) fn unplaced(&self) -> impl Iterator<Item = TaskId> {
+        let paused = self
+            .paused
+            .values()
+            .flat_map(|tasks| tasks.keys().take(1).chain(tasks.keys().next_back()));
+        self.queue.parked_ends().chain(self.limited.heads.parked_ends()).chain(paused.copied())
+    }
+
+    pub(crate) fn wait_for_replaced(&mut self, task: TaskId, node: NodeId) {
+        self.places.insert(task, Place::Replacing(node));
+    }
+
+    /// The task has got a node.
+    pub(crate) fn note_started(&mut self, spec: &TaskSpec) {
+        if let Some(limit) = &spec.limit {
+            self.limited.note_started(spec.id, &limit.key);
+        }
+    }
+
+    /// An attempt is on `node`, and its function has not been called.
+    pub(crate) fn note_unstarted(&mut self, state: &ClusterState, spec: &TaskSpec, node: NodeId) {
+        let known = spec.limit.as_ref().and_then(|limit| state.limited_keys().get(&limit.key));
+        if let Some(known) = known.filter(|known| known.limit.per_second > 0) {
+            self.limited.starts.expect(spec.id, node, &known.limit);
+            self.limited.touch(&known.limit.key);
+        }
+    }
+
+    /// The function of an attempt may have been called by now, or never will be.
+    pub(crate) fn note_begun(&mut self, now: MonotonicTime, task: TaskId, node: NodeId) {
+        if let Some(key) = self.limited.starts.end_wait(Some(now), task, node) {
+            self.limited.touch(&key);
+        }
+    }
+
+    /// The node has given the attempt back.
+    pub(crate) fn note_returned(&mut self, task: TaskId, node: NodeId) {
+        if let Some(key) = self.limited.starts.end_wait(None, task, node) {
+            self.limited.touch(&key);
+        }
+    }
+
+    pub(crate) fn note_status(&mut self, now: MonotonicTime, node: NodeId, status: &NodeStatus) {
+        if self.limited.starts.waits_for(node) {
+            status.started().for_each(|task| self.note_begun(now, task, node));
+        }
+    }
+
+    pub(crate) fn expect_end(&mut self, task: TaskId, is_expected: bool) {
+        self.limited.expect_end(task, is_expected);
+    }
+
+    /// The task has no node any more.
+    pub(crate) fn note_ended(&mut self, task: TaskId) {
+        self.limited.note_ended(task);
+    }
+
+    pub(crate) fn delay(&mut self, live: &ActiveTask, due: MonotonicTime) {
+        let (task, is_postponed) =
+            (live.spec.id, live.attempt == 0 || live.is_suspended || live.is_held);
+        self.postponed += usize::from(is_postponed);
+        self.delayed.insert((due, task), is_postponed);
+        self.places.insert(task, Place::Delayed(due));
+    }
+
+    /// Removes a task whose delay is over.
+    pub(crate) fn pop_due(&mut self, now: MonotonicTime) -> Option<TaskId> {
+        let &(_, task) = self.delayed.first_key().filter(|(due, _)| *due <= now)?;
+        self.remove(task);
+        Some(task)
+    }
+
+    /// Keeps the task and returns true if its function is paused.
+    pub(crate) fn hold(&mut self, function: &str, task: TaskId) -> bool {
+        let Some(tasks) = self.paused.get_mut(self.pause_of(function)) else { return false };
+        tasks.insert(task, ());
+        self.places.insert(task, Place::Paused);
+        true
+    }
+
+    pub(crate) fn pause(&mut self, function: &str) {
+        self.paused.entry(function.to_owned()).or_default();
+    }
+
+    pub(crate) fn resume(&mut self, function: &str) {
+        self.paused.remove(function);
+    }
+
+    pub(crate) fn remove(&mut self, task: TaskId) {
+        match self.places.remove(&task) {
+            Some(Place::Queued(spot)) => self.queue.remove(spot),
+            Some(Place::Delayed(due)) => {
+                self.postponed -= usize::from(self.delayed.remove(&(due, task)) == Some(true));
+            }
+            Some(Place::Limited(lot)) => self.limited.remove(lot),
+            Some(Place::Paused) => {
+                for tasks in self.paused.values_mut() {
+                    tasks.remove(&task);
+                }
+            }
+            Some(Place::Proposed(_, Some(lane))) => self.limited.give_back(lane),
+            Some(Place::Proposed(_, None) | Place::Replacing(_)) | None => {}
+        }
+    }
+
+    /// The next task for a node. Tasks with and without a limit take turns.
+    pub(crate) fn head(&self, longest_first: bool) -> Option<(Head, TaskCost)> {
+        let plain = self.queue.first(longest_first);
+        let limited = self.limited.heads.first(false).filter(|(head, ..)| {
+            plain.as_ref().is_none_or(|(first, ..)| match head.class().cmp(&first.class()) {
+                Ordering::Equal => self.limited.is_next,
+                order => order == Ordering::Less,
+            })
+        });
+        let is_limited = limited.is_some();
+        let (spot, task, charge) = limited.or(plain)?;
+        Some((Head { task, is_limited, spot }, charge.clone()))
+    }
+
+    /// The task is proposed for `node`.
+    pub(crate) fn propose_head(&mut self, head: Head, node: NodeId) {
+        let lane = match self.place(head.task) {
+            Some(&Place::Limited(lot)) => self.limited.take(lot),
+            _ => None,
+        };
+        self.queue_of(head).take(head.spot);
+        self.limited.is_next = !head.is_limited;
+        self.places.insert(head.task, Place::Proposed(node, lane));
+    }
+
+    /// A new submission is proposed for `node`, without having been queued.
+    pub(crate) fn propose_new(&mut self, task: TaskId, node: NodeId) {
+        self.places.insert(task, Place::Proposed(node, None));
+    }
+
+    pub(crate) fn drop_head(&mut self, head: Head) {
+        self.remove(head.task);
+        self.queue_of(head).remove(head.spot);
+    }
+
+    /// The task has found no node, so others go first.
+    pub(crate) fn park(&mut self, head: Head, why: Parked) {
+        self.queue_of(head).park(head.spot, why);
+        if head.is_limited && why == Parked::NoOffer {
+            self.touch_infeasible();
+        }
+    }
+
+    /// Whether a task can run anywhere decides whether the next one of its limit may pass it.
+    fn touch_infeasible(&mut self) {
+        for task in self.limited.heads.without_offer().collect::<Vec<_>>() {
+            if let Some(&Place::Limited(lot)) = self.place(task) {
+                self.limited.touch_lot(lot);
+            }
+        }
+    }
+
+    /// Looks again for nodes for tasks that found none: all of them, or only those without a free place.
+    pub(crate) fn unpark(&mut self, all: bool) {
+        if all {
+            self.touch_infeasible();
+        }
+        self.queue.unpark(all);
+        self.limited.heads.unpark(all);
+    }
+
+    /// The usual duration of `kind` has changed.
+    pub(crate) fn on_duration(&mut self, kind: Kind, durations: &Durations) {
+        self.queue.set_length(kind, durations.length(kind));
+    }
+
+    /// The limit `key` has changed, or has a free place.
+    pub(crate) fn touch_limit(&mut self, key: &str) {
+        self.limited.touch(key);
+    }
+
+    /// Updates which tasks their limits allow to start.
+    pub(crate) fn follow_limits(
+        &mut self,
+        now: MonotonicTime,
+        clock: &LogClock,
+        state: &ClusterState,
+    ) {
+        self.limited.follow(now, clock, state);
+    }
+
+    fn queue_of(&mut self, head: Head) -> &mut Queue {
+        if head.is_limited { &mut self.limited.heads } else { &mut self.queue }
+    }
+}

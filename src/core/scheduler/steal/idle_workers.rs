@@ -1,0 +1,300 @@
+//! Remembers idle nodes that asked for work when there was none. Once a node within their reach has work to give, they
+//! get some at once and need not ask again.
+//!
+//! When a node gets more work, only a few of the idle nodes around it are tried. So the cost for each task is bounded,
+//! however many nodes are idle.
+
+use super::stealing::StealRefusal;
+use crate::MonotonicTime;
+use crate::ids::NodeId;
+use crate::scheduler::Scheduler;
+use crate::scheduler::assign::reach::Cell;
+use crate::state::ClusterState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+/// How long a request for work is valid. Idle nodes repeat their request sooner.
+const HOLDS: Duration = Duration::from_secs(5);
+/// Idle nodes that are tried for one node with more work.
+const TRIES: usize = 4;
+/// Idle nodes that are examined in each cell of the plane.
+const LOOKS: usize = 16;
+/// Nodes whose CPU is less idle than this are tried after the others, because other programs slow their tasks down.
+const IDLE_CPU: f64 = 0.7;
+/// When to try idle nodes again that got nothing because a steal was not worth its cost. A running task may take longer
+/// than expected, and then the steal is worth it.
+const TRY_AGAIN: Duration = Duration::from_millis(4);
+
+/// One request for work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bid {
+    pub(crate) free_slots: u32,
+    pub(crate) cpu_available: f64,
+    until: MonotonicTime,
+}
+
+impl Bid {
+    pub(crate) fn new(now: MonotonicTime, free_slots: u32, cpu_available: f64) -> Self {
+        Bid { free_slots, cpu_available, until: now.after(HOLDS) }
+    }
+}
+
+/// All valid requests, at most one from each node.
+#[derive(Debug, Default)]
+pub(crate) struct IdleWorkers {
+    by_node: BTreeMap<NodeId, (Bid, Cell, u64)>,
+    /// The idle nodes by position. Those that were tried longest ago come first.
+    by_cell: BTreeMap<Cell, BTreeSet<(u64, NodeId)>>,
+    turns: u64,
+    /// Idle nodes for which there was work, but a steal was not worth its cost.
+    hesitant: BTreeSet<NodeId>,
+    /// The last of the `hesitant` nodes that was tried again.
+    tried: NodeId,
+    try_at: Option<MonotonicTime>,
+}
+
+impl IdleWorkers {
+    pub(crate) fn note(&mut self, node: NodeId, cell: Cell, bid: Bid) {
+        self.unseat(node);
+        self.turns += 1;
+        self.by_node.insert(node, (bid, cell, self.turns));
+        self.by_cell.entry(cell).or_default().insert((self.turns, node));
+    }
+
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.unseat(node);
+        self.hesitant.remove(&node);
+    }
+
+    /// Notes why `node` got nothing. Its request stays if the reason may pass.
+    pub(super) fn note_refusal(&mut self, now: MonotonicTime, node: NodeId, why: StealRefusal) {
+        if !why.may_pass() {
+            self.forget(node);
+        } else if why == StealRefusal::NoProfit && self.of(now, node).is_some() {
+            self.hesitant.insert(node);
+            self.try_at.get_or_insert(now.after(TRY_AGAIN));
+        }
+    }
+
+    /// When to try some of the `hesitant` nodes again.
+    pub(crate) fn next(&self) -> Option<MonotonicTime> {
+        self.try_at
+    }
+
+    /// The next `hesitant` nodes to try again, in turn.
+    fn next_hesitant(&mut self, now: MonotonicTime) -> Vec<NodeId> {
+        if self.try_at.is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        let after = (Bound::Excluded(self.tried), Bound::Unbounded);
+        let rest = self.hesitant.range(after).chain(self.hesitant.range(..=self.tried));
+        let next: Vec<NodeId> = rest.take(TRIES).copied().collect();
+        self.tried = next.last().copied().unwrap_or(self.tried);
+        self.hesitant.retain(|node| !next.contains(node));
+        self.try_at = (!self.hesitant.is_empty()).then(|| now.after(TRY_AGAIN));
+        next
+    }
+
+    fn unseat(&mut self, node: NodeId) {
+        let Some((_, cell, turn)) = self.by_node.remove(&node) else { return };
+        if let Some(there) = self.by_cell.get_mut(&cell) {
+            there.remove(&(turn, node));
+            if there.is_empty() {
+                self.by_cell.remove(&cell);
+            }
+        }
+    }
+
+    /// The request of `node`, if it is still valid.
+    fn of(&self, now: MonotonicTime, node: NodeId) -> Option<Bid> {
+        self.by_node.get(&node).map(|(bid, _, _)| *bid).filter(|bid| bid.until > now)
+    }
+
+    /// The first node in `cell`, if its request has expired.
+    fn outdated(&self, now: MonotonicTime, cell: Cell) -> Option<NodeId> {
+        let (_, node) = self.by_cell.get(&cell)?.first()?;
+        self.of(now, *node).is_none().then_some(*node)
+    }
+
+    /// The next nodes in `cells` for which `may` is true. They move to the end of the order.
+    fn next_around(
+        &mut self,
+        now: MonotonicTime,
+        cells: &[Cell],
+        may: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, Bid)> {
+        for cell in cells {
+            while let Some(node) = self.outdated(now, *cell) {
+                self.forget(node);
+            }
+        }
+        let here = cells.iter().filter_map(|cell| self.by_cell.get(cell));
+        let looks = here.flat_map(|there| there.iter().take(LOOKS));
+        let looks = looks.filter(|(_, node)| may(*node));
+        let idle_workers =
+            looks.filter_map(|(turn, node)| Some((*turn, *node, *self.by_node.get(node)?)));
+        let mut idle_workers: Vec<_> = idle_workers.collect();
+        idle_workers
+            .sort_unstable_by_key(|(turn, _, (bid, ..))| (bid.cpu_available < IDLE_CPU, *turn));
+        idle_workers.truncate(TRIES);
+        for (_, node, (bid, cell, _)) in &idle_workers {
+            self.note(*node, *cell, *bid);
+        }
+        idle_workers.into_iter().map(|(_, node, (bid, ..))| (node, bid)).collect()
+    }
+}
+
+impl Scheduler {
+    /// Remembers a request for work, unless thieves must wait between two requests.
+    pub(super) fn note_bid(
+        &mut self,
+        now: MonotonicTime,
+        thief: NodeId,
+        free: u32,
+        cpu_available: f64,
+    ) {
+        if !self.config.steal.cooldown.is_zero() {
+            return;
+        }
+        if let Some(worker) = self.workers.get(&thief) {
+            let cell = self.reach.cell(worker.member.position);
+            self.idle_workers.note(thief, cell, Bid::new(now, free, cpu_available));
+        }
+    }
+
+    /// Steals for idle nodes from nodes that have more work to give than before.
+    pub(crate) fn serve_bids(&mut self, now: MonotonicTime, state: &ClusterState) {
+        for victim in self.pools.take_enriched() {
+            if self.idle_workers.by_node.is_empty() {
+                break;
+            }
+            let Some(worker) = self.workers.get(&victim) else { continue };
+            let cells = self.reach.cells_around(self.reach.cell(worker.member.position));
+            let (workers, reach, steals) = (&self.workers, &self.reach, &self.steals);
+            let may = |thief: NodeId| {
+                let near = workers.get(&thief).map(|thief| &thief.member);
+                let near = near.is_some_and(|thief| reach.may_steal(&worker.member, thief));
+                near && !steals.is_served(now, thief)
+            };
+            for (thief, bid) in self.idle_workers.next_around(now, &cells, may) {
+                let market = self.market(now, state);
+                match market.offer(victim, thief, bid.free_slots, bid.cpu_available) {
+                    Ok(steal) => self.begin_theft(now, thief, steal),
+                    Err(StealRefusal::NoProfit) => {
+                        self.idle_workers.note_refusal(now, thief, StealRefusal::NoProfit);
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        for thief in self.idle_workers.next_hesitant(now) {
+            self.serve_again(now, state, thief);
+        }
+    }
+
+    /// Tries to find other work for a thief whose steal failed.
+    pub(super) fn serve_again(&mut self, now: MonotonicTime, state: &ClusterState, thief: NodeId) {
+        let Some(bid) =
+            self.idle_workers.of(now, thief).filter(|_| !self.steals.is_served(now, thief))
+        else {
+            return;
+        };
+        self.follow_nodes();
+        match self.plan_theft(now, state, thief, bid.free_slots, bid.cpu_available) {
+            Ok(steal) => self.begin_theft(now, thief, steal),
+            Err(why) => self.idle_workers.note_refusal(now, thief, why),
+        }
+    }
+}
+
+impl StealRefusal {
+    /// True if the reason may no longer hold once another node has more work.
+    pub(super) fn may_pass(self) -> bool {
+        matches!(
+            self,
+            StealRefusal::NoVictim
+                | StealRefusal::OutOfReach
+                | StealRefusal::NeedsUnmet
+                | StealRefusal::StolenTooOften
+                | StealRefusal::NoProfit
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> MonotonicTime {
+        MonotonicTime(ms * 1_000)
+    }
+
+    #[test]
+    fn those_around_are_tried_in_turn_and_nobody_else() {
+        let mut idle_workers = IdleWorkers::default();
+        for node in 1..=6 {
+            idle_workers.note(NodeId(node), (0, 0), Bid::new(at(0), 1, 1.0));
+        }
+        idle_workers.note(NodeId(9), (5, 5), Bid::new(at(0), 1, 1.0));
+        let mut next = || -> Vec<u64> {
+            let next = idle_workers.next_around(at(1), &[(0, 0), (0, 1)], |_| true);
+            next.into_iter().map(|(node, _)| node.0).collect()
+        };
+        assert_eq!(next(), [1, 2, 3, 4]);
+        assert_eq!(next(), [5, 6, 1, 2]);
+        idle_workers.forget(NodeId(3));
+        let next: Vec<_> = idle_workers
+            .next_around(at(1), &[(0, 0)], |node| node.0 != 5)
+            .into_iter()
+            .map(|(node, _)| node.0)
+            .collect();
+        assert_eq!(next, [4, 6, 1, 2]);
+    }
+
+    #[test]
+    fn those_with_a_busy_cpu_are_tried_after_the_others() {
+        let mut idle_workers = IdleWorkers::default();
+        for (node, cpu_available) in [(1, 0.1), (2, 0.69), (3, 0.7), (4, 1.0)] {
+            idle_workers.note(NodeId(node), (0, 0), Bid::new(at(0), 1, cpu_available));
+        }
+        let next = idle_workers.next_around(at(1), &[(0, 0)], |_| true);
+        let next: Vec<_> = next.into_iter().map(|(node, _)| node.0).collect();
+        assert_eq!(next, [3, 4, 1, 2]);
+    }
+
+    #[test]
+    fn those_who_hesitate_are_tried_in_turn_and_again_only_if_they_still_do() {
+        let mut idle_workers = IdleWorkers::default();
+        let hesitate = |idle_workers: &mut IdleWorkers, now, nodes: &[u64]| {
+            let all = nodes.iter().map(|node| NodeId(*node));
+            all.for_each(|node| idle_workers.note_refusal(now, node, StealRefusal::NoProfit));
+        };
+        (1..=6).for_each(|node| idle_workers.note(NodeId(node), (0, 0), Bid::new(at(0), 1, 1.0)));
+        hesitate(&mut idle_workers, at(0), &[1, 2, 3, 4, 5, 6, 7]);
+        assert_eq!(idle_workers.next(), Some(at(4)));
+        let next = |idle_workers: &mut IdleWorkers, now| -> Vec<u64> {
+            idle_workers.next_hesitant(now).into_iter().map(|node| node.0).collect()
+        };
+        assert!(next(&mut idle_workers, at(3)).is_empty());
+        assert_eq!(next(&mut idle_workers, at(4)), [1, 2, 3, 4]);
+        hesitate(&mut idle_workers, at(4), &[2]);
+        idle_workers.forget(NodeId(6));
+        assert_eq!(next(&mut idle_workers, at(8)), [5, 2], "the seventh never called");
+        assert_eq!((idle_workers.next(), next(&mut idle_workers, at(99)).len()), (None, 0));
+        idle_workers.note_refusal(at(99), NodeId(5), StealRefusal::CpuFloor);
+        assert!(idle_workers.of(at(99), NodeId(5)).is_none());
+    }
+
+    #[test]
+    fn a_call_holds_for_a_while_and_the_newest_counts() {
+        let mut idle_workers = IdleWorkers::default();
+        idle_workers.note(NodeId(1), (0, 0), Bid::new(at(0), 1, 1.0));
+        idle_workers.note(NodeId(1), (1, 0), Bid::new(at(100), 2, 1.0));
+        assert!(idle_workers.next_around(at(101), &[(0, 0)], |_| true).is_empty());
+        assert_eq!(idle_workers.of(at(5_099), NodeId(1)).map(|bid| bid.free_slots), Some(2));
+        assert!(idle_workers.of(at(5_100), NodeId(1)).is_none());
+        assert!(idle_workers.next_around(at(5_100), &[(1, 0)], |_| true).is_empty());
+        assert!(idle_workers.by_cell.is_empty() && idle_workers.by_node.is_empty());
+    }
+}

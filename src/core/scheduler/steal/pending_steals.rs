@@ -1,0 +1,278 @@
+//! Performs steals: the leader asks the victim for tasks, waits for its answer, and assigns them to the thief. Also
+//! counts the results.
+
+use super::stealing::{Steal, StealContext, StealRefusal};
+use crate::MonotonicTime;
+use crate::ids::{FencingToken, NodeId, TaskId};
+use crate::outbox::Outbox;
+use crate::scheduler::Scheduler;
+use crate::scheduler::nodes::workers::WorkerState;
+use crate::state::ClusterState;
+use crate::state::command::{AssignCause, Command, ReleaseCause};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use strum::VariantArray;
+
+/// How long a thief gets no second steal while its victim has not answered.
+const SERVED: Duration = Duration::from_secs(1);
+/// Assumed cost of a steal before one was measured.
+const FIRST_COST_US: f64 = 5_000.0;
+/// Upper bound of the cost, so that one slow steal does not prevent all others.
+const MAX_COST_US: f64 = 50_000.0;
+/// Lower bound of the cost, for messages and a log entry.
+const MIN_COST_US: f64 = 1_000.0;
+/// Weight of the newest steal in the average cost. The first ones weigh more if they are cheaper than assumed.
+const COST_WEIGHT: f64 = 0.1;
+
+/// Steals in progress, and counters since this node became leader.
+#[derive(Clone, Debug)]
+pub struct PendingSteals {
+    /// Thieves with a steal in progress, and when it expires.
+    served: BTreeMap<NodeId, MonotonicTime>,
+    /// When each task was asked back for a thief.
+    begun: BTreeMap<TaskId, MonotonicTime>,
+    cost_us: f64,
+    /// Number of measured steals.
+    seen: u32,
+    asked: u64,
+    granted: u64,
+    refused: BTreeMap<StealRefusal, u64>,
+}
+
+impl Default for PendingSteals {
+    fn default() -> Self {
+        PendingSteals {
+            served: BTreeMap::new(),
+            begun: BTreeMap::new(),
+            cost_us: FIRST_COST_US,
+            seen: 0,
+            asked: 0,
+            granted: 0,
+            refused: BTreeMap::new(),
+        }
+    }
+}
+
+impl PendingSteals {
+    /// How often idle nodes asked for work.
+    pub fn asked(&self) -> u64 {
+        self.asked
+    }
+
+    /// Number of stolen tasks.
+    pub fn granted(&self) -> u64 {
+        self.granted
+    }
+
+    /// Refusals by reason. Up to `no_profit` they count requests, from `started` on single tasks.
+    pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        let count = |why: &StealRefusal| self.refused.get(why).copied().unwrap_or(0);
+        StealRefusal::VARIANTS.iter().map(move |why| (why.into_str(), count(why)))
+    }
+
+    fn refuse(&mut self, why: StealRefusal) {
+        *self.refused.entry(why).or_default() += 1;
+    }
+
+    /// True if a steal for this thief is in progress.
+    pub(super) fn is_served(&self, now: MonotonicTime, thief: NodeId) -> bool {
+        self.served.get(&thief).is_some_and(|until| *until > now)
+    }
+
+    /// Forgets all tasks that were asked back from a node, because it will not answer.
+    pub(crate) fn forget_revocations(&mut self, worker: &mut WorkerState) {
+        for (task, thief) in std::mem::take(&mut worker.revoking) {
+            self.end(task, thief);
+        }
+    }
+
+    /// The steal of a task has ended, with or without success.
+    pub(crate) fn end(&mut self, task: TaskId, thief: Option<NodeId>) {
+        self.begun.remove(&task);
+        if let Some(thief) = thief {
+            self.served.remove(&thief);
+        }
+    }
+
+    /// A steal was committed. Updates the average cost.
+    pub(crate) fn note_logged(&mut self, now: MonotonicTime, task: TaskId) {
+        if let Some(begun) = self.begun.remove(&task) {
+            let took_us = now.since(begun).as_micros() as f64;
+            let took_us = took_us.clamp(MIN_COST_US, MAX_COST_US);
+            self.seen = self.seen.saturating_add(1);
+            // A lower cost is learnt quickly, so that idle nodes do not wait for long. A higher one is learnt slowly,
+            // so that one slow steal has little effect.
+            let weight = match took_us < self.cost_us {
+                true => COST_WEIGHT.max(1.0 / f64::from(self.seen)),
+                false => COST_WEIGHT,
+            };
+            self.cost_us += weight * (took_us - self.cost_us);
+        }
+    }
+}
+
+impl Scheduler {
+    pub(crate) fn on_work_asked(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        thief: NodeId,
+        free_slots: u32,
+        cpu_available: f64,
+    ) {
+        // This renews no lease: it has a connection of its own, and may come from a node that gets no assignments.
+        self.follow_nodes();
+        self.steals.asked += 1;
+        self.note_bid(now, thief, free_slots, cpu_available);
+        if self.steals.is_served(now, thief) {
+            return self.steals.refuse(StealRefusal::NotIdle);
+        }
+        match self.plan_theft(now, state, thief, free_slots, cpu_available) {
+            Ok(steal) => self.begin_theft(now, thief, steal),
+            Err(why) => {
+                self.steals.refuse(why);
+                self.idle_workers.note_refusal(now, thief, why);
+            }
+        }
+    }
+
+    pub(super) fn market<'a>(
+        &'a self,
+        now: MonotonicTime,
+        state: &'a ClusterState,
+    ) -> StealContext<'a> {
+        StealContext {
+            now,
+            wall_ms: self.log_clock.wall_ms(now),
+            workers: &self.workers,
+            pools: &self.pools,
+            state,
+            durations: &self.durations,
+            reach: &self.reach,
+            failing_nodes: &self.failing_nodes,
+            policy: &self.config.steal,
+            cost_us: self.steals.cost_us as u64,
+        }
+    }
+
+    pub(super) fn plan_theft(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        thief: NodeId,
+        free_slots: u32,
+        cpu_available: f64,
+    ) -> Result<Steal, StealRefusal> {
+        let mut chance = self.chance.clone();
+        let found = self.market(now, state).plan(thief, free_slots, cpu_available, &mut chance);
+        self.chance = chance;
+        found
+    }
+
+    /// Asks the victim for the tasks of a steal.
+    pub(super) fn begin_theft(&mut self, now: MonotonicTime, thief: NodeId, steal: Steal) {
+        let Some(victim) = self.workers.get_mut(&steal.victim) else { return };
+        victim.revoking.extend(steal.tasks.iter().map(|task| (*task, Some(thief))));
+        self.steals.served.insert(thief, now.after(SERVED));
+        self.steals.begun.extend(steal.tasks.iter().map(|task| (*task, now)));
+        self.to_workers.revoke(steal.victim, steal.tasks);
+    }
+
+    pub(crate) fn on_released(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        tasks: Vec<TaskId>,
+        out: &mut Outbox,
+    ) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        worker.heard = now;
+        let mut returned = Vec::with_capacity(tasks.len());
+        for task in tasks {
+            let thief = worker.revoking.remove(&task).flatten();
+            if let Some(thief) = thief {
+                self.steals.served.remove(&thief);
+            }
+            // If the task is no longer assigned to this node, its answer changes nothing.
+            if let Some(held) = worker.holds.leave(task) {
+                returned.push((task, held.token, held.charge.clone(), thief));
+            } else {
+                self.steals.begun.remove(&task);
+            }
+        }
+        let mut commands = Vec::with_capacity(returned.len());
+        for (task, replaces, charge, thief) in returned {
+            let live = state.live().get(&task);
+            if live.is_some_and(|live| live.copy.is_none())
+                && let Some(cancel) = self.cancellations.decide(task)
+            {
+                commands.push(cancel);
+                continue;
+            }
+            let ready = thief.filter(|thief| {
+                live.is_some() && self.workers.get(thief).is_some_and(|worker| worker.eligible())
+            });
+            commands.push(match ready {
+                Some(to) => {
+                    if let Some(worker) = self.workers.get_mut(&to) {
+                        worker.holds.expect(task, charge);
+                    }
+                    self.steals.granted += 1;
+                    Command::Assign { task, to, cause: AssignCause::Stolen, replaces }
+                }
+                None => {
+                    if thief.is_some() {
+                        self.steals.end(task, thief);
+                        self.steals.refuse(StealRefusal::ThiefGone);
+                    }
+                    Command::Release { task, replaces, cause: ReleaseCause::HandedBack }
+                }
+            });
+        }
+        if !commands.is_empty() {
+            out.propose(commands);
+        }
+    }
+
+    /// The node had started or finished these tasks, so it is not asked for them again.
+    pub(crate) fn on_kept(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        node: NodeId,
+        tasks: &[TaskId],
+    ) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        worker.heard = now;
+        let mut thieves = BTreeSet::new();
+        for task in tasks {
+            if worker.holds.get(*task).is_some() && !worker.status.running.contains(task) {
+                worker.status.running.push(*task);
+            }
+            if let Some(thief) = worker.revoking.remove(task) {
+                if thief.is_some() {
+                    self.steals.refuse(StealRefusal::Started);
+                }
+                self.steals.end(*task, thief);
+                thieves.extend(thief);
+            }
+        }
+        for thief in thieves {
+            self.serve_again(now, state, thief);
+        }
+    }
+
+    /// The log no longer assigns `task` to `node`. With a `token`, only that attempt is removed.
+    pub(crate) fn take_from(&mut self, node: NodeId, task: TaskId, token: Option<FencingToken>) {
+        let Some(worker) = self.workers.get_mut(&node) else { return };
+        let held = worker.holds.token(task);
+        if held.is_some() && token.is_some() && held != token {
+            return;
+        }
+        worker.let_go(task);
+        if let Some(thief) = worker.revoking.remove(&task) {
+            self.steals.end(task, thief);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Takes back the tasks that wait on a node for longer than its window was meant to last.
+//!
+//! Only idle nodes steal. While a backlog keeps all nodes busy, a task behind a hung one would wait for ever, and a
+//! higher priority would wait for hundreds of calls of a function that has become slow.
+
+use crate::MonotonicTime;
+use crate::ids::{NodeId, TaskId};
+use crate::scheduler::Scheduler;
+use crate::scheduler::assign::placement::Candidates;
+use crate::scheduler::nodes::holdings::Held;
+use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a task waits on a node before it may be taken back, and the time between two checks of a node.
+const LONG_WAIT: Duration = Duration::from_secs(2);
+
+impl Scheduler {
+    /// Checks the waiting tasks of a node that has just sent its status.
+    pub(crate) fn check_stall(&mut self, now: MonotonicTime, state: &ClusterState, node: NodeId) {
+        let is_due = |checked| now.since(checked) >= LONG_WAIT;
+        let Some(worker) = self.workers.get(&node).filter(|it| is_due(it.stall_checked)) else {
+            return;
+        };
+        let running: BTreeSet<_> = worker.status.running.iter().collect();
+        let waiting: Vec<(&ActiveTask, &Held)> = (worker.holds.iter())
+            .filter(|(task, held)| is_due(held.since) && !held.leaving && !running.contains(task))
+            .filter_map(|(task, held)| Some((&**state.live().get(&task)?, held)))
+            .collect();
+        // A task that needs several slots gets them only by waiting on a node.
+        let narrow = || waiting.iter().filter(|(_, held)| held.charge.slots() == 1);
+        let is_stalled = self.policy().assigns_late()
+            && worker.hops.is_some()
+            && !self.pending.is_hopeless()
+            && (narrow().filter(|(_, held)| held.charge.share.is_none()).count() > 1
+                || narrow().take(1).any(|(live, held)| self.is_overtaken(now, live, held)));
+        let is_taken = |(live, held): &&(&ActiveTask, &Held)| {
+            (is_stalled && held.charge.slots() == 1) || self.avoids_in_vain(now, live, held)
+        };
+        let tasks: Vec<TaskId> =
+            waiting.iter().filter(is_taken).map(|(live, _)| live.spec.id).collect();
+        for task in tasks {
+            self.to_workers.ask_back(&mut self.workers, state, task);
+        }
+        if let Some(worker) = self.workers.get_mut(&node) {
+            worker.stall_checked = now;
+            worker.is_stalled |= is_stalled;
+        }
+    }
+
+    /// True if a node that could run the task has started one that was assigned much later.
+    fn is_overtaken(&self, now: MonotonicTime, live: &ActiveTask, held: &Held) -> bool {
+        let later = held.since.after(LONG_WAIT);
+        self.ask_others(now, live, held, |others| {
+            others.first().any(|worker| worker.holds.runs_one_assigned_after(later))
+        })
+    }
+
+    /// True if the task need not avoid an idle node any more. That node may not steal it.
+    fn avoids_in_vain(&self, now: MonotonicTime, live: &ActiveTask, held: &Held) -> bool {
+        let mut bans = self.failing_nodes.bans_of(&live.spec.function);
+        (live.failed_on().next().is_some() || bans.any(|(_, ban)| ban.is_sick))
+            && self.ask_others(now, live, held, |others| others.idle().next().is_some())
+    }
+
+    /// Answers a question about the nodes that could get the task instead of its present one.
+    fn ask_others(
+        &self,
+        now: MonotonicTime,
+        live: &ActiveTask,
+        held: &Held,
+        question: impl FnOnce(&Candidates<'_>) -> bool,
+    ) -> bool {
+        let mut avoided = self.avoided(now, (&live.spec, Some(live)), &held.charge);
+        avoided.extend(live.holder.map(|holder| holder.node));
+        let all = self.candidates(&held.charge);
+        question(&all.but(&avoided).lasting_until(self.needed_until(now, &live.spec)))
+    }
+}

@@ -1,0 +1,259 @@
+//! Chooses which tasks an idle node may steal. The leader asks the victim to give them back, waits until it confirms
+//! that they have not started, and then assigns them through the log.
+
+use crate::MonotonicTime;
+use crate::config::StealPolicy;
+use crate::ids::{NodeId, TaskId};
+use crate::rng::SeededRng;
+use crate::scheduler::assign::durations::Durations;
+use crate::scheduler::assign::pools::Pools;
+use crate::scheduler::assign::reach::Reach;
+use crate::scheduler::nodes::failing_nodes::FailingNodes;
+use crate::scheduler::nodes::holdings::Held;
+use crate::scheduler::nodes::time_left::needed_until;
+use crate::scheduler::nodes::workers::{WorkerState, Workers};
+use crate::state::ClusterState;
+use crate::state::needs::Taken;
+use std::cmp::Reverse;
+use strum::VariantArray;
+
+/// Victims that are examined in each cell, those with most work first.
+const LOOKS: usize = 32;
+/// The same if distances are given by name, or if the victim is drawn at random. Then a single cell holds all nodes.
+const MANY_LOOKS: usize = 1_024;
+/// Victims that are checked for tasks that suit the thief, until one has some.
+const VICTIMS: usize = 4;
+
+/// Extra tasks of a victim that are examined, because some may run already or not suit the thief.
+const LOOKS_BEYOND: usize = 64;
+
+/// The tasks to ask back from a victim.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Steal {
+    pub victim: NodeId,
+    /// The newest assignments of the victim, because it would start them last.
+    pub tasks: Vec<TaskId>,
+}
+
+/// Why an idle node gets nothing.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+pub(crate) enum StealRefusal {
+    /// The node is no member, has no open session, or drains.
+    NotEligible,
+    /// The node has no free slot, or work for it is on its way.
+    NotIdle,
+    /// Other processes use the node's CPU.
+    CpuFloor,
+    /// No work waits on any other node.
+    NoVictim,
+    /// Work waits only on nodes that are out of reach.
+    OutOfReach,
+    /// The thief does not meet the needs of the waiting tasks, or cannot run their functions.
+    NeedsUnmet,
+    /// The waiting tasks were stolen too often.
+    StolenTooOften,
+    /// The tasks would finish as soon where they are.
+    NoProfit,
+    /// The victim had already started the task or no longer had it.
+    Started,
+    /// The thief is gone or drains. The tasks that the victim gave back are queued at the leader.
+    ThiefGone,
+}
+
+/// The data for choosing a steal.
+pub(crate) struct StealContext<'a> {
+    pub now: MonotonicTime,
+    /// The leader's wall clock, in milliseconds since 1970.
+    pub(crate) wall_ms: u64,
+    pub workers: &'a Workers,
+    pub(crate) pools: &'a Pools,
+    pub state: &'a ClusterState,
+    pub durations: &'a Durations,
+    pub reach: &'a Reach,
+    pub(crate) failing_nodes: &'a FailingNodes,
+    pub(crate) policy: &'a StealPolicy,
+    /// Expected time from the request to the assignment of a steal, in microseconds.
+    pub(crate) cost_us: u64,
+}
+
+impl StealContext<'_> {
+    /// Chooses a victim and tasks for a thief. The thief gets such a share of the waiting work that both nodes finish
+    /// at the same time.
+    pub(crate) fn plan(
+        &self,
+        thief: NodeId,
+        free_slots: u32,
+        cpu_available: f64,
+        chance: &mut SeededRng,
+    ) -> Result<Steal, StealRefusal> {
+        let (thief, free) = self.idle(thief, free_slots, cpu_available)?;
+        let mut why_not = None;
+        // The victim with most work may have nothing that suits the thief.
+        for victim in self.victims_of(thief, chance)? {
+            match self.loot(victim, thief, free) {
+                Ok(tasks) => return Ok(Steal { victim: victim.member.id, tasks }),
+                Err(why) => why_not = why_not.or(Some(why)),
+            }
+        }
+        Err(why_not.unwrap_or(StealRefusal::OutOfReach))
+    }
+
+    /// Like [`StealContext::plan`], for a given victim.
+    pub(crate) fn offer(
+        &self,
+        victim: NodeId,
+        thief: NodeId,
+        free_slots: u32,
+        cpu_available: f64,
+    ) -> Result<Steal, StealRefusal> {
+        let (thief, free) = self.idle(thief, free_slots, cpu_available)?;
+        let victim = self.workers.get(&victim).filter(|worker| worker.member.id != thief.member.id);
+        let rich = victim.filter(|worker| worker.answers() && worker.queued() > 0);
+        let victim = rich.ok_or(StealRefusal::NoVictim)?;
+        if !self.reach.may_steal(&victim.member, &thief.member) {
+            return Err(StealRefusal::OutOfReach);
+        }
+        let tasks = self.loot(victim, thief, free)?;
+        Ok(Steal { victim: victim.member.id, tasks })
+    }
+
+    /// The thief and its number of free slots, if it may steal.
+    fn idle(
+        &self,
+        thief: NodeId,
+        free: u32,
+        cpu: f64,
+    ) -> Result<(&WorkerState, u64), StealRefusal> {
+        let thief = self.workers.get(&thief).filter(|worker| worker.eligible());
+        let thief = thief.ok_or(StealRefusal::NotEligible)?;
+        let free = thief.slots().saturating_sub(thief.holds.slots()).min(u64::from(free));
+        if free == 0 {
+            return Err(StealRefusal::NotIdle);
+        }
+        // NaN counts as a busy CPU.
+        if cpu.is_nan() || cpu < self.policy.cpu_floor {
+            return Err(StealRefusal::CpuFloor);
+        }
+        Ok((thief, free))
+    }
+
+    /// The nodes within reach with most waiting work first; or a random one, if so configured.
+    fn victims_of(
+        &self,
+        thief: &WorkerState,
+        chance: &mut SeededRng,
+    ) -> Result<Vec<&WorkerState>, StealRefusal> {
+        let own = usize::from(thief.queued() > 0);
+        if self.pools.rich_count() <= own {
+            return Err(StealRefusal::NoVictim);
+        }
+        let cells = self.reach.cells_around(self.reach.cell(thief.member.position));
+        let looks = match self.policy.random_victim || self.reach.is_by_name() {
+            true => MANY_LOOKS,
+            false => LOOKS,
+        };
+        let near = self.pools.rich_around(&cells, looks).filter_map(|(work_us, node)| {
+            let worker = self.workers.get(&node).filter(|_| node != thief.member.id)?;
+            self.reach.may_steal(&worker.member, &thief.member).then_some((work_us, node, worker))
+        });
+        let mut near: Vec<(u64, NodeId, &WorkerState)> = near.collect();
+        if self.policy.random_victim {
+            let drawn = near.get(chance.below(near.len())).map(|(_, _, worker)| *worker);
+            return drawn.map(|worker| vec![worker]).ok_or(StealRefusal::OutOfReach);
+        }
+        near.sort_unstable_by_key(|(us, node, _)| Reverse((*us, *node)));
+        Ok(near.into_iter().take(VICTIMS).map(|(_, _, worker)| worker).collect())
+    }
+
+    /// The tasks that the victim gives: its newest ones, because it would start them last. The number follows from the
+    /// speed and slots of both nodes, rounded, but at least one.
+    fn loot(
+        &self,
+        victim: &WorkerState,
+        thief: &WorkerState,
+        free: u64,
+    ) -> Result<Vec<TaskId>, StealRefusal> {
+        let its = victim.slots() as f64 * victim.speed.ratio();
+        let mine = free as f64 * thief.speed.ratio();
+        let waiting_us = waiting_us(victim, self.durations);
+        let wanted_us = (waiting_us as f64 * mine / (mine + its)) as u64;
+        let (mut given_us, mut tasks, mut why_not) = (0, Vec::new(), StealRefusal::NoVictim);
+        let mut taken = thief.holds.taken().clone();
+        let batch = (self.policy.batch as usize).min(victim.queued());
+        for (task, held) in victim.holds.newest_first().take(batch + LOOKS_BEYOND) {
+            let asked_back = held.leaving || victim.revoking.contains_key(&task);
+            if asked_back || victim.status.running.contains(&task) {
+                continue;
+            }
+            if let Some(why) = self.why_not(task, held, thief, &taken) {
+                why_not = why;
+                continue;
+            }
+            let expected_us = self.durations.expected_us(held.charge.kind);
+            if tasks.is_empty() && !self.is_worth_it(victim, thief, expected_us) {
+                return Err(StealRefusal::NoProfit);
+            }
+            let enough = !tasks.is_empty() && given_us + expected_us / 2 > wanted_us;
+            if enough || tasks.len() >= batch {
+                break;
+            }
+            if let Some(needs) = &held.charge.needs {
+                taken.take(needs);
+            }
+            given_us += expected_us;
+            tasks.push(task);
+        }
+        if tasks.is_empty() { Err(why_not) } else { Ok(tasks) }
+    }
+
+    /// Why the thief may not have this task; `None`: it may.
+    fn why_not(
+        &self,
+        task: TaskId,
+        held: &Held,
+        thief: &WorkerState,
+        taken: &Taken,
+    ) -> Option<StealRefusal> {
+        let met =
+            held.charge.needs.as_ref().is_none_or(|needs| {
+                needs.is_met_by(&thief.member) && needs.fits(&thief.member, taken)
+            });
+        let live = self.state.live().get(&task);
+        match live {
+            None => Some(StealRefusal::NoVictim),
+            Some(live) if live.steals >= self.policy.per_task => Some(StealRefusal::StolenTooOften),
+            Some(live) => {
+                let able = thief.runs(&held.charge.code)
+                    && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
+                    && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
+                    && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)
+                    && live.failed_on().all(|step| step.node != thief.member.id);
+                (!met || !able).then_some(StealRefusal::NeedsUnmet)
+            }
+        }
+    }
+
+    /// True if the last task of the victim finishes earlier on the thief, by a multiple of the cost of a steal.
+    fn is_worth_it(&self, victim: &WorkerState, thief: &WorkerState, last_us: u64) -> bool {
+        if self.policy.profit <= 0.0 {
+            return true;
+        }
+        let backlog_us = victim.backlog_by(self.now, self.durations);
+        let there = backlog_us.max(victim.time_us(last_us)) as f64;
+        let gain = there - thief.time_us(last_us) as f64;
+        gain >= self.policy.profit * self.cost_us as f64
+    }
+}
+
+/// Time for the tasks that wait on a victim and are not asked back, in microseconds of one slot at usual speed.
+pub(crate) fn waiting_us(victim: &WorkerState, durations: &Durations) -> u64 {
+    let held = (victim.holds.len() as u64).max(1);
+    victim.holds.work_us(durations) / held * victim.queued() as u64
+}
+
+#[cfg(test)]
+#[path = "stealing_tests.rs"]
+mod tests;
