@@ -23,10 +23,10 @@ use crate::messages::{Change, Effect, Event, NodeStatus, Progress, ToLeader, ToW
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
-use crate::scheduler::Scheduler;
 use crate::scheduler::extensions::calendar::TimeZones;
 use crate::scheduler::extensions::schedules::ScheduleChange;
 use crate::scheduler::nodes::workers::IDLE_STATUSES_PER_LEASE;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::command::{Batch, Command, Member};
 use crate::values::uploads::{Denial, Holders, Purpose};
@@ -182,11 +182,12 @@ impl Engine {
             Event::LeadershipGained { term } => {
                 self.was_admitted |= is_member(self.me, &env.state());
                 let clocks = (env.wall_ms(), self.has_followed && self.was_admitted);
-                scheduler.on_gained(now, &env.state(), (term, self.voters.clone()), clocks, out);
+                let step = &mut Step { now, state: &env.state(), out };
+                scheduler.on_gained(step, (term, self.voters.clone()), clocks);
             }
-            Event::LeaseLapsed => self.lead(now, env, |s, _, out| s.on_lease_lapsed(now, out)),
+            Event::LeaseLapsed => self.lead(now, env, |s, step| s.on_lease_lapsed(step)),
             Event::LeadershipLost => {
-                self.lead(now, env, |scheduler, _, out| scheduler.on_lost(out));
+                self.lead(now, env, |s, step| s.on_lost(step.out));
                 // Clients and nodes ask the next leader.
                 self.out.commands.clear();
             }
@@ -195,7 +196,7 @@ impl Engine {
                     |c: &Change| matches!(c, Change::Admitted { .. } | Change::Removed { .. });
                 self.announcements.members_changed |= changes.iter().any(moved);
                 self.was_admitted = self.was_admitted || is_member(self.me, &env.state());
-                self.lead(now, env, |s, state, out| s.on_applied(now, state, index, changes, out));
+                self.lead(now, env, |s, step| s.on_applied(step, index, changes));
             }
             Event::ProposalEnded { term, commands, is_committed } => {
                 self.in_flight.end(commands.len());
@@ -203,41 +204,37 @@ impl Engine {
                 if is_committed && term == scheduler.term() {
                     scheduler.on_committed(&commands);
                 } else if term == scheduler.term() {
-                    self.lead(now, env, |s, state, out| {
-                        s.on_proposal_failed(now, state, commands, out)
-                    });
+                    self.lead(now, env, |s, step| s.on_proposal_failed(step, commands));
                 }
             }
             Event::ReadConfirmed { session, tasks } => {
-                self.lead(now, env, |s, state, out| s.follow_or_deny(state, session, tasks, out));
+                self.lead(now, env, |s, step| s.follow_or_deny(step, session, tasks));
             }
             Event::FromClient { session, message } => {
                 let state = env.state();
                 scheduler.see_log(now, &state);
-                scheduler.on_client(now, &state, session, message, out);
+                scheduler.on_client(&mut Step { now, state: &state, out }, session, message);
             }
             Event::CancelAsked { request, tasks, kill } => {
-                self.lead(now, env, |s, state, out| {
-                    s.on_cancel(now, state, request, tasks, kill, out)
-                });
+                self.lead(now, env, |s, step| s.on_cancel(step, request, tasks, kill));
             }
             Event::JoinAsked { member } => {
-                self.lead(now, env, |s, state, out| s.on_join(state, member, out));
+                self.lead(now, env, |s, step| s.on_join(step, member));
             }
             Event::RemovalAsked { node } => {
-                self.lead(now, env, |s, _, out| s.on_removal_asked(now, node, out));
+                self.lead(now, env, |s, step| s.on_removal_asked(step, node));
             }
             Event::MoveAsked { node, position } => {
-                self.lead(now, env, |s, state, out| s.on_move_asked(state, node, position, out));
+                self.lead(now, env, |s, step| s.on_move_asked(step, node, position));
             }
             Event::FromWorker { node, message } => {
-                self.lead(now, env, |s, state, out| s.on_worker(now, state, node, message, out));
+                self.lead(now, env, |s, step| s.on_worker(step, node, message));
             }
             Event::SessionMeasured { node, exchange } => {
-                self.lead(now, env, |s, _, _| s.on_session_measured(node, exchange));
+                self.lead(now, env, |s, _| s.on_session_measured(node, exchange));
             }
             Event::SessionBroken { node, refused } => {
-                self.lead(now, env, |s, _, out| s.on_broken(now, node, refused, out));
+                self.lead(now, env, |s, step| s.on_broken(step, node, refused));
             }
             Event::LeaderConnected { term } => self.on_leader_connected(now, term, env),
             Event::LeaderDisconnected => worker.on_disconnected(),
@@ -292,7 +289,7 @@ impl Engine {
             if scheduler.wants_wall(now) {
                 scheduler.see_wall(now, env.wall_ms(), out);
             }
-            scheduler.flush(now, &env.state(), out);
+            scheduler.flush(&mut Step { now, state: &env.state(), out });
             announcements.send_heartbeat(now, self.intervals.heartbeat, out);
         }
         if !scheduler.leads() {
@@ -410,12 +407,12 @@ impl Engine {
         &mut self,
         now: MonotonicTime,
         env: &impl Environment,
-        act: impl FnOnce(&mut Scheduler, &ClusterState, &mut Outbox),
+        act: impl FnOnce(&mut Scheduler, &mut Step),
     ) {
         let state = env.state();
         self.scheduler.see_log(now, &state);
         if self.scheduler.follows_log() {
-            act(&mut self.scheduler, &state, &mut self.out);
+            act(&mut self.scheduler, &mut Step { now, state: &state, out: &mut self.out });
         }
     }
 

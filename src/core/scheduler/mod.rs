@@ -122,6 +122,13 @@ pub struct Scheduler {
     values: ValueTracker,
 }
 
+/// One call of the scheduler: its time, the replicated state at that time, and where its effects and commands go.
+pub(crate) struct Step<'a> {
+    pub now: MonotonicTime,
+    pub state: &'a ClusterState,
+    pub out: &'a mut Outbox,
+}
+
 /// What a part reads of the cluster at one moment.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
@@ -196,65 +203,49 @@ impl Scheduler {
         self.limits.outdate();
     }
 
-    pub(crate) fn on_applied(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        index: LogIndex,
-        changes: Vec<Change>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_applied(&mut self, step: &mut Step, index: LogIndex, changes: Vec<Change>) {
         if index > self.rebuilt_at {
-            changes.into_iter().for_each(|change| self.on_change(now, state, change, out));
+            changes.into_iter().for_each(|change| self.on_change(step, change));
         }
     }
 
-    pub(crate) fn on_client(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        session: SessionId,
-        message: FromClient,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_client(&mut self, step: &mut Step, session: SessionId, message: FromClient) {
         match message {
             FromClient::Submit { tasks, .. } if !self.leads() => {
                 for spec in tasks {
                     let refusal = Refusal::NotLeader;
-                    out.tell_client(session, ToClient::Rejected { task: spec.id, refusal });
+                    step.out.tell_client(session, ToClient::Rejected { task: spec.id, refusal });
                 }
             }
             _ if !self.leading => {}
             FromClient::Submit { functions, tasks } => {
-                self.on_submitted(now, state, session, &functions, tasks, out);
+                self.on_submitted(step, session, &functions, tasks);
             }
-            FromClient::Follow(tasks) => self.on_followed(state, session, tasks, out),
+            FromClient::Follow(tasks) => self.on_followed(step, session, tasks),
             FromClient::Acknowledge(tasks) => {
-                out.propose([Command::Acknowledge { session, tasks }])
+                step.out.propose([Command::Acknowledge { session, tasks }])
             }
             FromClient::Release(mut released) => {
-                if state.rules().is_none_or(|rules| rules.dropped_bytes == 0) {
+                if step.state.rules().is_none_or(|rules| rules.dropped_bytes == 0) {
                     released.dropped.clear();
                 }
-                if state.supports(Feature::Reservations) && !released.is_empty() {
-                    out.propose([Command::ReleaseOutcomes { session, released }]);
+                if step.state.supports(Feature::Reservations) && !released.is_empty() {
+                    step.out.propose([Command::ReleaseOutcomes { session, released }]);
                 }
             }
-            FromClient::Downloaded(tasks) => self.values.on_downloaded(now, session, &tasks),
-            FromClient::Closed => self.on_session_closed(now, session),
+            FromClient::Downloaded(tasks) => self.values.on_downloaded(step.now, session, &tasks),
+            FromClient::Closed => self.on_session_closed(step.now, session),
         }
     }
 
     pub(crate) fn on_cancel(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &mut Step,
         request: u64,
         tasks: Vec<TaskId>,
         kill: bool,
-        out: &mut Outbox,
     ) {
-        self.cancellations.on_request(now, state, request, tasks, kill, out);
+        self.cancellations.on_request(step, request, tasks, kill);
     }
 
     pub(crate) fn begin_upload(
@@ -285,53 +276,51 @@ impl Scheduler {
         self.values.end_upload(stamp);
     }
 
-    pub(crate) fn on_worker(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        message: ToLeader,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_worker(&mut self, step: &mut Step, node: NodeId, message: ToLeader) {
         if !self.replacements.is_empty() {
             self.replacements.on_message(node, &message);
         }
         match message {
-            ToLeader::Registry(registry) => self.on_registry(state, node, registry, out),
-            ToLeader::Status(status) => self.hear(now, state, node, *status, out),
+            ToLeader::Registry(registry) => self.on_registry(step, node, registry),
+            ToLeader::Status(status) => self.hear(step, node, *status),
             ToLeader::Inventory { incarnation, held } => {
-                self.on_inventory(now, state, (node, incarnation), &held, out);
+                self.on_inventory(step, (node, incarnation), &held);
             }
-            ToLeader::Reports(reports) => self.on_reported(now, state, node, reports, out),
-            ToLeader::Released(tasks) => self.on_released(now, state, node, tasks, out),
-            ToLeader::Kept(tasks) => self.on_kept(now, state, node, &tasks),
+            ToLeader::Reports(reports) => self.on_reported(step, node, reports),
+            ToLeader::Released(tasks) => self.on_released(step, node, tasks),
+            ToLeader::Kept(tasks) => self.on_kept(step, node, &tasks),
             ToLeader::AskForWork { free_slots, cpu_available } => {
-                self.on_work_asked(now, state, node, free_slots, cpu_available);
+                self.on_work_asked(step, node, free_slots, cpu_available);
             }
         }
     }
 
     /// Assigns queued tasks and sends the collected messages. Called once per step.
-    pub(crate) fn flush(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
+    pub(crate) fn flush(&mut self, step: &mut Step) {
         if !self.leading {
             return;
         }
-        self.scan_slice(now, state);
+        self.scan_slice(step);
         self.followers.forget_closed(self.slice);
-        self.check_timers(now, state, out);
+        self.check_timers(step);
         if self.limits.take_outdated() {
-            let capacity = self.voters.capacity(state, &self.workers);
-            self.limits.adopt(state, capacity, state.next_level(self.voters.ids()), out);
+            let capacity = self.voters.capacity(step.state, &self.workers);
+            self.limits.adopt(
+                step.state,
+                capacity,
+                step.state.next_level(self.voters.ids()),
+                step.out,
+            );
         }
-        self.cancellations.check(now, state, &mut self.workers, &mut self.to_workers, out);
+        self.cancellations.check(step, &mut self.workers, &mut self.to_workers);
         if !self.replacements.is_empty() {
-            self.enqueue_successors(now, state, out);
+            self.enqueue_successors(step);
         }
-        self.place_waiting(now, state, out);
-        self.serve_bids(now, state);
-        self.copy_stragglers(now, state, out);
-        self.diagnose(now, state, out);
-        self.to_workers.flush(state, out);
+        self.place_waiting(step);
+        self.serve_bids(step);
+        self.copy_stragglers(step);
+        self.diagnose(step);
+        self.to_workers.flush(step.state, step.out);
     }
 
     /// When the leader needs the next `TimerFired`.
@@ -368,53 +357,61 @@ impl Scheduler {
     /// For `clocks`, see [`LogClock::begin`].
     pub(crate) fn on_gained(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &mut Step,
         (term, voters): (Term, BTreeSet<NodeId>),
         clocks: (u64, bool),
-        out: &mut Outbox,
     ) {
         if self.leading && self.term == term {
-            return self.on_lease_renewed(now, out);
+            return self.on_lease_renewed(step);
         }
-        self.log_clock.begin(now, state, clocks);
-        let voters = Voters::new(voters, now.after(self.config.limits.worker_lease));
+        self.log_clock.begin(step.now, step.state, clocks);
+        let voters = Voters::new(voters, step.now.after(self.config.limits.worker_lease));
         *self = Scheduler { term, voters, ..self.afresh() };
         self.leading = true;
-        self.rebuilt_at = state.applied();
-        self.load_records = LoadRecords::new(self.load_records.interval(), now);
-        self.schedules.take_over(state);
-        state.paused().iter().for_each(|function| self.pending.pause(function));
-        for member in state.members().values() {
-            self.seat(WorkerState::new(member.clone(), now));
-            if state.open_recovery().is_none() {
-                out.open_session(member.clone());
+        self.rebuilt_at = step.state.applied();
+        self.load_records = LoadRecords::new(self.load_records.interval(), step.now);
+        self.schedules.take_over(step.state);
+        step.state.paused().iter().for_each(|function| self.pending.pause(function));
+        for member in step.state.members().values() {
+            self.seat(WorkerState::new(member.clone(), step.now));
+            if step.state.open_recovery().is_none() {
+                step.out.open_session(member.clone());
             }
         }
-        self.scan.accepted = state.counters().accepted;
+        self.scan.accepted = step.state.counters().accepted;
         self.scan.restart();
-        for live in state.assigned() {
+        for live in step.state.assigned() {
             let (task, Some(main)) = (&live.spec.id, live.holder) else { continue };
-            self.deadlines.track(now, &self.log_clock, live);
+            self.deadlines.track(step.now, &self.log_clock, live);
             self.pending.note_started(&live.spec);
-            self.last_starts.watch((now, &self.log_clock), &self.workers, &live.spec, main.node);
+            self.last_starts.watch(
+                (step.now, &self.log_clock),
+                &self.workers,
+                &live.spec,
+                main.node,
+            );
             for holder in live.holder.into_iter().chain(live.copy) {
                 let charge = self.cost_of(&live.spec);
                 match self.workers.get_mut(&holder.node) {
-                    Some(worker) => worker.holds.hold(now, *task, holder.token, charge),
-                    None => self.take_from_stranger(*task, holder.token, out),
+                    Some(worker) => worker.holds.hold(step.now, *task, holder.token, charge),
+                    None => self.take_from_stranger(*task, holder.token, step.out),
                 }
             }
             match live.copy {
                 Some(copy) => self.copies.note(*task, copy.node),
-                None => self.watch_attempt(now, live),
+                None => self.watch_attempt(step.now, live),
             }
         }
-        if let Some(recovery) = state.open_recovery() {
-            self.give_up_former_members(now, recovery, out);
+        if let Some(recovery) = step.state.open_recovery() {
+            self.give_up_former_members(step, recovery);
         }
-        self.limits = FittedLimits::new(&self.config, state.rules().copied());
-        self.limits.adopt(state, self.voters.capacity(state, &self.workers), None, out);
+        self.limits = FittedLimits::new(&self.config, step.state.rules().copied());
+        self.limits.adopt(
+            step.state,
+            self.voters.capacity(step.state, &self.workers),
+            None,
+            step.out,
+        );
     }
 
     /// Queues a task again that the log still assigns to a node that is no longer a member.
@@ -424,21 +421,21 @@ impl Scheduler {
     }
 
     /// Closes the sessions, so that the nodes look for another leader. All else stays for [`Self::on_lease_renewed`].
-    pub(crate) fn on_lease_lapsed(&mut self, now: MonotonicTime, out: &mut Outbox) {
+    pub(crate) fn on_lease_lapsed(&mut self, step: &mut Step) {
         self.has_lapsed = true;
         for node in self.workers.keys().collect::<Vec<_>>() {
-            self.on_broken(now, node, false, out);
-            out.push(Effect::CloseSession { node });
+            self.on_broken(step, node, false);
+            step.out.push(Effect::CloseSession { node });
         }
     }
 
-    fn on_lease_renewed(&mut self, now: MonotonicTime, out: &mut Outbox) {
+    fn on_lease_renewed(&mut self, step: &mut Step) {
         // The inventories will show what the nodes have missed.
         (self.has_lapsed, self.to_workers) = (false, WorkerOutbox::default());
         for node in self.workers.keys().collect::<Vec<_>>() {
             if let Some(worker) = self.workers.get_mut(&node).filter(|worker| !worker.lost) {
-                (worker.heard, worker.open) = (now, false);
-                out.open_session(worker.member.clone());
+                (worker.heard, worker.open) = (step.now, false);
+                step.out.open_session(worker.member.clone());
             }
         }
     }
@@ -450,29 +447,46 @@ impl Scheduler {
         *self = self.afresh();
     }
 
-    fn check_timers(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
+    fn check_timers(&mut self, step: &mut Step) {
         for _ in 0..self.slice {
-            let Some(task) = self.pending.pop_due(now) else { break };
-            if let Some(live) = state.live().get(&task) {
+            let Some(task) = self.pending.pop_due(step.now) else { break };
+            if let Some(live) = step.state.live().get(&task) {
                 self.enqueue(live, Turn::Last);
             }
         }
-        if self.failing_nodes.try_again(now) {
+        if self.failing_nodes.try_again(step.now) {
             self.pending.unpark(false);
         }
-        self.proposals.check(now, out);
-        let needs_room = self.values.take_was_full() && state.lists_uploads();
-        self.functions.check(now, state, self.config.limits.functions as usize, needs_room, out);
-        let view = View { now, state, workers: &self.workers, log_clock: &self.log_clock };
-        self.values.check(view, &mut self.limits, &mut self.pending, out);
-        self.check_leases(now, state, out);
+        self.proposals.check(step.now, step.out);
+        let needs_room = self.values.take_was_full() && step.state.lists_uploads();
+        self.functions.check(step, self.config.limits.functions as usize, needs_room);
+        let view = View {
+            now: step.now,
+            state: step.state,
+            workers: &self.workers,
+            log_clock: &self.log_clock,
+        };
+        self.values.check(view, &mut self.limits, &mut self.pending, step.out);
+        self.check_leases(step);
         let Scheduler { log_clock, pending, workers, to_workers, config, .. } = self;
-        self.deadlines.check((now, log_clock), state, pending, workers, to_workers, out);
-        self.last_starts.check((now, log_clock), state, workers, to_workers);
-        let (tasks, bytes) = self.proposals.unfinished(state);
+        self.deadlines.check(
+            (step.now, log_clock),
+            step.state,
+            pending,
+            workers,
+            to_workers,
+            step.out,
+        );
+        self.last_starts.check((step.now, log_clock), step.state, workers, to_workers);
+        let (tasks, bytes) = self.proposals.unfinished(step.state);
         let has_room = tasks < config.limits.queued_tasks && bytes < config.limits.queued_bytes;
-        self.schedules.check(View { now, state, workers, log_clock }, self.term, has_room, out);
-        self.load_records.check(now, self.term, &self.workers, out);
+        self.schedules.check(
+            View { now: step.now, state: step.state, workers, log_clock },
+            self.term,
+            has_room,
+            step.out,
+        );
+        self.load_records.check(step, self.term, &self.workers);
     }
 
     pub(crate) fn on_committed(&mut self, commands: &[Command]) {
@@ -480,13 +494,7 @@ impl Scheduler {
         self.end_expectations(commands);
     }
 
-    pub(crate) fn on_proposal_failed(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        commands: Vec<Command>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_proposal_failed(&mut self, step: &mut Step, commands: Vec<Command>) {
         self.end_expectations(&commands);
         for command in commands {
             match command {
@@ -496,7 +504,7 @@ impl Scheduler {
                         self.withdraw(spec.id);
                     }
                     let (session, task) = (spec.session, spec.id);
-                    out.tell_client(
+                    step.out.tell_client(
                         session,
                         ToClient::Rejected { task, refusal: Refusal::Unknown },
                     );
@@ -504,14 +512,14 @@ impl Scheduler {
                 Command::Assign { task, to, cause: AssignCause::Placed, .. }
                 | Command::AssignAfter { task, to, .. } => {
                     self.unburden(to, task);
-                    self.requeue_proposed(state, task, to);
-                    self.proposals.on_assignment_failed(now);
+                    self.requeue_proposed(step.state, task, to);
+                    self.proposals.on_assignment_failed(step.now);
                 }
                 Command::Assign { task, to, cause: AssignCause::Copied, .. } => {
                     self.unburden(to, task);
                     self.copies.void(task, to);
-                    if let Some(live) = state.live().get(&task) {
-                        self.watch_attempt(now, live);
+                    if let Some(live) = step.state.live().get(&task) {
+                        self.watch_attempt(step.now, live);
                     }
                 }
                 // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
@@ -522,7 +530,7 @@ impl Scheduler {
                 | Command::EvictCached(_)
                 | Command::Hold { .. }
                 | Command::EndHold { .. } => {}
-                other => self.proposals.retry(now, other),
+                other => self.proposals.retry(step.now, other),
             }
         }
     }

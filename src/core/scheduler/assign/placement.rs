@@ -6,12 +6,11 @@
 //! needs of the task.
 
 use super::durations::Durations;
-use crate::scheduler::nodes::holdings::TaskCost;
-
 use super::pools::{Pool, Pools, draw};
 use crate::config::{Limits, Placement};
 use crate::ids::NodeId;
 use crate::rng::SeededRng;
+use crate::scheduler::nodes::holdings::TaskCost;
 use crate::scheduler::nodes::workers::{WorkerState, Workers};
 use crate::task::shares::Share;
 use crate::values::uploads::HEADROOM;

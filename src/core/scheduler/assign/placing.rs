@@ -4,14 +4,13 @@ use super::placement::{Candidates, policy};
 use crate::MonotonicTime;
 use crate::config::Placement;
 use crate::ids::{NodeId, TaskId};
-use crate::outbox::Outbox;
 use crate::registry::Code;
-use crate::scheduler::Scheduler;
 use crate::scheduler::extensions::values::local_bytes;
 use crate::scheduler::nodes::holdings::TaskCost;
 use crate::scheduler::queue::deadlines::first_limit_ms;
 use crate::scheduler::queue::lines::{Parked, Turn};
 use crate::scheduler::queue::pending_tasks::{Head, NEVER, Place};
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{Member, OnDuplicate, TaskSpec};
@@ -52,15 +51,10 @@ impl Scheduler {
     }
 
     /// Queues the tasks whose predecessors have ended.
-    pub(crate) fn enqueue_successors(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        out: &mut Outbox,
-    ) {
-        for task in self.replacements.check(now, &self.workers, out) {
+    pub(crate) fn enqueue_successors(&mut self, step: &mut Step) {
+        for task in self.replacements.check(step, &self.workers) {
             if let (Some(Place::Replacing(_)), Some(live)) =
-                (self.pending.place(task), state.live().get(&task))
+                (self.pending.place(task), step.state.live().get(&task))
             {
                 self.pending.remove(task);
                 self.enqueue_now(live, Turn::Last);
@@ -172,12 +166,7 @@ impl Scheduler {
     }
 
     /// Reserves a node for a new submission, if no queued task could use it.
-    pub(crate) fn place_at_once(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        spec: &TaskSpec,
-    ) -> Option<NodeId> {
+    pub(crate) fn place_at_once(&mut self, step: &Step, spec: &TaskSpec) -> Option<NodeId> {
         self.follow_nodes();
         let is_next = self.pending.is_hopeless() && !self.scan.is_running();
         let must_queue = spec.limit.is_some()
@@ -189,26 +178,21 @@ impl Scheduler {
             return None;
         }
         let charge = self.cost_of(spec);
-        let avoided = self.avoided(now, (spec, None), &charge);
-        let node = self.choose(now, state, (&charge, &avoided), spec, false).ok()?;
-        self.failing_nodes.on_chosen(now, &spec.function, node);
+        let avoided = self.avoided(step.now, (spec, None), &charge);
+        let node = self.choose(step, (&charge, &avoided), spec, false).ok()?;
+        self.failing_nodes.on_chosen(step.now, &spec.function, node);
         self.pending.propose_new(spec.id, node);
         self.reserve(node, spec.id, charge);
         Some(node)
     }
 
     /// Assigns queued tasks until no node has room.
-    pub(crate) fn place_waiting(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn place_waiting(&mut self, step: &mut Step) {
         let mut commands = Vec::new();
         // If one task finds no place, others with the same needs will not either.
         let mut failed = BTreeSet::new();
         self.follow_nodes();
-        self.pending.follow_limits(now, &self.log_clock, state);
+        self.pending.follow_limits(step.now, &self.log_clock, step.state);
         let mut skipped = 0;
         self.has_more_to_place = false;
         while self.proposals.may_assign() && failed.len() < MAX_FAILURES {
@@ -220,20 +204,20 @@ impl Scheduler {
                 break;
             }
             let Head { task, is_limited, .. } = head;
-            let waits = state.live().get(&task).filter(|live| live.holder.is_none());
+            let waits = step.state.live().get(&task).filter(|live| live.holder.is_none());
             let Some(live) = waits else {
                 // The log has decided about the task in the meantime; the change will arrive.
                 self.pending.drop_head(head);
                 skipped += 1;
                 continue;
             };
-            if self.set_aside(now, head, live) {
-                self.pending.follow_limits(now, &self.log_clock, state);
+            if self.set_aside(step.now, head, live) {
+                self.pending.follow_limits(step.now, &self.log_clock, step.state);
                 skipped += 1;
                 continue;
             }
             let able = self.pools.who_runs(&charge.code);
-            let avoided = self.avoided(now, (&live.spec, Some(live)), &charge);
+            let avoided = self.avoided(step.now, (&live.spec, Some(live)), &charge);
             let like = (
                 charge.needs.clone(),
                 able,
@@ -246,14 +230,14 @@ impl Scheduler {
                 self.pending.park(head, Parked::NoPlace);
                 continue;
             }
-            match self.choose(now, state, (&charge, &avoided), &live.spec, is_limited) {
+            match self.choose(step, (&charge, &avoided), &live.spec, is_limited) {
                 Ok(to) => {
-                    self.failing_nodes.on_chosen(now, &live.spec.function, to);
+                    self.failing_nodes.on_chosen(step.now, &live.spec.function, to);
                     self.pending.propose_head(head, to);
-                    self.durations.note_proposed(now, task);
+                    self.durations.note_proposed(step.now, task);
                     self.reserve(to, task, charge);
                     if is_limited {
-                        self.pending.follow_limits(now, &self.log_clock, state);
+                        self.pending.follow_limits(step.now, &self.log_clock, step.state);
                     }
                     commands.push(self.assignment(live, to));
                 }
@@ -268,7 +252,7 @@ impl Scheduler {
                 Err(why) => {
                     self.pending.park(head, why);
                     if is_limited {
-                        self.pending.follow_limits(now, &self.log_clock, state);
+                        self.pending.follow_limits(step.now, &self.log_clock, step.state);
                     }
                     // After `NoOffer` the other lines are still tried, so that each is marked as well.
                     if why == Parked::NoPlace && charge.avoids.is_none() {
@@ -277,9 +261,7 @@ impl Scheduler {
                 }
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 
     /// Takes a task out of the queue that is overdue or paused. Among many, its slice may not have come yet.
@@ -309,8 +291,7 @@ impl Scheduler {
 
     fn choose(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &Step,
         (charge, avoided): (&TaskCost, &[NodeId]),
         spec: &TaskSpec,
         is_limited: bool,
@@ -322,7 +303,7 @@ impl Scheduler {
         let candidates =
             Candidates::new(&self.workers, &self.pools, &self.durations, charge, limits, queued)
                 .but(avoided)
-                .lasting_until(self.needed_until(now, spec));
+                .lasting_until(self.needed_until(step.now, spec));
         // The policy might never choose the node whose probe is due.
         for (node, _) in self
             .failing_nodes
@@ -333,13 +314,13 @@ impl Scheduler {
                 return Ok(node);
             }
         }
-        if let Some(share) = charge.share.filter(|_| !state.is_paused_workflow(spec)) {
+        if let Some(share) = charge.share.filter(|_| !step.state.is_paused_workflow(spec)) {
             let why = if candidates.is_empty() { Parked::NoOffer } else { Parked::NoPlace };
             return candidates.for_share(share, self.pending.has_passed()).ok_or(why);
         }
         match policy.choose(&candidates, &mut self.chance) {
             // The policy would choose the same node again, while another may have the code that fits.
-            Some(node) if state.is_paused_workflow(spec) => {
+            Some(node) if step.state.is_paused_workflow(spec) => {
                 let idle: Vec<NodeId> = candidates.idle().map(|worker| worker.member.id).collect();
                 Ok(idle.get(self.chance.below(idle.len().max(1))).copied().unwrap_or(node))
             }
@@ -349,11 +330,12 @@ impl Scheduler {
                 // A node that has more of the values on its machine saves their transfer. A task that must wait anyway
                 // waits there. Without a store, that would queue all tasks with large values on the voters.
                 let Some(chosen) = self.workers.get(&node) else { return Ok(node) };
-                let may_wait = state.uses_store() && !is_limited && !candidates.is_idle(chosen);
+                let may_wait =
+                    step.state.uses_store() && !is_limited && !candidates.is_idle(chosen);
                 let able = candidates.first().filter(|worker| {
                     candidates.is_idle(worker) || (may_wait && candidates.has_short_queue(worker))
                 });
-                let local_bytes = local_bytes(state, &self.workers, &self.voters, spec);
+                let local_bytes = local_bytes(step.state, &self.workers, &self.voters, spec);
                 let best = once(chosen).chain(able).min_by_key(|w| Reverse(local_bytes(w)));
                 Ok(best.map_or(node, |worker| worker.member.id))
             }

@@ -8,9 +8,8 @@ use super::suspension::paused_sentence;
 use crate::MonotonicTime;
 use crate::ids::{SessionId, TaskId};
 use crate::messages::{Diagnosis, Difference, ToClient};
-use crate::outbox::Outbox;
 use crate::proto::DiagnosisKind;
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,22 +34,24 @@ type Problems = BTreeMap<TaskId, (DiagnosisKind, String)>;
 
 impl Scheduler {
     /// Nothing here is urgent, so it needs no timer of its own.
-    pub(crate) fn diagnose(&mut self, now: MonotonicTime, state: &ClusterState, out: &mut Outbox) {
-        if now < self.diagnoses.next_check {
+    pub(crate) fn diagnose(&mut self, step: &mut Step) {
+        if step.now < self.diagnoses.next_check {
             return;
         }
-        self.diagnoses.next_check = now.after(CHECK_EVERY);
+        self.diagnoses.next_check = step.now.after(CHECK_EVERY);
         if !self.diagnoses.has_told_of_cache
-            && let Some((session, diagnosis)) = full_cache(state)
+            && let Some((session, diagnosis)) = full_cache(step.state)
         {
             self.diagnoses.has_told_of_cache = true;
-            out.tell_client(session, ToClient::Diagnosis(diagnosis));
+            step.out.tell_client(session, ToClient::Diagnosis(diagnosis));
         }
         let before = std::mem::take(&mut self.diagnoses.since);
-        for (task, (kind, text)) in self.find_problems(now, state) {
-            let since = before.get(&task).copied().unwrap_or(now);
+        for (task, (kind, text)) in self.find_problems(step.now, step.state) {
+            let since = before.get(&task).copied().unwrap_or(step.now);
             self.diagnoses.since.insert(task, since);
-            let Some(live) = state.live().get(&task).filter(|_| now.since(since) >= LASTING) else {
+            let Some(live) =
+                step.state.live().get(&task).filter(|_| step.now.since(since) >= LASTING)
+            else {
                 continue;
             };
             let name = &live.spec.function.name;
@@ -61,23 +62,27 @@ impl Scheduler {
                 ),
                 // The script waits for an ancestor, or for a task that waits for this one.
                 _ => {
-                    let waiting = state
+                    let waiting = step
+                        .state
                         .dependents(task)
                         .take(MAX_EXAMINED)
-                        .filter_map(|id| state.live().get(&id));
+                        .filter_map(|id| step.state.live().get(&id));
                     let others = waiting.filter(|other| other.spec.session != live.spec.session);
                     let roots = others
                         .chain([live])
-                        .filter_map(|one| state.with_ancestors(&one.spec).last());
-                    let verb =
-                        if state.is_paused_workflow(&live.spec) { "continue" } else { "start" };
+                        .filter_map(|one| step.state.with_ancestors(&one.spec).last());
+                    let verb = if step.state.is_paused_workflow(&live.spec) {
+                        "continue"
+                    } else {
+                        "start"
+                    };
                     (roots.collect(), format!("task {name} cannot {verb}: {text}"))
                 }
             };
             for spec in told {
                 for session in self.followers.of(spec.id).chain([spec.session]) {
                     let diagnosis = Diagnosis { task: spec.id, kind, text: text.clone() };
-                    out.tell_client(session, ToClient::Diagnosis(diagnosis));
+                    step.out.tell_client(session, ToClient::Diagnosis(diagnosis));
                 }
             }
         }

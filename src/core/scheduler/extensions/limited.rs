@@ -8,7 +8,7 @@
 use super::starts::Starts;
 use crate::MonotonicTime;
 use crate::ids::TaskId;
-use crate::scheduler::log_clock::LogClock;
+use crate::scheduler::LogClock;
 use crate::scheduler::nodes::holdings::TaskCost;
 use crate::scheduler::queue::lines::{
     Key, Like, PRIORITIES, Queue, Spot, Turn, Waiting, like, oldest_of,

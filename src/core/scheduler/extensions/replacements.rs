@@ -7,7 +7,7 @@
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::{ToLeader, ToWorker};
-use crate::outbox::Outbox;
+use crate::scheduler::Step;
 use crate::scheduler::nodes::workers::Workers;
 use std::collections::BTreeMap;
 
@@ -64,20 +64,15 @@ impl Replacements {
     }
 
     /// Asks the nodes, and returns the successors that may start.
-    pub(crate) fn check(
-        &mut self,
-        now: MonotonicTime,
-        workers: &Workers,
-        out: &mut Outbox,
-    ) -> Vec<TaskId> {
+    pub(crate) fn check(&mut self, step: &mut Step, workers: &Workers) -> Vec<TaskId> {
         let mut free = Vec::new();
         self.0.retain(|&(task, node), wait| {
             let worker = workers
                 .get(&node)
-                .filter(|worker| !worker.lost && !worker.is_silent && now < wait.until);
+                .filter(|worker| !worker.lost && !worker.is_silent && step.now < wait.until);
             if wait.stage == Stage::Unasked && worker.is_some_and(|worker| worker.open) {
-                out.tell_worker(node, ToWorker::Revoke(vec![task]));
-                out.tell_worker(node, ToWorker::Kill(vec![task]));
+                step.out.tell_worker(node, ToWorker::Revoke(vec![task]));
+                step.out.tell_worker(node, ToWorker::Kill(vec![task]));
                 wait.stage = Stage::Asked;
             }
             let waits = worker.is_some() && wait.stage != Stage::Ended;

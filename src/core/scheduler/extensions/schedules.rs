@@ -191,9 +191,7 @@ impl Schedules {
             }
         }
         self.next = Some(next);
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        out.propose(commands);
     }
 
     /// The unfinished run that a missed one must wait for, so that `catch_up="all"` makes each.
@@ -334,9 +332,7 @@ impl Schedules {
                 commands.push(Command::DropSchedule { name: name.clone() });
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        out.propose(commands);
     }
 
     /// The first run of a schedule that is created now.

@@ -9,11 +9,10 @@
 
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::outbox::Outbox;
-use crate::scheduler::Scheduler;
 use crate::scheduler::nodes::holdings::TaskCost;
 use crate::scheduler::nodes::workers::{IDLE_STATUSES_PER_LEASE, WorkerState};
 use crate::scheduler::queue::deadlines::Deadlines;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{AssignCause, Command};
@@ -89,24 +88,20 @@ impl Scheduler {
     }
 
     /// Copies attempts that take too long to idle nodes. Called after queued tasks were assigned.
-    pub(crate) fn copy_stragglers(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        out: &mut Outbox,
-    ) {
-        if !self.proposals.may_assign() || self.copies.paused.is_some_and(|until| until > now) {
+    pub(crate) fn copy_stragglers(&mut self, step: &mut Step) {
+        if !self.proposals.may_assign() || self.copies.paused.is_some_and(|until| until > step.now)
+        {
             return;
         }
         self.copies.paused = None;
         let mut commands = Vec::new();
-        while let Some(task) = self.copies.due.pop(now) {
-            match self.judge(now, state, task) {
+        while let Some(task) = self.copies.due.pop(step.now) {
+            match self.judge(step.now, step.state, task) {
                 Verdict::Nothing => {}
                 Verdict::Later(due) => self.copies.due.watch(task, due),
                 Verdict::Full => {
-                    self.copies.due.watch(task, now);
-                    self.copies.paused = Some(now.after(LOOK_AGAIN));
+                    self.copies.due.watch(task, step.now);
+                    self.copies.paused = Some(step.now.after(LOOK_AGAIN));
                     break;
                 }
                 Verdict::Copy { to, beside, charge } => {
@@ -120,9 +115,7 @@ impl Scheduler {
                 }
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 
     fn judge(&self, now: MonotonicTime, state: &ClusterState, task: TaskId) -> Verdict {

@@ -7,9 +7,8 @@
 use crate::MonotonicTime;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::scheduler::Scheduler;
 use crate::scheduler::queue::lines::Turn;
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
 use crate::state::command::{AssignCause, Command, Payload};
 
@@ -20,15 +19,14 @@ impl Scheduler {
     /// The result of an attempt is about to be proposed.
     pub(crate) fn expect_success(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &Step,
         (task, token): (TaskId, FencingToken),
         result: &Payload,
     ) {
-        let is_usable = state.supports(Feature::Successors) && !self.scan.is_running();
-        let live = state.live().get(&task).filter(|live| is_usable && live.token() == token);
+        let is_usable = step.state.supports(Feature::Successors) && !self.scan.is_running();
+        let live = step.state.live().get(&task).filter(|live| is_usable && live.token() == token);
         let Some(live) = live else { return };
-        let successors: Vec<TaskId> = state.dependents(task).take(MAX_LINKS + 1).collect();
+        let successors: Vec<TaskId> = step.state.dependents(task).take(MAX_LINKS + 1).collect();
         // The consumer of a large result is placed by the location of that result, which the state does not know yet.
         let most = if result.blob.is_some() { 0 } else { MAX_LINKS };
         if successors.len() > most || (successors.is_empty() && live.spec.limit.is_none()) {
@@ -38,10 +36,11 @@ impl Scheduler {
         let key_of = |live: &ActiveTask| live.spec.limit.as_ref().map(|limit| limit.key.clone());
         // A task that this end wakes may be the first in the order of the limit.
         let competes = |other: &ActiveTask| key_of(other) == key_of(live);
-        let parent = live.spec.parent.as_ref().and_then(|parent| state.live().get(&parent.task));
+        let parent =
+            live.spec.parent.as_ref().and_then(|parent| step.state.live().get(&parent.task));
         let mut keeps_place = parent.is_some_and(|parent| competes(parent));
-        for successor in successors.iter().filter_map(|task| state.live().get(task)) {
-            if self.is_about_to_be_ready(now, successor) {
+        for successor in successors.iter().filter_map(|task| step.state.live().get(task)) {
+            if self.is_about_to_be_ready(step.now, successor) {
                 self.enqueue(successor, Turn::Last);
             } else {
                 keeps_place |= competes(successor);

@@ -199,9 +199,7 @@ impl ValueTracker {
             }
             commands.extend(self.break_deadlock(view, pending, limit));
         }
-        if !commands.is_empty() {
-            out.propose(commands.into_iter().map(Command::Value));
-        }
+        out.propose(commands.into_iter().map(Command::Value));
     }
 
     /// A waiting result takes no slot. So that they do not fill the memory of the nodes, their functions are not

@@ -7,15 +7,13 @@
 
 use super::failing_nodes::LONGEST;
 use super::holdings::TaskCost;
-use crate::scheduler::Scheduler;
-
 use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
 use crate::messages::{Effect, Ended};
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
 use crate::task::{FunctionRef, Report, Retry, TaskSpec};
 use std::collections::BTreeMap;
@@ -122,14 +120,7 @@ impl Scheduler {
     }
 
     /// Counts the end of an attempt for or against its node. Returns the node's failures in a row with this function.
-    pub(super) fn judge_node(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        ended: &Ended,
-        out: &mut Outbox,
-    ) -> u32 {
+    pub(super) fn judge_node(&mut self, step: &mut Step, node: NodeId, ended: &Ended) -> u32 {
         let error = match &ended.report {
             Report::Value(_) if !self.failing_nodes.is_empty() => None,
             Report::Failure(failure)
@@ -142,10 +133,13 @@ impl Scheduler {
             Report::Crashed(text) => Some(text.clone()),
             _ => return 0,
         };
-        let live =
-            state.live().get(&ended.task).filter(|live| live.attempt_of(ended.token).is_some());
+        let live = step
+            .state
+            .live()
+            .get(&ended.task)
+            .filter(|live| live.attempt_of(ended.token).is_some());
         let Some(live) = live else { return 0 };
-        let (function, times) = (&*live.spec.function, (now, self.log_ms(now)));
+        let (function, times) = (&*live.spec.function, (step.now, self.log_ms(step.now)));
         if let Some(error) = error {
             let assigned_ms = live.story.steps.last().map_or(0, |step| step.at_ms);
             let is_first = live.failed_on().all(|step| step.node != node);
@@ -155,18 +149,18 @@ impl Scheduler {
                 (assigned_ms, is_first),
                 &error,
             ) {
-                self.record_health(function, node, out);
+                self.record_health(function, node, step.out);
             }
             return self.failing_nodes.failures_in_a_row(function, node);
         }
         if self.failing_nodes.on_succeeded(times.1, function, node) {
-            self.record_health(function, node, out);
+            self.record_health(function, node, step.out);
         }
         let failed: BTreeMap<_, _> = live.failed_on().map(|step| (step.node, step.at_ms)).collect();
         for (other, failed_ms) in failed {
             if self.failing_nodes.on_succeeded_elsewhere(times, (function, other), failed_ms, node)
             {
-                self.record_health(function, other, out);
+                self.record_health(function, other, step.out);
             }
         }
         0

@@ -5,11 +5,9 @@ use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::{Effect, NodeStatus};
 use crate::outbox::Outbox;
-use crate::record::Cause;
-use crate::record::{Record, RecordKind};
+use crate::record::{Cause, Record, RecordKind};
 use crate::round_trips::Limit;
-use crate::scheduler::Scheduler;
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::command::{Command, ReleaseCause};
 use crate::state::notes::Recovery;
 use std::collections::BTreeSet;
@@ -47,23 +45,18 @@ impl Leases {
 }
 
 impl Scheduler {
-    pub(crate) fn check_leases(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        out: &mut Outbox,
-    ) {
-        self.excuse_own_pause(now);
+    pub(crate) fn check_leases(&mut self, step: &mut Step) {
+        self.excuse_own_pause(step.now);
         let lease = Limit::SESSION.at_least(self.config.limits.worker_lease);
-        while let Some(node) = self.leases.pop(now) {
+        while let Some(node) = self.leases.pop(step.now) {
             let Some(worker) = self.workers.get(&node).filter(|worker| !worker.lost) else {
                 continue;
             };
             let due = worker.heard.after(lease.of(worker.exchange));
-            if due > now {
+            if due > step.now {
                 self.leases.watch(node, due);
             } else {
-                self.on_silence(now, state, node, out);
+                self.on_silence(step, node);
             }
         }
     }
@@ -89,21 +82,15 @@ impl Scheduler {
     /// The lease of `node` has ended. Each attempt that may be running there is waited for as long as it had been there
     /// when the node fell silent, but not beyond its timeout. The others are queued again, and with the last one the
     /// node is given up.
-    fn on_silence(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        out: &mut Outbox,
-    ) {
-        let (limits, now_ms) = (&self.config.limits, self.log_clock.log_ms(now));
+    fn on_silence(&mut self, step: &mut Step, node: NodeId) {
+        let (limits, now_ms) = (&self.config.limits, self.log_clock.log_ms(step.now));
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        let silence = now.since(worker.heard);
+        let silence = step.now.since(worker.heard);
         // A new leader does not know what runs on a node that it has never heard.
         let is_unheard = worker.status == NodeStatus::default();
         let left = |task: TaskId, held: &Held| {
             let may_run = is_unheard || held.started.is_some();
-            let live = state.live().get(&task).filter(|_| may_run)?;
+            let live = step.state.live().get(&task).filter(|_| may_run)?;
             let assigned_ms = live.story.steps.iter().rfind(|step| step.node == node)?.at_ms;
             let age = Duration::from_millis(now_ms.saturating_sub(assigned_ms));
             // If its loss would quarantine the task, all of the task is at stake.
@@ -120,13 +107,13 @@ impl Scheduler {
         let held: Vec<_> = held.map(|(task, held)| (task, held.token, left(task, held))).collect();
         let Some(next) = held.iter().filter_map(|(.., left)| *left).min() else {
             let why = (Cause::LEASE_EXPIRED, "its lease ran out");
-            return self.give_up(now, Command::Remove { node }, node, why, out);
+            return self.give_up(step.now, Command::Remove { node }, node, why, step.out);
         };
-        self.leases.watch(node, now.after(next.min(limits.worker_lease)));
+        self.leases.watch(node, step.now.after(next.min(limits.worker_lease)));
         for (task, replaces, _) in held.into_iter().filter(|(.., left)| left.is_none()) {
             let cause = ReleaseCause::NodeLost { started: worker.status.running.contains(&task) };
             worker.holds.leave(task);
-            out.propose([Command::Release { task, replaces, cause }]);
+            step.out.propose([Command::Release { task, replaces, cause }]);
         }
         if !std::mem::replace(&mut worker.is_silent, true) {
             let record = Record::new(RecordKind::MemberSilent)
@@ -134,60 +121,49 @@ impl Scheduler {
                 .value(silence.as_secs_f64())
                 .name(&worker.member.name)
                 .detail(format!("{}: its long attempts are waited for", worker.member.name));
-            out.push(Effect::Record(record));
+            step.out.push(Effect::Record(record));
             // A new session begins with an inventory, which shows the attempts that were given up meanwhile.
-            out.open_session(worker.member.clone());
-            self.on_broken(now, node, false, out);
+            step.out.open_session(worker.member.clone());
+            self.on_broken(step, node, false);
         }
     }
 
     /// The members in the log belong to the cluster before `recovery`. Those that still run join again.
-    pub(crate) fn give_up_former_members(
-        &mut self,
-        now: MonotonicTime,
-        recovery: &Recovery,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn give_up_former_members(&mut self, step: &mut Step, recovery: &Recovery) {
         let Recovery { former, last_log: (_, index), .. } = *recovery;
         let record = Record::new(RecordKind::Recovered).term(self.term).value(index as f64);
-        out.push(Effect::Record(record.detail(format!(
+        step.out.push(Effect::Record(record.detail(format!(
             "cluster {former} continues from its entry {index}; work that it accepted later may be lost"
         ))));
         for node in self.workers.keys().collect::<Vec<_>>() {
             let why = (Cause::RECOVERED, "the cluster was recovered");
-            self.give_up(now, Command::Remove { node }, node, why, out);
+            self.give_up(step.now, Command::Remove { node }, node, why, step.out);
         }
     }
 
-    pub(crate) fn on_broken(
-        &mut self,
-        now: MonotonicTime,
-        node: NodeId,
-        refused: bool,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_broken(&mut self, step: &mut Step, node: NodeId, refused: bool) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         worker.open = false;
         self.steals.forget_revocations(worker);
         self.reach.on_session_changed();
         if refused {
             self.give_up(
-                now,
+                step.now,
                 Command::Remove { node },
                 node,
                 (Cause::REFUSED, "its port answers no more"),
-                out,
+                step.out,
             );
         }
     }
 
     /// An operator removes the node, whether it is reachable or not.
-    pub(crate) fn on_removal_asked(&mut self, now: MonotonicTime, node: NodeId, out: &mut Outbox) {
+    pub(crate) fn on_removal_asked(&mut self, step: &mut Step, node: NodeId) {
         let expel = Command::Expel { node };
         if self.workers.get(&node).is_none_or(|worker| worker.lost) {
-            out.propose([expel]);
+            step.out.propose([expel]);
         } else {
-            self.give_up(now, expel, node, (Cause::REMOVED, "removed"), out);
+            self.give_up(step.now, expel, node, (Cause::REMOVED, "removed"), step.out);
         }
     }
 

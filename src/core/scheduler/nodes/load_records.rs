@@ -4,8 +4,8 @@ use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::ids::Term;
 use crate::messages::Effect;
-use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
+use crate::scheduler::Step;
 use std::time::Duration;
 
 /// With more nodes than this, the interval grows, so that the number of records stays the same.
@@ -30,17 +30,11 @@ impl LoadRecords {
         self.next
     }
 
-    pub(crate) fn check(
-        &mut self,
-        now: MonotonicTime,
-        term: Term,
-        workers: &Workers,
-        out: &mut Outbox,
-    ) {
-        if now < self.next {
+    pub(crate) fn check(&mut self, step: &mut Step, term: Term, workers: &Workers) {
+        if step.now < self.next {
             return;
         }
-        self.next = now.after(self.interval * (workers.len() / LOAD_RECORDED).max(1) as u32);
+        self.next = step.now.after(self.interval * (workers.len() / LOAD_RECORDED).max(1) as u32);
         for worker in workers.values() {
             let record = Record::new(RecordKind::Loaded)
                 .term(term)
@@ -48,7 +42,7 @@ impl LoadRecords {
                 .score(worker.status.score)
                 .value(worker.assigned_count() as f64)
                 .detail(&worker.member.name);
-            out.push(Effect::Record(record));
+            step.out.push(Effect::Record(record));
         }
     }
 }

@@ -1,16 +1,15 @@
 //! The leader's sessions with the nodes: who may join, what each node holds, its status, its reports and its position.
 
+use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::error::Error;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
 use crate::messages::{Assignment, Effect, Ended, NodeStatus, ToWorker};
-use crate::outbox::Outbox;
 use crate::record::{Cause, Record, RecordKind};
 use crate::registry::Registry;
-use crate::scheduler::Scheduler;
-use crate::scheduler::nodes::workers::WorkerState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::command::{Command, Failure, Member, ReleaseCause, Report};
 use crate::task::{Marks, Retry};
@@ -60,9 +59,9 @@ impl Scheduler {
         })
     }
 
-    pub(crate) fn on_join(&mut self, state: &ClusterState, member: Member, out: &mut Outbox) {
+    pub(crate) fn on_join(&mut self, step: &mut Step, member: Member) {
         // If the member was moved while running, its position at the start is outdated.
-        let member = match state.members().get(&member.id) {
+        let member = match step.state.members().get(&member.id) {
             Some(known)
                 if (known.incarnation, &known.address) == (member.incarnation, &member.address) =>
             {
@@ -73,7 +72,8 @@ impl Scheduler {
         // The node that used this address before is gone, because two processes cannot share a port. A silent node
         // also yields its name.
         let is_silent = |node| self.workers.get(&node).is_some_and(|worker| worker.is_silent);
-        let previous: Vec<NodeId> = state
+        let previous: Vec<NodeId> = step
+            .state
             .members()
             .values()
             .filter(|m| m.address == member.address || (m.name == member.name && is_silent(m.id)))
@@ -87,11 +87,11 @@ impl Scheduler {
                 gone,
                 node,
                 (Cause::ADDRESS_TAKEN, "its address was taken over"),
-                out,
+                step.out,
             );
         }
         // After a restart the node has forgotten its assignments.
-        let known = state.members().get(&member.id);
+        let known = step.state.members().get(&member.id);
         if known.is_some_and(|known| known.incarnation < member.incarnation) {
             let gone = Command::Remove { node: member.id };
             self.give_up(
@@ -99,58 +99,48 @@ impl Scheduler {
                 gone,
                 member.id,
                 (Cause::STARTED_AGAIN, "it was started again"),
-                out,
+                step.out,
             );
         }
-        if state.members().get(&member.id) == Some(&member) {
+        if step.state.members().get(&member.id) == Some(&member) {
             // The node is a member already, but its session may have been given up.
             if self.workers.get(&member.id).is_some_and(|worker| !worker.open && !worker.lost) {
-                out.open_session(member);
+                step.out.open_session(member);
             }
         } else {
-            out.propose([Command::Admit(member)]);
+            step.out.propose([Command::Admit(member)]);
         }
     }
 
     /// A node sent its registered functions. New names are written to the log, so that their tasks are accepted even
     /// while the node is away.
-    pub(crate) fn on_registry(
-        &mut self,
-        state: &ClusterState,
-        node: NodeId,
-        registry: Arc<Registry>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_registry(&mut self, step: &mut Step, node: NodeId, registry: Arc<Registry>) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         self.failing_nodes.forget_node(node);
-        let is_new = |name: &&String| state.meaning(name) != Some(FunctionHash(0));
+        let is_new = |name: &&String| step.state.meaning(name) != Some(FunctionHash(0));
         let names: Vec<String> = registry.functions().keys().filter(is_new).cloned().collect();
-        self.schedules.on_registry(state, &registry);
+        self.schedules.on_registry(step.state, &registry);
         worker.registry = Some(registry);
         let offers = names.chunks(NAMES).map(|names| Command::Offer(names.to_vec()));
-        if !names.is_empty() {
-            out.propose(offers);
-        }
+        step.out.propose(offers);
     }
 
     pub(crate) fn on_inventory(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &mut Step,
         (node, incarnation): (NodeId, u64),
         held: &[(TaskId, FencingToken)],
-        out: &mut Outbox,
     ) {
         // If the node was restarted, it may have started attempts that it no longer holds. They end when the new
         // incarnation joins, and its session opens again then. Until then it gets no work.
         let is_known =
             |worker: &&mut WorkerState| !worker.lost && worker.member.incarnation == incarnation;
         let Some(worker) = self.workers.get_mut(&node).filter(is_known) else { return };
-        worker.heard = now;
+        worker.heard = step.now;
         if worker.is_silent {
             let name = &worker.member.name;
             let record = Record::new(RecordKind::PeerUp).subject(node).name(name);
-            out.push(Effect::Record(record.detail(format!("{name}: it is heard again"))));
+            step.out.push(Effect::Record(record.detail(format!("{name}: it is heard again"))));
         }
         (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
@@ -158,8 +148,8 @@ impl Scheduler {
         // An earlier leader may have assigned these.
         let started: BTreeSet<TaskId> = worker.status.started().collect();
         for (task, _) in worker.holds.iter().filter(|(task, _)| !started.contains(task)) {
-            if let Some(live) = state.live().get(&task) {
-                self.pending.note_unstarted(state, &live.spec, node);
+            if let Some(live) = step.state.live().get(&task) {
+                self.pending.note_unstarted(step.state, &live.spec, node);
             }
         }
         let there: BTreeSet<(TaskId, FencingToken)> = held.iter().copied().collect();
@@ -177,10 +167,10 @@ impl Scheduler {
             .iter()
             .copied()
             .filter(is_stale)
-            .filter(|(task, token)| state.finishing(*task, *token).is_none())
+            .filter(|(task, token)| step.state.finishing(*task, *token).is_none())
             .collect();
         let again = |(task, token): (TaskId, FencingToken)| {
-            let live = state.live().get(&task)?;
+            let live = step.state.live().get(&task)?;
             let attempt = live.attempt_of(token)?.attempt;
             let (spec, end_by_ms) = (live.spec.clone(), self.end_by(Some(live)));
             Some(Assignment { spec, token, attempt, end_by_ms })
@@ -191,100 +181,82 @@ impl Scheduler {
             self.to_workers.assign(node, assignment);
         }
         if !stale.is_empty() {
-            out.tell_worker(node, ToWorker::Revoke(stale.iter().map(|(task, _)| *task).collect()));
-            out.tell_worker(node, ToWorker::Abandon(stale));
+            step.out
+                .tell_worker(node, ToWorker::Revoke(stale.iter().map(|(task, _)| *task).collect()));
+            step.out.tell_worker(node, ToWorker::Abandon(stale));
         }
     }
 
     /// A node sent its status and the progress of its tasks.
-    pub(crate) fn hear(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        mut status: NodeStatus,
-        out: &mut Outbox,
-    ) {
-        self.pass_on_progress(state, std::mem::take(&mut status.progress), out);
-        self.on_status(now, state, node, status);
-        self.check_stall(now, state, node);
+    pub(crate) fn hear(&mut self, step: &mut Step, node: NodeId, mut status: NodeStatus) {
+        self.pass_on_progress(step, std::mem::take(&mut status.progress));
+        self.on_status(step, node, status);
+        self.check_stall(step, node);
     }
 
-    pub(super) fn on_status(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        status: NodeStatus,
-    ) {
+    pub(super) fn on_status(&mut self, step: &Step, node: NodeId, status: NodeStatus) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        worker.heard = now;
+        worker.heard = step.now;
         let speed = worker.speed.ratio();
-        let begun = worker.holds.note_running(now, &status.running, &self.durations, speed);
+        let begun = worker.holds.note_running(step.now, &status.running, &self.durations, speed);
         worker.holds.note_paused(&status.paused);
         let waiting_changed = worker.status.values.waiting != status.values.waiting;
         if worker.status.values.room != status.values.room {
             self.limits.outdate();
         }
-        self.pending.note_status(now, node, &status);
+        self.pending.note_status(step.now, node, &status);
         worker.status = status;
         if waiting_changed {
             let limit = self.limits.for_waiting_results();
-            self.values.throttle(state, &self.workers, limit, &mut self.pending);
+            self.values.throttle(step.state, &self.workers, limit, &mut self.pending);
         }
         for task in begun {
-            if let Some(live) = state.live().get(&task) {
-                self.watch_attempt(now, live);
+            if let Some(live) = step.state.live().get(&task) {
+                self.watch_attempt(step.now, live);
             }
         }
     }
 
-    pub(crate) fn on_reported(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        reports: Vec<Ended>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_reported(&mut self, step: &mut Step, node: NodeId, reports: Vec<Ended>) {
         if let Some(worker) = self.workers.get_mut(&node) {
-            worker.heard = now;
+            worker.heard = step.now;
         }
         let mut commands = Vec::with_capacity(reports.len());
-        let has_successors = state.blocked() > 0 || !state.limited_keys().is_empty();
+        let has_successors = step.state.blocked() > 0 || !step.state.limited_keys().is_empty();
         for ended in reports {
             let (task, token) = (ended.task, ended.token);
-            let repeated = state.retention().get(task).is_some_and(|done| done.reported == token);
+            let repeated =
+                step.state.retention().get(task).is_some_and(|done| done.reported == token);
             if repeated {
                 self.to_workers.settle(node, task);
             } else {
                 // A node that keeps failing would look fast, and its function short.
-                if self.judge_node(now, state, node, &ended, out) <= 1 {
-                    self.learn(now, node, &ended);
+                if self.judge_node(step, node, &ended) <= 1 {
+                    self.learn(step.now, node, &ended);
                 }
-                self.pending.note_begun(now, task, node);
-                self.note_end(now, state, node, (task, token));
+                self.pending.note_begun(step.now, task, node);
+                self.note_end(step, node, (task, token));
                 let Ended { mut report, output, .. } = ended;
                 if has_successors && let Report::Value(result) = &report {
-                    self.expect_success(now, state, (task, token), result);
+                    self.expect_success(step, (task, token), result);
                 }
                 if let Report::Failure(failure) = &mut report
-                    && !state.supports(Feature::RetryReports)
+                    && !step.state.supports(Feature::RetryReports)
                 {
                     // Voters of an older release do not know this field and would wait for a different time.
                     failure.retry = Retry::default();
                 }
-                if !state.supports(Feature::CacheRecords) {
+                if !step.state.supports(Feature::CacheRecords) {
                     report = report.with_reads(None);
                 }
-                if !state.supports(Feature::Cache) {
+                if !step.state.supports(Feature::Cache) {
                     report = report.marked(Marks::NONE);
                 }
                 commands.push(match report {
                     Report::NotLoaded(failure) => {
-                        self.on_not_loaded(now, state, node, (task, token), failure)
+                        self.on_not_loaded(step, node, (task, token), failure)
                     }
-                    Report::Stopped if !state.supports(Feature::RetryReports) => {
+                    Report::Stopped if !step.state.supports(Feature::RetryReports) => {
                         self.to_workers.settle(node, task);
                         let cause = ReleaseCause::HandedBack;
                         Command::Release { task, replaces: token, cause }
@@ -293,9 +265,7 @@ impl Scheduler {
                 });
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 
     /// `node` could not load a function. This costs the task nothing while another node can run it, or if nodes
@@ -303,17 +273,16 @@ impl Scheduler {
     /// the task was assigned, it fails.
     fn on_not_loaded(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &Step,
         node: NodeId,
         (task, token): (TaskId, FencingToken),
         failure: Failure,
     ) -> Command {
-        let live = state.live().get(&task).filter(|live| live.attempt_of(token).is_some());
+        let live = step.state.live().get(&task).filter(|live| live.attempt_of(token).is_some());
         if let Some(live) = live {
             let (charge, function) = (self.cost_of(&live.spec), &live.spec.function);
-            self.failing_nodes.on_not_loaded(now, function, node, &failure);
-            let now_ms = self.log_ms(now);
+            self.failing_nodes.on_not_loaded(step.now, function, node, &failure);
+            let now_ms = self.log_ms(step.now);
             let tried_ms = now_ms.saturating_sub(live.story.first_tried_ms().unwrap_or(now_ms));
             let tried = Duration::from_millis(tried_ms);
             let may = |worker: &WorkerState| {
@@ -321,7 +290,7 @@ impl Scheduler {
                 let failed = self.failing_nodes.last(function, worker.member.id);
                 worker.could_run(&charge)
                     && !self.failing_nodes.cannot_load(function, worker.member.id)
-                    && failed.is_none_or(|failed| now.since(failed) > tried)
+                    && failed.is_none_or(|failed| step.now.since(failed) > tried)
             };
             if function.hash == FunctionHash(0) || self.workers.values().any(may) {
                 return Command::Release { task, replaces: token, cause: ReleaseCause::NotLoaded };
@@ -334,17 +303,11 @@ impl Scheduler {
 
     /// An attempt ended on the node, so its next one has probably started. Another task may take its place at once, and
     /// shares the log entry that says how the attempt ended.
-    fn note_end(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        (task, token): (TaskId, FencingToken),
-    ) {
+    fn note_end(&mut self, step: &Step, node: NodeId, (task, token): (TaskId, FencingToken)) {
         let worker = self.workers.get_mut(&node);
-        let next = worker.and_then(|worker| worker.note_end(now, task, token));
-        if let Some(live) = next.and_then(|task| state.live().get(&task)) {
-            self.watch_attempt(now, live);
+        let next = worker.and_then(|worker| worker.note_end(step.now, task, token));
+        if let Some(live) = next.and_then(|task| step.state.live().get(&task)) {
+            self.watch_attempt(step.now, live);
         }
     }
 
@@ -377,16 +340,10 @@ impl Scheduler {
     }
 
     /// An operator sets the position of a member.
-    pub(crate) fn on_move_asked(
-        &mut self,
-        state: &ClusterState,
-        node: NodeId,
-        position: Position,
-        out: &mut Outbox,
-    ) {
-        if let Some(member) = state.members().get(&node) {
+    pub(crate) fn on_move_asked(&mut self, step: &mut Step, node: NodeId, position: Position) {
+        if let Some(member) = step.state.members().get(&node) {
             let member = Member { position, ..member.clone() };
-            out.propose([Command::Admit(member)]);
+            step.out.propose([Command::Admit(member)]);
         }
     }
 

@@ -5,6 +5,7 @@ use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::messages::Effect;
 use crate::outbox::Outbox;
+use crate::scheduler::Step;
 use crate::scheduler::nodes::worker_outbox::WorkerOutbox;
 use crate::scheduler::nodes::workers::Workers;
 use crate::state::ClusterState;
@@ -72,57 +73,51 @@ impl Cancellations {
 
     pub(crate) fn on_request(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &mut Step,
         request: u64,
         mut tasks: Vec<TaskId>,
         kill: bool,
-        out: &mut Outbox,
     ) {
-        tasks.retain(|task| state.live().contains_key(task));
+        tasks.retain(|task| step.state.live().contains_key(task));
         if tasks.is_empty() {
-            return out.push(Effect::AnswerCancel { request, cancelled: Vec::new() });
+            return step.out.push(Effect::AnswerCancel { request, cancelled: Vec::new() });
         }
         self.requests.insert(request, Request { open: tasks.len(), cancelled: Vec::new() });
         let mut commands = Vec::new();
         for task in tasks {
             let requests = self.tasks.entry(task).or_default();
             if requests.is_empty() {
-                self.undecided.insert(task, now.after(NODE_WAIT));
+                self.undecided.insert(task, step.now.after(NODE_WAIT));
             }
             requests.push(request);
             if kill {
                 commands.extend(self.decide(task));
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 
     /// Cancels the tasks that have not started, spares those that have, and asks the nodes about the rest.
     pub(crate) fn check(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &mut Step,
         workers: &mut Workers,
         to_workers: &mut WorkerOutbox,
-        out: &mut Outbox,
     ) {
         if self.undecided.is_empty() {
             return;
         }
         let mut commands = Vec::new();
         for (task, until) in self.undecided.clone() {
-            match start_of(workers, state, task) {
+            match start_of(workers, step.state, task) {
                 Start::NotStarted => commands.extend(self.decide(task)),
-                Start::Unknown if now < until => to_workers.ask_back(workers, state, task),
-                Start::Started | Start::Unknown => self.end(task, false, out),
+                Start::Unknown if step.now < until => {
+                    to_workers.ask_back(workers, step.state, task)
+                }
+                Start::Started | Start::Unknown => self.end(task, false, step.out),
             }
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::MonotonicTime;
 use crate::ids::FunctionHash;
-use crate::outbox::Outbox;
+use crate::scheduler::Step;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionSource};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,24 +71,20 @@ impl ClientFunctions {
     }
 
     /// Proposes to forget unused functions. At most `limit` of them stay, and no large ones if the store `needs_room`.
-    pub(crate) fn check(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        limit: usize,
-        needs_room: bool,
-        out: &mut Outbox,
-    ) {
-        if now < self.next && !needs_room {
+    pub(crate) fn check(&mut self, step: &mut Step, limit: usize, needs_room: bool) {
+        if step.now < self.next && !needs_room {
             return;
         }
-        let all = state.functions().len();
-        self.next = now.after(LOOK * (1 + all / LOOKS) as u32);
+        let all = step.state.functions().len();
+        self.next = step.now.after(LOOK * (1 + all / LOOKS) as u32);
         let before = std::mem::take(&mut self.idle_since);
         let leaves = |hash: &FunctionHash| self.forgetting.contains(hash);
-        let unused =
-            state.functions().keys().filter(|hash| !state.is_used(**hash) && !leaves(hash));
-        let since = |hash: &FunctionHash| before.get(hash).copied().unwrap_or(now);
+        let unused = step
+            .state
+            .functions()
+            .keys()
+            .filter(|hash| !step.state.is_used(**hash) && !leaves(hash));
+        let since = |hash: &FunctionHash| before.get(hash).copied().unwrap_or(step.now);
         let idle: BTreeMap<FunctionHash, MonotonicTime> =
             unused.map(|hash| (*hash, since(hash))).collect();
         let mut by_age: Vec<(MonotonicTime, FunctionHash)> =
@@ -98,11 +94,11 @@ impl ClientFunctions {
         // Older clients rely on functions stored as blobs to stay for `KEPT`, so these go earlier only if the store is
         // full.
         let is_stored = |hash| {
-            let function = state.functions().get(hash);
+            let function = step.state.functions().get(hash);
             function.is_some_and(|f| matches!(f.source, FunctionSource::Stored(_)))
         };
         let goes = |place: usize, at: MonotonicTime, hash| {
-            now.since(at) >= KEPT || if is_stored(hash) { needs_room } else { place < excess }
+            step.now.since(at) >= KEPT || if is_stored(hash) { needs_room } else { place < excess }
         };
         let by_age = by_age.iter().enumerate();
         let gone: Vec<FunctionHash> = by_age
@@ -112,8 +108,6 @@ impl ClientFunctions {
         self.idle_since = idle;
         self.forgetting.extend(&gone);
         let commands = gone.chunks(FORGOTTEN).map(|some| Command::Forget(some.to_vec()));
-        if !gone.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 }

@@ -5,17 +5,15 @@ use crate::config::did_you_mean;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::messages::{Effect, Finished, Progress, Refusal, ToClient, ToWorker};
-use crate::outbox::Outbox;
-use crate::scheduler::Scheduler;
 use crate::scheduler::extensions::shared_machine::fit_to_nodes;
 use crate::scheduler::nodes::time_left::check_timeout;
 use crate::scheduler::nodes::workers::WorkerState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::task::Declaration;
-use crate::task::mapped_function;
+use crate::task::{Declaration, mapped_function};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,24 +40,22 @@ pub(crate) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>)
 impl Scheduler {
     pub(crate) fn on_submitted(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &mut Step,
         session: SessionId,
         functions: &[Arc<Function>],
         tasks: Vec<Arc<TaskSpec>>,
-        out: &mut Outbox,
     ) {
-        let brought = self.functions.brought(state, functions);
+        let brought = self.functions.brought(step.state, functions);
         let bytes = brought.values().map(|function| function.source.size() as u64).sum();
         let (mut wanted, mut commands) = (BTreeSet::new(), Vec::new());
         for spec in tasks {
             let task = spec.id;
-            match self.admit(now, state, (&brought, bytes), spec) {
+            match self.admit(step, (&brought, bytes), spec) {
                 Ok(spec) => {
                     wanted.insert(spec.function.hash);
-                    commands.push(self.submit(now, state, spec));
+                    commands.push(self.submit(step, spec));
                 }
-                Err(refusal) => out.tell_client(session, ToClient::Rejected { task, refusal }),
+                Err(refusal) => step.out.tell_client(session, ToClient::Rejected { task, refusal }),
             }
         }
         // Keep only functions that an accepted task uses.
@@ -67,35 +63,32 @@ impl Scheduler {
         let mut all: Vec<Command> =
             kept.map(|(_, function)| self.functions.register(function)).collect();
         all.append(&mut commands);
-        if !all.is_empty() {
-            out.propose(all);
-        }
+        step.out.propose(all);
     }
 
     /// Checks a task against the limits and resolves its function.
     fn admit(
         &self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &Step,
         (brought, brought_bytes): (&BTreeMap<FunctionHash, Arc<Function>>, u64),
         spec: Arc<TaskSpec>,
     ) -> Result<Arc<TaskSpec>, Refusal> {
         let limits = self.limits.get();
         let oldest_ms =
-            self.log_clock.wall_ms(now).saturating_sub(limits.id_memory.as_millis() as u64);
+            self.log_clock.wall_ms(step.now).saturating_sub(limits.id_memory.as_millis() as u64);
         let may_renew = spec.given_id.as_ref().is_some_and(|given| given.renew);
         let is_old = spec.id.time_ms().is_some_and(|made| made < oldest_ms);
-        if is_old && !may_renew && !state.knows(spec.id) {
+        if is_old && !may_renew && !step.state.knows(spec.id) {
             return Err(Refusal::IdExpired);
         }
         let (own_options, explicit) = (spec.own_options, spec.explicit);
-        let spec = self.with_declared(now, state, spec);
-        let spec = match spec.checksummed_result && !state.supports(Feature::ListedValues) {
+        let spec = self.with_declared(step, spec);
+        let spec = match spec.checksummed_result && !step.state.supports(Feature::ListedValues) {
             true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
             false => spec,
         };
-        let mut spec = fit_to_nodes(state, limits, without_unused_code(state, spec));
-        spec.fit_to_level(state.level());
+        let mut spec = fit_to_nodes(step.state, limits, without_unused_code(step.state, spec));
+        spec.fit_to_level(step.state.level());
         check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
@@ -103,27 +96,29 @@ impl Scheduler {
                 return Err(Refusal::ValuesTooLarge { bytes, limit });
             }
         }
-        if spec.level() > state.level() {
-            let (needs, level) = (spec.level(), state.level());
-            if self.is_gathering(now, state) {
+        if spec.level() > step.state.level() {
+            let (needs, level) = (spec.level(), step.state.level());
+            if self.is_gathering(step.now, step.state) {
                 return Err(Refusal::Gathering);
             }
             let what = spec.newest_option().unwrap_or_default();
             return Err(Refusal::BelowLevel { what, needs, level });
         }
-        let (tasks, bytes) = self.proposals.unfinished(state);
-        let bytes = bytes + state.function_bytes() + brought_bytes;
+        let (tasks, bytes) = self.proposals.unfinished(step.state);
+        let bytes = bytes + step.state.function_bytes() + brought_bytes;
         let is_full =
             tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes;
-        if is_full && !state.is_replayed(&spec) {
+        if is_full && !step.state.is_replayed(&spec) {
             let detail = format!(
                 "{tasks} tasks, {bytes} bytes; limits.queued_tasks={}, limits.queued_bytes={}",
                 limits.queued_tasks, limits.queued_bytes
             );
             return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
         }
-        let outcomes = state.retention().bytes();
-        if self.limits.is_overfull() && outcomes > limits.outcome_bytes && !state.is_replayed(&spec)
+        let outcomes = step.state.retention().bytes();
+        if self.limits.is_overfull()
+            && outcomes > limits.outcome_bytes
+            && !step.state.is_replayed(&spec)
         {
             let detail = format!(
                 "outcomes take {outcomes} bytes, and limits.outcome_bytes has fallen to {} with the free disk space of \
@@ -132,13 +127,14 @@ impl Scheduler {
             );
             return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
         }
-        let Some(hash) = self.find(state, brought, &spec.function) else {
-            let Some(function) = self.with_full_name(now, state, &spec.function).map(Arc::new)
+        let Some(hash) = self.find(step.state, brought, &spec.function) else {
+            let Some(function) =
+                self.with_full_name(step.now, step.state, &spec.function).map(Arc::new)
             else {
-                return Err(self.unknown_function(now, state, &spec.function));
+                return Err(self.unknown_function(step.now, step.state, &spec.function));
             };
             let spec = Arc::new(TaskSpec { function, own_options, explicit, ..(*spec).clone() });
-            return self.admit(now, state, (brought, brought_bytes), spec);
+            return self.admit(step, (brought, brought_bytes), spec);
         };
         if hash == spec.function.hash {
             return Ok(spec);
@@ -148,18 +144,13 @@ impl Scheduler {
     }
 
     /// Adds what the declaration of a function says to a call by its name, whose submitter may not have seen it.
-    fn with_declared(
-        &self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        mut spec: Arc<TaskSpec>,
-    ) -> Arc<TaskSpec> {
+    fn with_declared(&self, step: &Step, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
         let declared = self.declared(&spec.function);
         if spec.own_options || (!spec.workflow && declared.is_some_and(|own| own.0.workflow)) {
             spec = self.with_own_options(&spec);
         }
         self.with_concurrency(spec, || {
-            state.supports(Feature::SharedRunners) || self.is_gathering(now, state)
+            step.state.supports(Feature::SharedRunners) || self.is_gathering(step.now, step.state)
         })
     }
 
@@ -287,49 +278,43 @@ impl Scheduler {
         Refusal::UnknownFunction { name: name.to_owned(), hint }
     }
 
-    fn submit(&mut self, now: MonotonicTime, state: &ClusterState, spec: Arc<TaskSpec>) -> Command {
+    fn submit(&mut self, step: &Step, spec: Arc<TaskSpec>) -> Command {
         self.proposals.add_submission(spec_bytes(&spec));
         // Queued tasks go first: a new task gets a node at once only if no queued one could use it. A known task has
         // its place already, a delayed task needs none yet, and a cached call may need none.
-        let placed = state.knows(spec.id) || self.pending.place(spec.id).is_some();
+        let placed = step.state.knows(spec.id) || self.pending.place(spec.id).is_some();
         let wanted =
             !placed && spec.timing.delay_ms == 0 && spec.inputs.is_empty() && spec.cache.is_none();
-        let to = if wanted { self.place_at_once(now, state, &spec) } else { None };
+        let to = if wanted { self.place_at_once(step, &spec) } else { None };
         Command::Submit { spec, to }
     }
 
     /// A submission joined an existing task. The client receives its outcome like the first submitter.
     pub(crate) fn on_joined(
         &mut self,
-        state: &ClusterState,
+        step: &mut Step,
         session: SessionId,
         task: TaskId,
         existing: TaskId,
-        out: &mut Outbox,
     ) {
         // The same entry or a later one may have dropped the outcome.
-        let held = state.live().contains_key(&existing) || state.outcome(existing).is_some();
+        let held =
+            step.state.live().contains_key(&existing) || step.state.outcome(existing).is_some();
         let answer = match held {
             false => ToClient::Rejected { task, refusal: Refusal::OutcomeDropped },
             true if existing == task => ToClient::Accepted(vec![task]),
             true => ToClient::Joined { task, existing },
         };
-        out.tell_client(session, answer);
+        step.out.tell_client(session, answer);
         if held {
-            self.follow_or_deny(state, session, vec![existing], out);
+            self.follow_or_deny(step, session, vec![existing]);
         }
     }
 
-    pub(crate) fn on_followed(
-        &mut self,
-        state: &ClusterState,
-        session: SessionId,
-        tasks: Vec<TaskId>,
-        out: &mut Outbox,
-    ) {
-        let unknown = self.follow_known(state, session, tasks, out);
+    pub(crate) fn on_followed(&mut self, step: &mut Step, session: SessionId, tasks: Vec<TaskId>) {
+        let unknown = self.follow_known(step, session, tasks);
         if !unknown.is_empty() {
-            out.push(Effect::ConfirmRead { session, tasks: unknown });
+            step.out.push(Effect::ConfirmRead { session, tasks: unknown });
         }
     }
 
@@ -337,62 +322,61 @@ impl Scheduler {
     /// the cluster.
     pub(crate) fn follow_or_deny(
         &mut self,
-        state: &ClusterState,
+        step: &mut Step,
         session: SessionId,
         tasks: Vec<TaskId>,
-        out: &mut Outbox,
     ) {
         let mut unknown = Vec::new();
-        for task in self.follow_known(state, session, tasks, out) {
-            match state.joined_task(task) {
+        for task in self.follow_known(step, session, tasks) {
+            match step.state.joined_task(task) {
                 existing if existing == task => unknown.push(task),
-                existing => out.tell_client(session, ToClient::FollowInstead { task, existing }),
+                existing => {
+                    step.out.tell_client(session, ToClient::FollowInstead { task, existing })
+                }
             }
         }
         if !unknown.is_empty() {
-            out.tell_client(session, ToClient::Unknown(unknown));
+            step.out.tell_client(session, ToClient::Unknown(unknown));
         }
     }
 
     /// Delivers outcomes and follows unfinished tasks. Returns the unknown ones.
     fn follow_known(
         &mut self,
-        state: &ClusterState,
+        step: &mut Step,
         session: SessionId,
         tasks: Vec<TaskId>,
-        out: &mut Outbox,
     ) -> Vec<TaskId> {
         let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
         for task in tasks {
-            if let Some(finished) = state.outcome(task) {
+            if let Some(finished) = step.state.outcome(task) {
                 self.values.on_delivery(session, finished);
                 outcomes.push(finished.clone());
-            } else if state.live().contains_key(&task) || self.pending.place(task).is_some() {
+            } else if step.state.live().contains_key(&task) || self.pending.place(task).is_some() {
                 // The submitter gets the outcome in any case.
-                if state.live().get(&task).is_none_or(|live| live.spec.session != session) {
+                if step.state.live().get(&task).is_none_or(|live| live.spec.session != session) {
                     self.followers.add(session, task);
                 }
-                if let Some(progress) = self.progress_of(state, task) {
-                    out.tell_client(session, ToClient::Progress { task, progress });
+                if let Some(progress) = self.progress_of(step.state, task) {
+                    step.out.tell_client(session, ToClient::Progress { task, progress });
                 }
             } else {
                 unknown.push(task);
             }
         }
         if !outcomes.is_empty() {
-            out.tell_client(session, ToClient::Outcomes(outcomes));
+            step.out.tell_client(session, ToClient::Outcomes(outcomes));
         }
         unknown
     }
 
     pub(crate) fn on_finished(
         &mut self,
-        state: &ClusterState,
+        step: &mut Step,
         finished: &Arc<Finished>,
         session: SessionId,
         from: Option<NodeId>,
         token: FencingToken,
-        out: &mut Outbox,
     ) {
         use crate::state::command::Outcome;
         let task = finished.task;
@@ -402,50 +386,43 @@ impl Scheduler {
         self.last_starts.forget(task);
         self.schedules.on_finished(task);
         self.steals.end(task, None);
-        self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), out);
+        self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), step.out);
         if let Some(node) = from {
             self.take_from(node, task, Some(token));
             if !finished.outcome.is_cut_short() {
                 self.to_workers.settle(node, task);
-            } else if state.finishing(task, token).is_none() {
+            } else if step.state.finishing(task, token).is_none() {
                 self.to_workers.withdraw(node, task);
-                out.tell_worker(node, ToWorker::Revoke(vec![task]));
-                out.tell_worker(node, ToWorker::Kill(vec![task]));
+                step.out.tell_worker(node, ToWorker::Revoke(vec![task]));
+                step.out.tell_worker(node, ToWorker::Kill(vec![task]));
             }
         }
         let followers = self.followers.take(task);
         let submitter = (!followers.contains(&session)).then_some(session);
         for session in followers.into_iter().chain(submitter) {
             self.values.on_delivery(session, finished);
-            out.tell_client(session, ToClient::Outcomes(vec![finished.clone()]));
+            step.out.tell_client(session, ToClient::Outcomes(vec![finished.clone()]));
         }
     }
 
     /// Tells clients the progress of the live attempts of their tasks.
     pub(crate) fn pass_on_progress(
         &mut self,
-        state: &ClusterState,
+        step: &mut Step,
         progress: Vec<(TaskId, FencingToken, Progress)>,
-        out: &mut Outbox,
     ) {
         for (task, token, progress) in progress {
-            if state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some()) {
-                self.on_progress(state, task, progress, out);
+            if step.state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some()) {
+                self.on_progress(step, task, progress);
             }
         }
     }
 
-    pub(crate) fn on_progress(
-        &mut self,
-        state: &ClusterState,
-        task: TaskId,
-        progress: Progress,
-        out: &mut Outbox,
-    ) {
-        let Some(live) = state.live().get(&task) else { return };
+    pub(crate) fn on_progress(&mut self, step: &mut Step, task: TaskId, progress: Progress) {
+        let Some(live) = step.state.live().get(&task) else { return };
         let others = self.followers.of(task).filter(|session| *session != live.spec.session);
         for session in others.chain([live.spec.session]) {
-            out.tell_client(session, ToClient::Progress { task, progress: progress.clone() });
+            step.out.tell_client(session, ToClient::Progress { task, progress: progress.clone() });
         }
         self.followers.note_progress(task, progress);
     }

@@ -5,9 +5,7 @@
 
 use super::lines::Turn;
 use super::pending_tasks::Place;
-use crate::MonotonicTime;
-use crate::scheduler::Scheduler;
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
 use crate::state::index::StartOrder;
 
@@ -38,32 +36,32 @@ impl Scan {
 }
 
 impl Scheduler {
-    pub(crate) fn scan_slice(&mut self, now: MonotonicTime, state: &ClusterState) {
+    pub(crate) fn scan_slice(&mut self, step: &Step) {
         let Some(first) = self.scan.next else { return };
-        let mut rest = state.in_start_order(first);
+        let mut rest = step.state.in_start_order(first);
         let slice: Vec<StartOrder> = rest.by_ref().take(self.slice).collect();
         self.scan.next = rest.next();
-        for live in slice.iter().filter_map(|order| state.live().get(&order.task())) {
+        for live in slice.iter().filter_map(|order| step.state.live().get(&order.task())) {
             if live.holder.is_none() && live.number <= self.scan.accepted {
-                self.find_place(now, state, live);
+                self.find_place(step, live);
             }
         }
     }
 
-    fn find_place(&mut self, now: MonotonicTime, state: &ClusterState, live: &ActiveTask) {
+    fn find_place(&mut self, step: &Step, live: &ActiveTask) {
         let task = live.spec.id;
         let is_paused = self.pending.paused(&live.spec.function.name).is_some();
         match self.pending.place(task) {
             None => {
-                self.deadlines.track(now, &self.log_clock, live);
+                self.deadlines.track(step.now, &self.log_clock, live);
                 if live.spec.has_large_inputs() {
-                    self.prefer_inputs_of(state, task);
+                    self.prefer_inputs_of(step.state, task);
                 }
             }
             Some(Place::Paused) => self.pending.remove(task),
             Some(Place::Queued(_) | Place::Limited(_)) if is_paused => self.pending.remove(task),
             Some(_) => return,
         }
-        self.enqueue_when_ready(now, live, Turn::Accepted(live.number));
+        self.enqueue_when_ready(step.now, live, Turn::Accepted(live.number));
     }
 }

@@ -7,9 +7,8 @@
 use super::stealing::StealRefusal;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
-use crate::scheduler::Scheduler;
 use crate::scheduler::assign::reach::Cell;
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -164,7 +163,7 @@ impl Scheduler {
     }
 
     /// Steals for idle nodes from nodes that have more work to give than before.
-    pub(crate) fn serve_bids(&mut self, now: MonotonicTime, state: &ClusterState) {
+    pub(crate) fn serve_bids(&mut self, step: &Step) {
         for victim in self.pools.take_enriched() {
             if self.idle_workers.by_node.is_empty() {
                 break;
@@ -175,35 +174,37 @@ impl Scheduler {
             let may = |thief: NodeId| {
                 let near = workers.get(&thief).map(|thief| &thief.member);
                 let near = near.is_some_and(|thief| reach.may_steal(&worker.member, thief));
-                near && !steals.is_served(now, thief)
+                near && !steals.is_served(step.now, thief)
             };
-            for (thief, bid) in self.idle_workers.next_around(now, &cells, may) {
-                let market = self.market(now, state);
+            for (thief, bid) in self.idle_workers.next_around(step.now, &cells, may) {
+                let market = self.market(step);
                 match market.offer(victim, thief, bid.free_slots, bid.cpu_available) {
-                    Ok(steal) => self.begin_theft(now, thief, steal),
+                    Ok(steal) => self.begin_theft(step.now, thief, steal),
                     Err(StealRefusal::NoProfit) => {
-                        self.idle_workers.note_refusal(now, thief, StealRefusal::NoProfit);
+                        self.idle_workers.note_refusal(step.now, thief, StealRefusal::NoProfit);
                     }
                     Err(_) => {}
                 }
             }
         }
-        for thief in self.idle_workers.next_hesitant(now) {
-            self.serve_again(now, state, thief);
+        for thief in self.idle_workers.next_hesitant(step.now) {
+            self.serve_again(step, thief);
         }
     }
 
     /// Tries to find other work for a thief whose steal failed.
-    pub(super) fn serve_again(&mut self, now: MonotonicTime, state: &ClusterState, thief: NodeId) {
-        let Some(bid) =
-            self.idle_workers.of(now, thief).filter(|_| !self.steals.is_served(now, thief))
+    pub(super) fn serve_again(&mut self, step: &Step, thief: NodeId) {
+        let Some(bid) = self
+            .idle_workers
+            .of(step.now, thief)
+            .filter(|_| !self.steals.is_served(step.now, thief))
         else {
             return;
         };
         self.follow_nodes();
-        match self.plan_theft(now, state, thief, bid.free_slots, bid.cpu_available) {
-            Ok(steal) => self.begin_theft(now, thief, steal),
-            Err(why) => self.idle_workers.note_refusal(now, thief, why),
+        match self.plan_theft(step, thief, bid.free_slots, bid.cpu_available) {
+            Ok(steal) => self.begin_theft(step.now, thief, steal),
+            Err(why) => self.idle_workers.note_refusal(step.now, thief, why),
         }
     }
 }

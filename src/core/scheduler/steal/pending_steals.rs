@@ -4,10 +4,8 @@
 use super::stealing::{Steal, StealContext, StealRefusal};
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::outbox::Outbox;
-use crate::scheduler::Scheduler;
 use crate::scheduler::nodes::workers::WorkerState;
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::command::{AssignCause, Command, ReleaseCause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -114,8 +112,7 @@ impl PendingSteals {
 impl Scheduler {
     pub(crate) fn on_work_asked(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &Step,
         thief: NodeId,
         free_slots: u32,
         cpu_available: f64,
@@ -123,30 +120,26 @@ impl Scheduler {
         // This renews no lease: it has a connection of its own, and may come from a node that gets no assignments.
         self.follow_nodes();
         self.steals.asked += 1;
-        self.note_bid(now, thief, free_slots, cpu_available);
-        if self.steals.is_served(now, thief) {
+        self.note_bid(step.now, thief, free_slots, cpu_available);
+        if self.steals.is_served(step.now, thief) {
             return self.steals.refuse(StealRefusal::NotIdle);
         }
-        match self.plan_theft(now, state, thief, free_slots, cpu_available) {
-            Ok(steal) => self.begin_theft(now, thief, steal),
+        match self.plan_theft(step, thief, free_slots, cpu_available) {
+            Ok(steal) => self.begin_theft(step.now, thief, steal),
             Err(why) => {
                 self.steals.refuse(why);
-                self.idle_workers.note_refusal(now, thief, why);
+                self.idle_workers.note_refusal(step.now, thief, why);
             }
         }
     }
 
-    pub(super) fn market<'a>(
-        &'a self,
-        now: MonotonicTime,
-        state: &'a ClusterState,
-    ) -> StealContext<'a> {
+    pub(super) fn market<'a>(&'a self, step: &Step<'a>) -> StealContext<'a> {
         StealContext {
-            now,
-            wall_ms: self.log_clock.wall_ms(now),
+            now: step.now,
+            wall_ms: self.log_clock.wall_ms(step.now),
             workers: &self.workers,
             pools: &self.pools,
-            state,
+            state: step.state,
             durations: &self.durations,
             reach: &self.reach,
             failing_nodes: &self.failing_nodes,
@@ -157,14 +150,13 @@ impl Scheduler {
 
     pub(super) fn plan_theft(
         &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
+        step: &Step,
         thief: NodeId,
         free_slots: u32,
         cpu_available: f64,
     ) -> Result<Steal, StealRefusal> {
         let mut chance = self.chance.clone();
-        let found = self.market(now, state).plan(thief, free_slots, cpu_available, &mut chance);
+        let found = self.market(step).plan(thief, free_slots, cpu_available, &mut chance);
         self.chance = chance;
         found
     }
@@ -178,16 +170,9 @@ impl Scheduler {
         self.to_workers.revoke(steal.victim, steal.tasks);
     }
 
-    pub(crate) fn on_released(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        tasks: Vec<TaskId>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn on_released(&mut self, step: &mut Step, node: NodeId, tasks: Vec<TaskId>) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        worker.heard = now;
+        worker.heard = step.now;
         let mut returned = Vec::with_capacity(tasks.len());
         for task in tasks {
             let thief = worker.revoking.remove(&task).flatten();
@@ -203,7 +188,7 @@ impl Scheduler {
         }
         let mut commands = Vec::with_capacity(returned.len());
         for (task, replaces, charge, thief) in returned {
-            let live = state.live().get(&task);
+            let live = step.state.live().get(&task);
             if live.is_some_and(|live| live.copy.is_none())
                 && let Some(cancel) = self.cancellations.decide(task)
             {
@@ -230,21 +215,13 @@ impl Scheduler {
                 }
             });
         }
-        if !commands.is_empty() {
-            out.propose(commands);
-        }
+        step.out.propose(commands);
     }
 
     /// The node had started or finished these tasks, so it is not asked for them again.
-    pub(crate) fn on_kept(
-        &mut self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        node: NodeId,
-        tasks: &[TaskId],
-    ) {
+    pub(crate) fn on_kept(&mut self, step: &Step, node: NodeId, tasks: &[TaskId]) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        worker.heard = now;
+        worker.heard = step.now;
         let mut thieves = BTreeSet::new();
         for task in tasks {
             if worker.holds.get(*task).is_some() && !worker.status.running.contains(task) {
@@ -259,7 +236,7 @@ impl Scheduler {
             }
         }
         for thief in thieves {
-            self.serve_again(now, state, thief);
+            self.serve_again(step, thief);
         }
     }
 

@@ -5,10 +5,9 @@
 
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
-use crate::scheduler::Scheduler;
 use crate::scheduler::assign::placement::Candidates;
 use crate::scheduler::nodes::holdings::Held;
-use crate::state::ClusterState;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,15 +17,15 @@ const LONG_WAIT: Duration = Duration::from_secs(2);
 
 impl Scheduler {
     /// Checks the waiting tasks of a node that has just sent its status.
-    pub(crate) fn check_stall(&mut self, now: MonotonicTime, state: &ClusterState, node: NodeId) {
-        let is_due = |checked| now.since(checked) >= LONG_WAIT;
+    pub(crate) fn check_stall(&mut self, step: &Step, node: NodeId) {
+        let is_due = |checked| step.now.since(checked) >= LONG_WAIT;
         let Some(worker) = self.workers.get(&node).filter(|it| is_due(it.stall_checked)) else {
             return;
         };
         let running: BTreeSet<_> = worker.status.running.iter().collect();
         let waiting: Vec<(&ActiveTask, &Held)> = (worker.holds.iter())
             .filter(|(task, held)| is_due(held.since) && !held.leaving && !running.contains(task))
-            .filter_map(|(task, held)| Some((&**state.live().get(&task)?, held)))
+            .filter_map(|(task, held)| Some((&**step.state.live().get(&task)?, held)))
             .collect();
         // A task that needs several slots gets them only by waiting on a node.
         let narrow = || waiting.iter().filter(|(_, held)| held.charge.slots() == 1);
@@ -34,17 +33,17 @@ impl Scheduler {
             && worker.hops.is_some()
             && !self.pending.is_hopeless()
             && (narrow().filter(|(_, held)| held.charge.share.is_none()).count() > 1
-                || narrow().take(1).any(|(live, held)| self.is_overtaken(now, live, held)));
+                || narrow().take(1).any(|(live, held)| self.is_overtaken(step.now, live, held)));
         let is_taken = |(live, held): &&(&ActiveTask, &Held)| {
-            (is_stalled && held.charge.slots() == 1) || self.avoids_in_vain(now, live, held)
+            (is_stalled && held.charge.slots() == 1) || self.avoids_in_vain(step.now, live, held)
         };
         let tasks: Vec<TaskId> =
             waiting.iter().filter(is_taken).map(|(live, _)| live.spec.id).collect();
         for task in tasks {
-            self.to_workers.ask_back(&mut self.workers, state, task);
+            self.to_workers.ask_back(&mut self.workers, step.state, task);
         }
         if let Some(worker) = self.workers.get_mut(&node) {
-            worker.stall_checked = now;
+            worker.stall_checked = step.now;
             worker.is_stalled |= is_stalled;
         }
     }
