@@ -1,7 +1,8 @@
 //! Collects the output of scheduler and worker until the driver polls it.
 
-use crate::ids::{NodeId, SessionId};
+use crate::ids::{NodeId, SessionId, TaskId};
 use crate::messages::{Effect, ToClient, ToLeader, ToWorker};
+use crate::record::Record;
 use crate::state::command::{Command, Member};
 use std::collections::VecDeque;
 
@@ -19,6 +20,10 @@ impl Outbox {
         self.effects.push_back(effect);
     }
 
+    pub(crate) fn record(&mut self, record: Record) {
+        self.push(Effect::Record(record));
+    }
+
     pub(crate) fn propose(&mut self, commands: impl IntoIterator<Item = Command>) {
         self.commands.extend(commands);
     }
@@ -34,6 +39,12 @@ impl Outbox {
 
     pub(crate) fn tell_worker(&mut self, node: NodeId, message: ToWorker) {
         self.push(Effect::ToWorker { node, message });
+    }
+
+    /// Takes an attempt back from its node if it has not started, and kills it otherwise.
+    pub(crate) fn stop_attempt(&mut self, node: NodeId, task: TaskId) {
+        self.tell_worker(node, ToWorker::Revoke(vec![task]));
+        self.tell_worker(node, ToWorker::Kill(vec![task]));
     }
 
     pub(crate) fn tell_leader(&mut self, message: ToLeader) {

@@ -4,7 +4,7 @@ mod code;
 mod planted;
 mod rules;
 
-use rules::{Breach, inspect};
+use rules::{BASE_FOLDERS, Breach, extension_methods, inspect};
 use std::fs;
 use std::path::Path;
 
@@ -40,7 +40,12 @@ fn the_house_is_in_order() {
     let files = repository();
     let sources = files.iter().filter(|(path, _)| path.starts_with("src/")).count();
     assert!(sources >= 10, "only {sources} files found below src/: the scan itself is broken");
-    let breaches: Vec<Breach> = files.iter().flat_map(|(path, text)| inspect(path, text)).collect();
+    for folder in BASE_FOLDERS {
+        assert!(files.iter().any(|(path, _)| path.starts_with(folder)), "{folder} has moved");
+    }
+    let mut breaches: Vec<Breach> =
+        files.iter().flat_map(|(path, text)| inspect(path, text)).collect();
+    breaches.extend(extension_methods(&files));
     let lines: Vec<String> =
         breaches.iter().map(|b| format!("  {}: {}", b.place, b.problem)).collect();
     assert!(breaches.is_empty(), "{} breaches:\n{}", lines.len(), lines.join("\n"));

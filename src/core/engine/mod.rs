@@ -394,12 +394,12 @@ impl Engine {
 
     /// The bytes of an upload will not pass this node.
     pub fn bypass_upload(&mut self, stamp: Stamp) {
-        self.scheduler.bypass_upload(stamp);
+        self.scheduler.uploads().bypass(stamp);
     }
 
     /// Frees the room of an upload.
     pub fn end_upload(&mut self, stamp: Stamp) {
-        self.scheduler.end_upload(stamp);
+        self.scheduler.uploads().end(stamp);
     }
 
     /// Lets the scheduler act if this node leads.

@@ -1,10 +1,13 @@
 //! The leader's commands that are on their way into the log, and those that failed to enter it.
 
+use super::{Scheduler, Step};
 use crate::MonotonicTime;
 use crate::ids::SessionId;
+use crate::messages::{Refusal, ToClient};
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
-use crate::state::command::Command;
+use crate::state::active::spec_bytes;
+use crate::state::command::{AssignCause, Command};
 use std::time::Duration;
 
 /// How long the leader waits before it repeats a failed proposal.
@@ -64,6 +67,52 @@ impl Proposals {
         self.place_at.take_if(|at| *at <= now);
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             out.propose(std::mem::take(&mut self.retry));
+        }
+    }
+}
+
+impl Scheduler {
+    pub(crate) fn on_committed(&mut self, commands: &[Command]) {
+        self.deadlines.on_committed(commands);
+        self.end_expectations(commands);
+    }
+
+    pub(crate) fn on_proposal_failed(&mut self, step: &mut Step, commands: Vec<Command>) {
+        self.end_expectations(&commands);
+        for command in commands {
+            match command {
+                Command::Submit { spec, to } => {
+                    self.proposals.end_submission(spec.session, spec_bytes(&spec));
+                    if to.is_some() {
+                        self.withdraw(spec.id);
+                    }
+                    let (session, task) = (spec.session, spec.id);
+                    step.out.tell_client(
+                        session,
+                        ToClient::Rejected { task, refusal: Refusal::Unknown },
+                    );
+                }
+                Command::Assign { task, to, cause: AssignCause::Placed, .. }
+                | Command::AssignAfter { task, to, .. } => {
+                    self.release_reservation(step, task, to);
+                    self.proposals.on_assignment_failed(step.now);
+                }
+                Command::Assign { task, to, cause: AssignCause::Copied, .. } => {
+                    self.release_reservation(step, task, to);
+                    if let Some(live) = step.task(task) {
+                        self.watch_attempt(step.now, live);
+                    }
+                }
+                // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
+                Command::Value(_) => {}
+                // Its sender repeats it.
+                Command::Journal { .. }
+                | Command::ClearCache { .. }
+                | Command::EvictCached(_)
+                | Command::Hold { .. }
+                | Command::EndHold { .. } => {}
+                other => self.proposals.retry(step.now, other),
+            }
         }
     }
 }

@@ -1,12 +1,9 @@
 //! What drivers, operators and autoscalers read of the scheduler.
 
-use super::extensions::limited::Limited;
-use super::extensions::schedules::ScheduleRow;
-use super::nodes::failing_nodes::Ban;
-use super::nodes::holdings::TaskCost;
-use super::nodes::workers::Workers;
-use super::queue::lines::PRIORITIES;
-use super::steal::pending_steals::PendingSteals;
+use super::extensions::{Limited, ScheduleRow};
+use super::nodes::{Ban, TaskCost, Workers};
+use super::queue::PRIORITIES;
+use super::steal::PendingSteals;
 use super::{LogClock, Scheduler};
 use crate::MonotonicTime;
 use crate::config::Limits;
@@ -50,18 +47,18 @@ impl Scheduler {
 
     /// Number of tasks without a node by priority, from 0 to 9.
     pub fn waiting(&self) -> [usize; PRIORITIES] {
-        let (plain, limited) = (self.pending.queue().depths(), self.pending.limited().depths());
+        let (plain, limited) = (self.pending.queue().depths(), self.pending.limited.depths());
         std::array::from_fn(|priority| plain[priority] + limited[priority])
     }
 
     /// Waiting tasks that have a limit.
     pub fn limited(&self) -> &Limited {
-        self.pending.limited()
+        &self.pending.limited
     }
 
     /// Arrival of the oldest of them, by the clock of the log.
     pub fn oldest_ms(&self) -> Option<u64> {
-        self.pending.queue().oldest_ms().into_iter().chain(self.pending.limited().oldest_ms()).min()
+        self.pending.queue().oldest_ms().into_iter().chain(self.pending.limited.oldest_ms()).min()
     }
 
     /// Number of tasks that were never tried because their `delay` has not passed, or that are suspended.
@@ -102,17 +99,17 @@ impl Scheduler {
 
     /// The schedule of this name; all for an empty one.
     pub fn schedule_rows(&self, state: &ClusterState, name: &str) -> Vec<ScheduleRow> {
-        self.schedules.rows(state, name, &self.workers, &self.log_clock)
+        self.extensions.schedules.rows(state, name, &self.workers, &self.log_clock)
     }
 
     /// The waiting tasks by function and by the labels that they need, as `name=value,...`. Tasks behind a limit count
     /// only as far as it has room, since more nodes would not start the others.
     pub fn backlog(&self, state: &ClusterState) -> BTreeMap<(String, String), usize> {
         let mut backlog = BTreeMap::new();
-        for (charge, tasks) in self.lines(state) {
-            let labels = charge.needs.iter().flat_map(|needs| &needs.labels);
+        for (cost, tasks) in self.lines(state) {
+            let labels = cost.needs.iter().flat_map(|needs| &needs.labels);
             let labels: Vec<_> = labels.map(|(name, value)| format!("{name}={value}")).collect();
-            *backlog.entry((charge.code.name.to_string(), labels.join(","))).or_default() += tasks;
+            *backlog.entry((cost.code.name.to_string(), labels.join(","))).or_default() += tasks;
         }
         backlog
     }
@@ -120,22 +117,22 @@ impl Scheduler {
     /// The waiting tasks of the functions that no member can run.
     pub fn missing_functions(&self, state: &ClusterState) -> BTreeMap<String, usize> {
         let mut missing = BTreeMap::new();
-        let is_missing = |charge: &TaskCost| {
-            !self.workers.values().any(|worker| !worker.lost && worker.runs(&charge.code))
+        let is_missing = |cost: &TaskCost| {
+            !self.workers.values().any(|worker| !worker.lost && worker.runs(&cost.code))
         };
         // Every status asks, so the keys of limits are looked at only if the first task of one is concerned.
-        let limited = self.pending.limited();
-        let is_concerned = limited.heads.lines().any(|(charge, _)| is_missing(charge));
+        let limited = &self.pending.limited;
+        let is_concerned = limited.heads.lines().any(|(cost, _)| is_missing(cost));
         let limited = if is_concerned { limited.startable(state) } else { Vec::new() };
-        for (charge, tasks) in self.pending.queue().lines().chain(limited) {
-            if is_missing(charge) {
-                *missing.entry(charge.code.name.to_string()).or_default() += tasks;
+        for (cost, tasks) in self.pending.queue().lines().chain(limited) {
+            if is_missing(cost) {
+                *missing.entry(cost.code.name.to_string()).or_default() += tasks;
             }
         }
         missing
     }
 
     pub(super) fn lines(&self, state: &ClusterState) -> impl Iterator<Item = (&TaskCost, usize)> {
-        self.pending.queue().lines().chain(self.pending.limited().startable(state))
+        self.pending.queue().lines().chain(self.pending.limited.startable(state))
     }
 }

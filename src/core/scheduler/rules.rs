@@ -4,6 +4,7 @@
 //! all that is stored fits below them. Until then nothing is evicted for the lower limits, and work that needs more
 //! room is refused or waits.
 
+use super::{Scheduler, Step};
 use crate::config::{Config, Limits};
 use crate::feature::Feature;
 use crate::outbox::Outbox;
@@ -44,10 +45,6 @@ impl FittedLimits {
     /// Members, voters or their room have changed, so the feature level or the limits may change.
     pub(super) fn outdate(&mut self) {
         self.is_outdated = true;
-    }
-
-    pub(super) fn take_outdated(&mut self) -> bool {
-        std::mem::take(&mut self.is_outdated)
     }
 
     /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
@@ -129,6 +126,20 @@ impl FittedLimits {
             },
             unread_ttl_ms: with_cache(limits.unread_ttl.as_millis() as u64),
             is_external,
+        }
+    }
+}
+
+impl Scheduler {
+    pub(super) fn refit_limits(&mut self, step: &mut Step) {
+        if std::mem::take(&mut self.limits.is_outdated) {
+            let capacity = self.voters.capacity(step.state, &self.workers);
+            self.limits.adopt(
+                step.state,
+                capacity,
+                step.state.next_level(self.voters.ids()),
+                step.out,
+            );
         }
     }
 }

@@ -87,13 +87,13 @@ mod tests {
 
     #[test]
     fn it_holds_what_a_tree_holds_in_the_same_order() {
-        let mut chance = SeededRng::seeded(11);
+        let mut rng = SeededRng::seeded(11);
         let (mut row, mut tree) = (SortedVecMap::default(), BTreeMap::new());
         for round in 0..5_000 {
-            let key = chance.below(40);
-            if chance.below(3) == 0 {
+            let key = rng.below(40);
+            if rng.below(3) == 0 {
                 assert_eq!(row.remove(key), tree.remove(&key));
-            } else if chance.below(3) == 0 {
+            } else if rng.below(3) == 0 {
                 assert_eq!(row.get_mut(key).copied(), tree.get(&key).copied());
                 row.get_mut(key).into_iter().for_each(|value| *value += 1);
                 tree.get_mut(&key).into_iter().for_each(|value| *value += 1);

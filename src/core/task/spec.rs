@@ -244,6 +244,11 @@ impl TaskSpec {
         self.blob.as_deref().copied()
     }
 
+    /// The size of the arguments, wherever they are kept.
+    pub fn argument_bytes(&self) -> u64 {
+        self.own_blob().map_or(self.payload.len() as u64, |blob| blob.size)
+    }
+
     pub fn bundle_blob(&self) -> Option<BlobRef> {
         self.bundle.as_ref().map(|part| part.blob)
     }

@@ -119,7 +119,7 @@ impl TaskTally {
         match change {
             Change::Submitted { spec } => {
                 self.of(&spec.function.name).submitted += 1;
-                let bytes = spec.own_blob().map_or(spec.payload.len() as u64, |blob| blob.size);
+                let bytes = spec.argument_bytes();
                 self.payloads.observe(bytes as f64);
             }
             Change::Assigned { spec, attempt, cause, .. } => match cause {

@@ -319,7 +319,7 @@ impl Open {
             SpanKind::Run => ("run", "process"),
             SpanKind::Task | SpanKind::Assign => return span,
         };
-        let bytes = self.spec.own_blob().map_or(self.spec.payload.len() as u64, |blob| blob.size);
+        let bytes = self.spec.argument_bytes();
         span.attributes.extend([
             ("messaging.operation.name", operation.0.into()),
             ("messaging.operation.type", operation.1.into()),

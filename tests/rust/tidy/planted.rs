@@ -1,6 +1,6 @@
 //! Tests the scanner itself: each rule sees one snippet that breaks it and one that does not.
 
-use super::rules::inspect;
+use super::rules::{extension_methods, inspect};
 
 /// The problems in `text` if it is a file at `path`. An opening sentence is added.
 fn check(path: &str, text: &str) -> Vec<String> {
@@ -52,6 +52,30 @@ fn siblings_in_core_are_strangers() {
     refused("src/core/worker/mod.rs", "use crate::{ids, scheduler};", "siblings");
     refused("src/core/scheduler/leases.rs", "use crate::worker::Worker;", "siblings");
     accepted("src/core/election/score.rs", "use crate::load::Load;");
+}
+
+#[test]
+fn assignment_and_stealing_know_extensions_only_through_hooks() {
+    for path in ["src/core/scheduler/assign/placing.rs", "src/core/scheduler/steal/stalls.rs"] {
+        for line in [
+            "use crate::scheduler::extensions::Limited;",
+            "fn f(&self) { self.extensions.copies.forget(task) }",
+            "fn f(spec: &TaskSpec) -> bool { spec.limit.is_some() }",
+        ] {
+            refused(path, line, "through hooks.rs");
+        }
+        accepted(path, "use crate::scheduler::hooks::Hooks;\nfn f(&self) { self.limits.get() }");
+
+        let extension = "impl Scheduler {\n    fn copy_now(&self) {}\n}\nimpl Hooks for Scheduler {\n    fn prefer(&self) {}\n}";
+        let calls = |code: &str| {
+            let files = [("src/core/scheduler/extensions/mod.rs", extension), (path, code)];
+            extension_methods(&files.map(|(path, text)| (path.to_owned(), text.to_owned()))).len()
+        };
+        assert_eq!(
+            (calls("fn f(&self) { self.copy_now() }"), calls("fn f(&self) { self.prefer() }")),
+            (1, 0)
+        );
+    }
 }
 
 #[test]

@@ -31,6 +31,55 @@ struct Wall {
 
 const CORE_SIBLINGS: &str = "siblings in core do not know each other; the engine connects them";
 
+/// The folders that know the scheduler's extensions only through `hooks.rs`.
+pub const BASE_FOLDERS: [&str; 2] = ["src/core/scheduler/assign/", "src/core/scheduler/steal/"];
+const THROUGH_HOOKS: &str = "assignment and stealing know extensions only through hooks.rs";
+
+/// The modules of extensions, and what they have added to types of the base. [`extension_methods`] finds the rest.
+const OF_EXTENSIONS: &[&str] = &[
+    "extensions",
+    "explain",
+    "diagnoses",
+    // Limits and keys.
+    ".limit",
+    ".limited",
+    "is_limited",
+    "limited_keys",
+    "has_rate",
+    ".dedup_key",
+    ".given_id",
+    ".replaced",
+    // Large values.
+    "crate::values",
+    ".blob",
+    ".blobs",
+    "blobs_bytes",
+    "own_blob",
+    "has_blobs",
+    "has_large_arguments",
+    "has_large_inputs",
+    "frees_room",
+    "uses_store",
+    // Shared runners, copies, successors.
+    ".share",
+    ".shares",
+    "Share",
+    ".concurrency",
+    ".copy",
+    ".idempotent",
+    "Copied",
+    "AssignAfter",
+    ".inputs",
+    // Workflows, the cache, schedules, pauses.
+    ".workflow",
+    "is_paused_workflow",
+    "is_suspended",
+    "journal_of",
+    ".cache",
+    ".schedules",
+    ".paused",
+];
+
 /// `Cargo.toml` keeps the crates apart. These rules cover what it cannot.
 const WALLS: &[Wall] = &[
     Wall {
@@ -82,6 +131,8 @@ const WALLS: &[Wall] = &[
         names: &["crate::election", "crate::worker"],
         reason: CORE_SIBLINGS,
     },
+    Wall { room: BASE_FOLDERS[0], except: &[], names: OF_EXTENSIONS, reason: THROUGH_HOOKS },
+    Wall { room: BASE_FOLDERS[1], except: &[], names: OF_EXTENSIONS, reason: THROUGH_HOOKS },
     Wall {
         room: "src/core/worker/",
         except: &[],
@@ -208,9 +259,9 @@ fn prose(path: &str, text: &str) -> Vec<Breach> {
 fn walls(path: &str, code: &Code) -> Vec<Breach> {
     let mut found = Vec::new();
     for wall in WALLS.iter().filter(|wall| path.starts_with(wall.room)) {
-        let is_everywhere = wall.room == "src/";
+        let spares_tests = wall.room == "src/" || wall.reason == THROUGH_HOOKS;
         if wall.except.iter().any(|except| path.starts_with(except))
-            || (is_everywhere && path.ends_with("tests.rs"))
+            || (spares_tests && path.ends_with("tests.rs"))
         {
             continue;
         }
@@ -220,6 +271,35 @@ fn walls(path: &str, code: &Code) -> Vec<Breach> {
                 let problem = format!("`{name}` in {}: {}", wall.room, wall.reason);
                 found.push(breach(path, line, problem));
             }
+        }
+    }
+    found
+}
+
+/// The calls, in [`BASE_FOLDERS`], of methods that an extension adds to `Scheduler`. `files` has paths and texts.
+pub fn extension_methods(files: &[(String, String)]) -> Vec<Breach> {
+    let code_below = |folders: &[&str]| -> Vec<(&str, String)> {
+        let is_below = |path: &str| folders.iter().any(|folder| path.starts_with(folder));
+        let below = files.iter().filter(|(path, _)| is_below(path) && !path.ends_with("tests.rs"));
+        below.map(|(path, text)| (path.as_str(), Code::of(text).text)).collect()
+    };
+    let mut methods = Vec::new();
+    for (_, text) in code_below(&["src/core/scheduler/extensions/", "src/core/scheduler/explain/"])
+    {
+        for (open, end) in words(&text, "impl Scheduler").iter().filter_map(|at| body(&text, *at)) {
+            let names = text[open..end].split(" fn ").skip(1);
+            methods.extend(
+                names
+                    .filter_map(|rest| rest.split(['(', '<']).next())
+                    .map(|name| format!(".{name}(")),
+            );
+        }
+    }
+    let mut found = Vec::new();
+    for (path, text) in code_below(&BASE_FOLDERS) {
+        for (at, call) in methods.iter().flat_map(|call| text.match_indices(call)) {
+            let line = text[..at].matches('\n').count() + 1;
+            found.push(breach(path, line, format!("`{call})`: {THROUGH_HOOKS}")));
         }
     }
     found

@@ -82,7 +82,7 @@ impl Default for Durations {
 
 impl Durations {
     /// An assignment was proposed. Only one at a time is measured.
-    pub(super) fn note_proposed(&mut self, now: MonotonicTime, task: TaskId) {
+    pub(crate) fn note_proposed(&mut self, now: MonotonicTime, task: TaskId) {
         if self.awaited.is_none_or(|(_, since)| now.since(since) > ENTRY_LOST) {
             self.awaited = Some((task, now));
         }
@@ -177,7 +177,7 @@ impl Durations {
 
 /// Number of doublings from [`SMALL`] to the size of the arguments.
 fn size_of(spec: &TaskSpec) -> u32 {
-    let bytes = spec.own_blob().map_or(spec.payload.len() as u64, |blob| blob.size);
+    let bytes = spec.argument_bytes();
     u64::BITS - (bytes / SMALL as u64).leading_zeros()
 }
 
@@ -297,10 +297,10 @@ pub(crate) mod tests {
             assert_eq!(durations.straggles(kind), None);
             durations.learn(kind, 100 * MS);
         }
-        let mut chance = crate::rng::SeededRng::seeded(3);
+        let mut rng = crate::rng::SeededRng::seeded(3);
         for round in 0..2_000 {
             // One in a hundred takes ten times as long. These must not raise the bound.
-            let took = if round % 100 == 0 { 1_000 } else { 50 + chance.below(100) as u32 };
+            let took = if round % 100 == 0 { 1_000 } else { 50 + rng.below(100) as u32 };
             durations.learn(kind, took * MS);
         }
         let bound = durations.straggles(kind).unwrap();

@@ -1,7 +1,19 @@
 //! Assignment: which node gets a queued task.
+//!
+//! `placing.rs` takes the three steps: `candidates.rs` filters, `preference.rs` prefers, and `placement.rs` has the
+//! policies. They read the order of the nodes from `pools.rs`, distances from `reach.rs`, and estimates from
+//! `durations.rs`.
 
-pub(crate) mod durations;
-pub(crate) mod placement;
-pub(crate) mod placing;
-pub(crate) mod pools;
-pub(crate) mod reach;
+mod candidates;
+pub(super) mod durations;
+mod placement;
+mod placing;
+mod pools;
+mod preference;
+mod reach;
+
+pub(super) use candidates::Candidates;
+pub(super) use durations::{Durations, Kind, Speed, remaining_us};
+pub(super) use pools::Pools;
+pub(super) use preference::Preference;
+pub(super) use reach::{Cell, Reach};

@@ -4,10 +4,14 @@ use super::*;
 use crate::MonotonicTime;
 use crate::config::Config;
 use crate::ids::{FencingToken, TaskId};
+use crate::scheduler::assign::durations::Durations;
 use crate::scheduler::assign::durations::tests::spec;
+use crate::scheduler::assign::pools::Pools;
 use crate::scheduler::assign::reach::Reach;
+use crate::scheduler::nodes::{TaskCost, Workers};
 use crate::state::command::Member;
 use crate::state::needs::Needs;
+use crate::values::uploads::HEADROOM;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +26,8 @@ struct Field {
 }
 
 impl Field {
-    /// One node for each burden, with that many tasks of the function `f`.
-    fn new(placement: Placement, burdens: &[usize]) -> Self {
+    /// One node for each count, with that many tasks of the function `f`.
+    fn new(placement: Placement, counts: &[usize]) -> Self {
         let mut field = Field {
             config: Config { placement, ..Config::default() },
             workers: Workers::default(),
@@ -31,7 +35,7 @@ impl Field {
             durations: Durations::default(),
             queued: 0,
         };
-        for (i, assigned_count) in burdens.iter().enumerate() {
+        for (i, assigned_count) in counts.iter().enumerate() {
             let member = Member { id: NodeId(i as u64 + 1), slots: 2, ..Member::default() };
             field.add(member, *assigned_count, "f");
         }
@@ -65,18 +69,18 @@ impl Field {
         self.durations.learn(kind, Duration::from_micros(took_us));
     }
 
-    fn choose(&mut self, name: &str, needs: Option<Needs>, chance: &mut SeededRng) -> Option<u64> {
+    fn choose(&mut self, name: &str, needs: Option<Needs>, rng: &mut SeededRng) -> Option<u64> {
         let reach = Reach::new(&self.config);
         let cap = self.config.limits.node_queue;
         self.pools.tell_apart();
         self.pools.follow(&mut self.workers, &self.durations, &reach, cap);
         let kind = self.durations.kind_of(&spec(name, 0));
-        let charge = TaskCost { kind, needs: needs.map(Arc::new), ..TaskCost::default() };
-        let (limits, queued) = (&self.config.limits, self.queued);
+        let cost = TaskCost { kind, needs: needs.map(Arc::new), ..TaskCost::default() };
+        let (limits, queued) = ((cap, self.config.limits.blobs_bytes / HEADROOM), self.queued);
         let from =
-            Candidates::new(&self.workers, &self.pools, &self.durations, &charge, limits, queued);
-        let policy = policy(self.config.placement, self.pools.has_unreached());
-        policy.choose(&from, chance).map(|node| node.0)
+            Candidates::new(&self.workers, &self.pools, &self.durations, &cost, limits, queued);
+        let policy = Policy::of(self.config.placement, self.pools.has_unreached());
+        (policy.choose)(&from, rng).map(|node| node.0)
     }
 
     fn check(&mut self, name: &str, expected: Option<u64>) {
@@ -86,10 +90,10 @@ impl Field {
 
     /// How often each node is chosen.
     fn hits(&mut self, rounds: usize) -> Vec<usize> {
-        let mut chance = SeededRng::seeded(7);
+        let mut rng = SeededRng::seeded(7);
         let mut hits = vec![0; self.workers.len() + 1];
         for _ in 0..rounds {
-            hits[self.choose("f", None, &mut chance).unwrap() as usize] += 1;
+            hits[self.choose("f", None, &mut rng).unwrap() as usize] += 1;
         }
         hits
     }
@@ -97,8 +101,8 @@ impl Field {
 
 #[test]
 fn a_window_takes_the_emptiest_node_and_stops_at_slots_plus_one() {
-    let check = |burdens: &[usize], expected: Option<u64>| {
-        Field::new(Placement::Window, burdens).check("f", expected);
+    let check = |counts: &[usize], expected: Option<u64>| {
+        Field::new(Placement::Window, counts).check("f", expected);
     };
     check(&[1, 0, 2], Some(2));
     check(&[2, 2, 1], Some(3));
@@ -306,22 +310,22 @@ fn what_a_task_needs_is_no_preference() {
             ..Needs::default()
         };
         let gpu = || Needs { resources: gpus(1_000), ..Needs::default() };
-        let mut chance = SeededRng::seeded(3);
+        let mut rng = SeededRng::seeded(3);
         for _ in 0..20 {
-            assert_eq!(field.choose("f", Some(eu()), &mut chance), Some(3));
-            let got = field.choose("f", Some(gpu()), &mut chance);
+            assert_eq!(field.choose("f", Some(eu()), &mut rng), Some(3));
+            let got = field.choose("f", Some(gpu()), &mut rng);
             assert!(matches!(got, Some(3 | 4)), "{got:?}");
         }
         let big = Needs { slots: 3, ..Needs::default() };
-        assert_eq!(field.choose("f", Some(big), &mut chance), None);
+        assert_eq!(field.choose("f", Some(big), &mut rng), None);
         // Its only GPU is taken, even if the task is still on its way.
-        let charge = TaskCost { needs: Some(Arc::new(gpu())), ..TaskCost::default() };
-        field.change(3, |worker| worker.holds.expect(TaskId(7), charge));
+        let cost = TaskCost { needs: Some(Arc::new(gpu())), ..TaskCost::default() };
+        field.change(3, |worker| worker.holds.expect(TaskId(7), cost));
         for _ in 0..20 {
-            assert_eq!(field.choose("f", Some(gpu()), &mut chance), Some(4));
+            assert_eq!(field.choose("f", Some(gpu()), &mut rng), Some(4));
         }
         field.change(3, |worker| worker.holds.give_up_on(TaskId(7)));
         field.change(4, |worker| worker.open = false);
-        assert_eq!(field.choose("f", Some(gpu()), &mut chance), Some(3));
+        assert_eq!(field.choose("f", Some(gpu()), &mut rng), Some(3));
     }
 }

@@ -6,10 +6,9 @@ use super::reach::{Cell, Reach};
 use crate::ids::NodeId;
 use crate::registry::{Code, Registry};
 use crate::rng::SeededRng;
-use crate::scheduler::nodes::holdings::TaskCost;
-use crate::scheduler::nodes::workers::{WorkerState, Workers};
+use crate::scheduler::nodes::{TaskCost, WorkerState, Workers};
 use crate::scheduler::sorted_vec_map::SortedVecMap;
-use crate::scheduler::steal::stealing::waiting_us;
+use crate::scheduler::steal::waiting_us;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,16 +65,16 @@ impl Offer {
     }
 
     /// True if an idle node with this offer could run the task.
-    fn meets(&self, charge: &TaskCost) -> bool {
+    fn meets(&self, cost: &TaskCost) -> bool {
         let has = |name: &String, amount: &u64| {
             self.resources.get(name).is_some_and(|offered| offered >= amount)
         };
-        let met = charge.needs.as_ref().is_none_or(|needs| {
+        let met = cost.needs.as_ref().is_none_or(|needs| {
             needs.slots <= self.slots
                 && needs.labels.iter().all(|(name, value)| self.labels.get(name) == Some(value))
                 && needs.resources.iter().all(|(name, amount)| has(name, amount))
         });
-        met && knows(&self.registry, &charge.code)
+        met && knows(&self.registry, &cost.code)
     }
 }
 
@@ -173,11 +172,11 @@ pub(crate) struct Pools {
     /// Number of far nodes.
     far: usize,
     rich: BTreeMap<Cell, BTreeSet<(Reverse<u64>, NodeId)>>,
-    rich_count: usize,
+    victim_count: usize,
     /// Increases with every change of the offers.
     offers_version: u64,
     /// Nodes that have more work to give away than before.
-    enriched: BTreeSet<NodeId>,
+    new_victims: BTreeSet<NodeId>,
 }
 
 impl Pools {
@@ -202,8 +201,8 @@ impl Pools {
                 Some(seat) => {
                     let has = seat.rich.map(|(_, work_us)| work_us);
                     match has > had {
-                        true => self.enriched.insert(node),
-                        false => has.is_none() && self.enriched.remove(&node),
+                        true => self.new_victims.insert(node),
+                        false => has.is_none() && self.new_victims.remove(&node),
                     };
                     self.reseat(node, seat);
                 }
@@ -234,15 +233,11 @@ impl Pools {
     }
 
     /// Pools whose nodes could run the task when idle.
-    pub(super) fn meeting(&self, charge: &TaskCost) -> Vec<&Pool> {
-        if charge.needs.is_none() && self.who_runs(&charge.code).is_none() {
+    pub(super) fn meeting(&self, cost: &TaskCost) -> Vec<&Pool> {
+        if cost.needs.is_none() && self.who_runs(&cost.code).is_none() {
             return vec![&self.all];
         }
-        self.by_offer
-            .iter()
-            .filter(|(offer, _)| offer.meets(charge))
-            .map(|(_, pool)| pool)
-            .collect()
+        self.by_offer.iter().filter(|(offer, _)| offer.meets(cost)).map(|(_, pool)| pool).collect()
     }
 
     /// Positions of the registries that can run this code; `None`: all can.
@@ -255,7 +250,7 @@ impl Pools {
     }
 
     /// True if some node could get work, but is out of the leader's reach.
-    pub(crate) fn has_unreached(&self) -> bool {
+    pub(super) fn has_unreached(&self) -> bool {
         self.unreached > 0
     }
 
@@ -275,17 +270,17 @@ impl Pools {
     }
 
     /// Nodes that have more work to give away than at the last call.
-    pub(crate) fn take_enriched(&mut self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut self.enriched)
+    pub(crate) fn take_new_victims(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.new_victims)
     }
 
     /// Number of nodes with work to give away.
-    pub(crate) fn rich_count(&self) -> usize {
-        self.rich_count
+    pub(crate) fn victim_count(&self) -> usize {
+        self.victim_count
     }
 
     /// Nodes in `cells` with work to give away: at most `most` from each cell, the one with most work first.
-    pub(crate) fn rich_around<'a>(
+    pub(crate) fn victims_around<'a>(
         &'a self,
         cells: &'a [Cell],
         most: usize,
@@ -375,7 +370,7 @@ impl Pools {
     fn list(&mut self, node: NodeId, rich: Option<(Cell, u64)>) {
         if let Some((cell, work_us)) = rich {
             self.rich.entry(cell).or_default().insert((Reverse(work_us), node));
-            self.rich_count += 1;
+            self.victim_count += 1;
         }
     }
 
@@ -383,7 +378,7 @@ impl Pools {
         if let Some((cell, work_us)) = rich
             && let Some(there) = self.rich.get_mut(&cell)
         {
-            self.rich_count -= usize::from(there.remove(&(Reverse(work_us), node)));
+            self.victim_count -= usize::from(there.remove(&(Reverse(work_us), node)));
             if there.is_empty() {
                 self.rich.remove(&cell);
             }
@@ -440,9 +435,9 @@ fn tier(worker: &WorkerState) -> u8 {
 }
 
 /// A random node whose queue is not full, from all `pools`.
-pub(crate) fn draw(pools: &[&Pool], chance: &mut SeededRng) -> Option<NodeId> {
+pub(crate) fn draw(pools: &[&Pool], rng: &mut SeededRng) -> Option<NodeId> {
     let total = pools.iter().map(|pool| pool.roomy()).sum();
-    let mut at = if total == 0 { return None } else { chance.below(total) };
+    let mut at = if total == 0 { return None } else { rng.below(total) };
     for pool in pools {
         match at.checked_sub(pool.roomy()) {
             Some(rest) => at = rest,
@@ -477,7 +472,7 @@ mod tests {
         assert_eq!(roomy, expected);
         let rich =
             workers.values().filter(|worker| worker.answers() && worker.queued() > 0).count();
-        assert_eq!(pools.rich_count(), rich);
+        assert_eq!(pools.victim_count(), rich);
         assert_eq!(pools.has_far(), workers.values().any(WorkerState::is_far));
         let unreached = workers.values().any(|worker| worker.eligible() && worker.hops.is_none());
         assert_eq!(pools.has_unreached(), unreached);
@@ -494,14 +489,14 @@ mod tests {
     fn after_any_change_the_orders_are_those_of_a_fresh_look() {
         let (durations, reach) = (Durations::default(), Reach::new(&Config::default()));
         let (mut pools, mut workers) = (Pools::default(), Workers::default());
-        let mut chance = SeededRng::seeded(5);
+        let mut rng = SeededRng::seeded(5);
         for round in 0..5_000u128 {
             if round == 1_000 {
                 pools.tell_apart();
             }
-            let id = NodeId(chance.below(12) as u64 + 1);
-            let task = TaskId(chance.below(9) as u128 + 1);
-            match (chance.below(10), workers.get_mut(&id)) {
+            let id = NodeId(rng.below(12) as u64 + 1);
+            let task = TaskId(rng.below(9) as u128 + 1);
+            match (rng.below(10), workers.get_mut(&id)) {
                 (0, _) => {
                     let position = Position { x: id.0 as f64, y: 0.0 };
                     let slots = 1 + (id.0 % 3) as u32;
@@ -525,7 +520,7 @@ mod tests {
                 }
                 (7, Some(worker)) => drop(worker.holds.let_go(task)),
                 (8, Some(worker)) => worker.holds.give_up_on(task),
-                (9, Some(worker)) => worker.status.runners = chance.below(3) as u32,
+                (9, Some(worker)) => worker.status.runners = rng.below(3) as u32,
                 _ => {}
             }
             pools.follow(&mut workers, &durations, &reach, 5);

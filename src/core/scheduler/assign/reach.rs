@@ -5,7 +5,7 @@
 use crate::config::{Config, Distances, OutOfReach};
 use crate::ids::NodeId;
 use crate::load::Position;
-use crate::scheduler::nodes::workers::Workers;
+use crate::scheduler::nodes::Workers;
 use crate::state::command::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Reach {
     }
 
     /// True once after each change of the hops.
-    pub(crate) fn take_outdated(&mut self) -> bool {
+    pub(super) fn take_outdated(&mut self) -> bool {
         std::mem::take(&mut self.is_outdated)
     }
 
@@ -189,7 +189,7 @@ impl SpatialIndex {
 mod tests {
     use super::*;
     use crate::MonotonicTime;
-    use crate::scheduler::nodes::workers::WorkerState;
+    use crate::scheduler::nodes::WorkerState;
 
     fn member(id: u64, x: f64, y: f64) -> Member {
         let position = Position { x, y };

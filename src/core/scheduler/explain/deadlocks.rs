@@ -4,7 +4,7 @@
 //! tasks that it has submitted can make progress.
 
 use crate::ids::TaskId;
-use crate::scheduler::nodes::workers::{WorkerState, Workers};
+use crate::scheduler::nodes::{WorkerState, Workers};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::needs::{Needs, Taken};

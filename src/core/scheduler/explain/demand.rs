@@ -2,8 +2,7 @@
 
 use crate::MonotonicTime;
 use crate::scheduler::Scheduler;
-use crate::scheduler::nodes::holdings::TaskCost;
-use crate::scheduler::nodes::workers::WorkerState;
+use crate::scheduler::nodes::{TaskCost, WorkerState};
 use crate::state::ClusterState;
 use crate::state::needs::offered;
 
@@ -29,7 +28,7 @@ impl Scheduler {
         for worker in self.workers.values() {
             // Nodes get tasks in advance, and those wait as well.
             for (_, held) in worker.holds.newest_first().take(waiting_on(worker)) {
-                demand.nodes += share(1, at_once(worker, &held.charge));
+                demand.nodes += share(1, at_once(worker, &held.cost));
             }
             if worker.eligible() && worker.holds.is_empty() && self.lacks_time(now, state, worker) {
                 demand.short_of_time.push(worker.member.name.clone());

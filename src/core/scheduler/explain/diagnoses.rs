@@ -49,9 +49,7 @@ impl Scheduler {
         for (task, (kind, text)) in self.find_problems(step.now, step.state) {
             let since = before.get(&task).copied().unwrap_or(step.now);
             self.diagnoses.since.insert(task, since);
-            let Some(live) =
-                step.state.live().get(&task).filter(|_| step.now.since(since) >= LASTING)
-            else {
+            let Some(live) = step.task(task).filter(|_| step.now.since(since) >= LASTING) else {
                 continue;
             };
             let name = &live.spec.function.name;
@@ -66,7 +64,7 @@ impl Scheduler {
                         .state
                         .dependents(task)
                         .take(MAX_EXAMINED)
-                        .filter_map(|id| step.state.live().get(&id));
+                        .filter_map(|id| step.task(id));
                     let others = waiting.filter(|other| other.spec.session != live.spec.session);
                     let roots = others
                         .chain([live])
@@ -109,7 +107,7 @@ impl Scheduler {
 
     fn find_problems(&self, now: MonotonicTime, state: &ClusterState) -> Problems {
         let mut problems = Problems::new();
-        let limited = self.pending.limited().firsts().take(MAX_EXAMINED);
+        let limited = self.pending.limited.firsts().take(MAX_EXAMINED);
         let queued: Vec<TaskId> = self.pending.unplaced().take(MAX_EXAMINED).collect();
         for &task in &queued {
             let why = explain_counting(self, state, now, task, 0);

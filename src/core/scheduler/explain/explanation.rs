@@ -7,9 +7,9 @@ use crate::ids::{NodeId, TaskId};
 use crate::messages::Progress;
 use crate::registry::Code;
 use crate::scheduler::Scheduler;
-use crate::scheduler::extensions::limited::Lot;
-use crate::scheduler::nodes::holdings::TaskCost;
-use crate::scheduler::queue::pending_tasks::Place;
+use crate::scheduler::extensions::Lot;
+use crate::scheduler::nodes::TaskCost;
+use crate::scheduler::queue::Place;
 use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
 use crate::state::command::Outcome;
@@ -270,7 +270,7 @@ impl Question<'_> {
                 ..Explanation::default()
             },
             Some(Place::Delayed(due)) => delayed(live, due.since(self.now).as_secs_f64()),
-            Some(_) if self.leader.values.holds_back(&live.spec) => {
+            Some(_) if self.leader.extensions.values.holds_back(&live.spec) => {
                 self.store_full("it does not start while results of its function wait", Vec::new())
             }
             Some(Place::Limited(lot)) => self.limited(live, *lot),
@@ -294,7 +294,7 @@ impl Question<'_> {
 
     /// The task has a limit. It waits for a place there, or for a node.
     fn limited(&self, live: &ActiveTask, lot: Lot) -> Explanation {
-        let (limited, log_ms) = (self.leader.pending.limited(), self.leader.log_ms(self.now));
+        let (limited, log_ms) = (&self.leader.pending.limited, self.leader.log_ms(self.now));
         let ahead = limited.ahead(lot, self.counted);
         let limit = live.spec.limit.as_ref();
         let known = limit.and_then(|limit| self.state.limited_keys().get(&limit.key));
@@ -347,7 +347,7 @@ impl Question<'_> {
     /// The task waits for a node, with `ahead` others before it.
     fn queued(&self, live: &ActiveTask, ahead: usize) -> Explanation {
         let nodes = Survey::new(self.leader, self.now, live);
-        let (queue, limited) = (self.leader.pending.queue(), self.leader.pending.limited());
+        let (queue, limited) = (self.leader.pending.queue(), &self.leader.pending.limited);
         let waiting: usize = self.leader.waiting().iter().sum();
         let oldest = queue
             .oldest()
@@ -419,8 +419,8 @@ impl Question<'_> {
 
     /// The part of an explanation for a retry that waits for other nodes.
     fn about_failures(&self, live: &ActiveTask) -> String {
-        let charge = TaskCost::of(&live.spec, Default::default(), Code::of(&live.spec).into());
-        let avoided = self.leader.avoided(self.now, (&live.spec, Some(live)), &charge);
+        let cost = TaskCost::of(&live.spec, Default::default(), Code::of(&live.spec).into());
+        let avoided = self.leader.avoided(self.now, (&live.spec, Some(live)), &cost);
         let last = live.failed_on().rfind(|step| avoided.contains(&step.node));
         last.map_or_else(String::new, |step| {
             format!("; it has failed on {}, so it waits for another node", self.name(step.node))

@@ -1,8 +1,11 @@
 //! Tells people and launchers what the scheduler waits for. Nothing here changes a task.
 
-pub(crate) mod deadlocks;
+mod deadlocks;
 pub mod demand;
-pub(crate) mod diagnoses;
+mod diagnoses;
 pub mod explanation;
-pub(crate) mod survey;
+mod survey;
 pub mod suspension;
+
+pub(super) use deadlocks::WaitGraph;
+pub(super) use diagnoses::{Diagnoses, other_call};

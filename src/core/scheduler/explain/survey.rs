@@ -5,9 +5,8 @@ use crate::config::{OutOfReach, did_you_mean};
 use crate::ids::FunctionHash;
 use crate::registry::{Code, Registry};
 use crate::scheduler::Scheduler;
-use crate::scheduler::assign::placement::policy;
-use crate::scheduler::nodes::holdings::TaskCost;
-use crate::scheduler::nodes::workers::WorkerState;
+use crate::scheduler::extensions::node_for_share;
+use crate::scheduler::nodes::{TaskCost, WorkerState};
 use crate::state::active::ActiveTask;
 use crate::state::command::{Codec, FunctionRef, Member, TaskSpec};
 use crate::state::needs::{Needs, THOUSANDTHS, offered};
@@ -44,19 +43,19 @@ impl Survey {
         let spec = &*live.spec;
         let kind = leader.durations.known_kind(spec);
         let code = Arc::new(Code::of(spec));
-        let charge = TaskCost::of(spec, kind, code);
+        let cost = TaskCost::of(spec, kind, code);
         let mut seen = Survey::default();
-        let avoided = leader.avoided(now, (spec, Some(live)), &charge);
-        let policy = policy(leader.config.placement, leader.pools.has_unreached());
+        let avoided = leader.avoided(now, (spec, Some(live)), &cost);
+        let policy = leader.policy();
         let workers = &leader.workers;
-        let from = leader.candidates(&charge);
+        let from = leader.candidates(&cost);
         let fails = |worker: &WorkerState| {
             leader.failing_nodes.cannot_load(&spec.function, worker.member.id)
         };
         for worker in workers.values().filter(|worker| worker.member.slots > 0) {
-            let case = if !worker.runs(&charge.code) {
+            let case = if !worker.runs(&cost.code) {
                 &mut seen.without
-            } else if !is_met(&charge, &worker.member) {
+            } else if !is_met(&cost, &worker.member) {
                 &mut seen.unmet
             } else if !worker.answers() {
                 &mut seen.silent
@@ -70,9 +69,9 @@ impl Survey {
                 &mut seen.failing
             } else if avoided.contains(&worker.member.id) {
                 &mut seen.avoided
-            } else if charge.share.map_or_else(
+            } else if cost.share.map_or_else(
                 || policy.takes(&from, worker),
-                |share| from.for_share(share, true) == Some(worker.member.id),
+                |share| node_for_share(&from, share, true) == Some(worker.member.id),
             ) {
                 &mut seen.free
             } else {
@@ -161,8 +160,8 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-fn is_met(charge: &TaskCost, member: &Member) -> bool {
-    charge.needs.as_ref().is_none_or(|needs| needs.is_met_by(member))
+fn is_met(cost: &TaskCost, member: &Member) -> bool {
+    cost.needs.as_ref().is_none_or(|needs| needs.is_met_by(member))
 }
 
 /// The needs that no member meets, in words.

@@ -7,8 +7,8 @@
 use super::values::waiting_results;
 use crate::ids::TaskId;
 use crate::scheduler::View;
-use crate::scheduler::explain::deadlocks::WaitGraph;
-use crate::scheduler::queue::pending_tasks::PendingTasks;
+use crate::scheduler::explain::WaitGraph;
+use crate::scheduler::queue::PendingTasks;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::TaskSpec;

@@ -7,14 +7,14 @@
 
 use super::starts::Starts;
 use crate::MonotonicTime;
-use crate::ids::TaskId;
-use crate::scheduler::LogClock;
-use crate::scheduler::nodes::holdings::TaskCost;
-use crate::scheduler::queue::lines::{
-    Key, Like, PRIORITIES, Queue, Spot, Turn, Waiting, like, oldest_of,
-};
+use crate::ids::{NodeId, TaskId};
+use crate::messages::{Change, NodeStatus};
+use crate::scheduler::nodes::TaskCost;
+use crate::scheduler::queue::{Key, Like, PRIORITIES, Queue, Spot, Turn, Waiting, like, oldest_of};
+use crate::scheduler::{LogClock, Step};
 use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
+use crate::state::command::TaskSpec;
 use crate::state::limits::{Gate, LimitedKey};
 use crate::task::rank::{priority_of, rank_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ pub struct Limited {
     started_by_key: BTreeMap<Arc<str>, u32>,
     /// The started tasks whose results are on their way into the log.
     ending: BTreeMap<Arc<str>, Vec<TaskId>>,
-    pub(crate) starts: Starts,
+    starts: Starts,
     depths: [usize; PRIORITIES],
     arrivals: u64,
     last_id: u32,
@@ -81,7 +81,7 @@ struct Lane {
 #[derive(Debug)]
 struct Group {
     lane: u32,
-    charge: TaskCost,
+    cost: TaskCost,
     tasks: SharedMap<Key, Waiting>,
 }
 
@@ -116,7 +116,7 @@ impl Limited {
             for group in lane.groups.values().filter_map(|group| self.groups.get(group)) {
                 let tasks = group.tasks.len().min(room);
                 room -= tasks;
-                startable.extend((tasks > 0).then_some((&group.charge, tasks)));
+                startable.extend((tasks > 0).then_some((&group.cost, tasks)));
             }
         }
         startable
@@ -132,18 +132,18 @@ impl Limited {
         task: TaskId,
         (priority, depth, number): (u8, u32, u64),
         since_ms: u64,
-        charge: TaskCost,
+        cost: TaskCost,
         key: &Arc<str>,
     ) -> Lot {
         let lane = self.lane_of(key);
-        let by = (lane, like(&charge));
+        let by = (lane, like(&cost));
         let group = match self.by_like.get(&by) {
             Some(group) => *group,
             None => {
                 let group = self.new_id();
                 self.by_like.insert(by, group);
                 let tasks = SharedMap::default();
-                self.groups.insert(group, Group { lane, charge, tasks });
+                self.groups.insert(group, Group { lane, cost, tasks });
                 group
             }
         };
@@ -168,7 +168,7 @@ impl Limited {
                 .for_each(|(_, spot)| self.heads.remove(spot));
         }
         if let Some(group) = is_empty.then(|| self.groups.remove(&at)).flatten() {
-            self.by_like.remove(&(lane, like(&group.charge)));
+            self.by_like.remove(&(lane, like(&group.cost)));
         }
         self.touched.insert(lane);
         self.forget_unused(lane);
@@ -221,14 +221,65 @@ impl Limited {
         self.touched.extend(self.groups.get(&lot.group).map(|group| group.lane));
     }
 
-    pub(crate) fn note_started(&mut self, task: TaskId, key: &Arc<str>) {
-        if self.started.insert(task, key.clone()).is_none() {
-            *self.started_by_key.entry(key.clone()).or_default() += 1;
+    /// The task has got a node.
+    pub(crate) fn note_started(&mut self, spec: &TaskSpec) {
+        if let Some(limit) = &spec.limit
+            && self.started.insert(spec.id, limit.key.clone()).is_none()
+        {
+            *self.started_by_key.entry(limit.key.clone()).or_default() += 1;
+        }
+    }
+
+    /// Keeps track of the attempts whose starts a rate limit waits for.
+    pub(crate) fn follow_starts(&mut self, step: &Step, change: &Change) {
+        match change {
+            Change::Assigned { spec, to, from, .. } if spec.limit.is_some() => {
+                from.iter().for_each(|from| self.note_returned(spec.id, *from));
+                self.note_unstarted(step.state, spec, *to);
+            }
+            Change::Requeued { spec, from, .. } | Change::Narrowed { spec, from, .. } => {
+                self.note_begun(step.now, spec.id, *from);
+            }
+            Change::Finished { finished, from, loser, .. } => {
+                for node in from.iter().copied().chain(loser.map(|loser| loser.node)) {
+                    self.note_begun(step.now, finished.task, node);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// An attempt is on `node`, and its function has not been called.
+    pub(crate) fn note_unstarted(&mut self, state: &ClusterState, spec: &TaskSpec, node: NodeId) {
+        let known = spec.limit.as_ref().and_then(|limit| state.limited_keys().get(&limit.key));
+        if let Some(known) = known.filter(|known| known.limit.per_second > 0) {
+            self.starts.expect(spec.id, node, &known.limit);
+            self.touch(&known.limit.key);
+        }
+    }
+
+    /// The function of an attempt may have been called by now, or never will be.
+    pub(crate) fn note_begun(&mut self, now: MonotonicTime, task: TaskId, node: NodeId) {
+        if let Some(key) = self.starts.end_wait(Some(now), task, node) {
+            self.touch(&key);
+        }
+    }
+
+    /// The node has given the attempt back.
+    fn note_returned(&mut self, task: TaskId, node: NodeId) {
+        if let Some(key) = self.starts.end_wait(None, task, node) {
+            self.touch(&key);
+        }
+    }
+
+    pub(crate) fn note_status(&mut self, now: MonotonicTime, node: NodeId, status: &NodeStatus) {
+        if self.starts.waits_for(node) {
+            status.started().for_each(|task| self.note_begun(now, task, node));
         }
     }
 
     /// While its end is expected, the place of a task counts as free.
-    pub(crate) fn expect_end(&mut self, task: TaskId, is_expected: bool) {
+    pub(super) fn expect_end(&mut self, task: TaskId, is_expected: bool) {
         let Some(key) = self.started.get(&task).cloned() else { return };
         let mut ending = self.ending.remove(&key).unwrap_or_default();
         ending.retain(|other| *other != task);
@@ -241,6 +292,7 @@ impl Limited {
         self.ending.get(key).map_or(&[], Vec::as_slice)
     }
 
+    /// The task has no node any more.
     pub(crate) fn note_ended(&mut self, task: TaskId) {
         if !self.ending.is_empty() {
             self.expect_end(task, false);
@@ -316,7 +368,7 @@ impl Limited {
                     first.task,
                     (key.0 + lane.turn, Turn::Last),
                     first.since_ms,
-                    group.charge.clone(),
+                    group.cost.clone(),
                     0,
                 ),
             };

@@ -6,7 +6,7 @@ use crate::scheduler::assign::durations::tests::spec;
 
 const NOW: MonotonicTime = MonotonicTime(0);
 
-fn charge(durations: &mut Durations, name: &str) -> TaskCost {
+fn cost(durations: &mut Durations, name: &str) -> TaskCost {
     TaskCost { kind: durations.kind_of(&spec(name, 0)), ..TaskCost::default() }
 }
 
@@ -29,14 +29,14 @@ fn keys_take_turns_however_many_tasks_and_functions_each_has() {
     let (mut limited, mut durations) = (Limited::default(), Durations::default());
     let mut lots = BTreeMap::new();
     for id in 0..10_000 {
-        let charge = charge(&mut durations, &format!("f{}", id % 7));
-        let lot = limited.push(TaskId(id), (5, 0, 0), 0, charge, &"large".into());
+        let cost = cost(&mut durations, &format!("f{}", id % 7));
+        let lot = limited.push(TaskId(id), (5, 0, 0), 0, cost, &"large".into());
         lots.insert(TaskId(id), lot);
     }
     take(&mut limited, &lots, 100);
     for id in 10_000..10_010 {
-        let charge = charge(&mut durations, "f0");
-        let lot = limited.push(TaskId(id), (5, 0, 0), 9, charge, &"small".into());
+        let cost = cost(&mut durations, "f0");
+        let lot = limited.push(TaskId(id), (5, 0, 0), 9, cost, &"small".into());
         lots.insert(TaskId(id), lot);
     }
     let order = take(&mut limited, &lots, 20);

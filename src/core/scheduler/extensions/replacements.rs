@@ -6,9 +6,10 @@
 
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
-use crate::messages::{ToLeader, ToWorker};
-use crate::scheduler::Step;
-use crate::scheduler::nodes::workers::Workers;
+use crate::messages::ToLeader;
+use crate::scheduler::nodes::Workers;
+use crate::scheduler::queue::{Place, Turn};
+use crate::scheduler::{Scheduler, Step};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -71,8 +72,7 @@ impl Replacements {
                 .get(&node)
                 .filter(|worker| !worker.lost && !worker.is_silent && step.now < wait.until);
             if wait.stage == Stage::Unasked && worker.is_some_and(|worker| worker.open) {
-                step.out.tell_worker(node, ToWorker::Revoke(vec![task]));
-                step.out.tell_worker(node, ToWorker::Kill(vec![task]));
+                step.out.stop_attempt(node, task);
                 wait.stage = Stage::Asked;
             }
             let waits = worker.is_some() && wait.stage != Stage::Ended;
@@ -80,5 +80,22 @@ impl Replacements {
             waits
         });
         free
+    }
+}
+
+impl Scheduler {
+    /// Queues the tasks whose predecessors have ended.
+    pub(crate) fn enqueue_replacements(&mut self, step: &mut Step) {
+        if self.extensions.replacements.is_empty() {
+            return;
+        }
+        for task in self.extensions.replacements.check(step, &self.workers) {
+            if let (Some(Place::Replacing(_)), Some(live)) =
+                (self.pending.place(task), step.task(task))
+            {
+                self.pending.remove(task);
+                self.enqueue_now(live, Turn::Last);
+            }
+        }
     }
 }

@@ -8,8 +8,8 @@ use crate::feature::Feature;
 use crate::ids::FunctionHash;
 use crate::messages::Refusal;
 use crate::scheduler::Scheduler;
-use crate::scheduler::nodes::time_left::check_timeout;
-use crate::scheduler::queue::intake::without_unused_code;
+use crate::scheduler::nodes::check_timeout;
+use crate::scheduler::queue::without_unused_code;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::schedules::{Fire, MAX_SCHEDULES, Schedule};
@@ -36,7 +36,7 @@ impl Scheduler {
             ScheduleChange::Put(mut schedule, functions) => {
                 schedule.check()?;
                 schedule.task.fit_to_level(state.level());
-                Plan::new(&schedule.pace, self.schedules.time_zones())?;
+                Plan::new(&schedule.pace, self.extensions.schedules.time_zones())?;
                 if schedule.task.has_blobs() && !state.lists_uploads() {
                     return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
                                 must run this release"
@@ -69,7 +69,8 @@ impl Scheduler {
                 if known.is_none() && state.schedules().len() >= MAX_SCHEDULES {
                     return Err(format!("there are {MAX_SCHEDULES} schedules; remove some first"));
                 }
-                let due_ms = self.schedules.first_due(now, &self.log_clock, &schedule.pace);
+                let due_ms =
+                    self.extensions.schedules.first_due(now, &self.log_clock, &schedule.pace);
                 let due_ms = due_ms.ok_or("cron: that time never comes")?;
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
@@ -87,15 +88,18 @@ impl Scheduler {
             }
             ScheduleChange::Pause(name, paused) => {
                 let pace = &find(&name)?.schedule.pace;
-                let due_ms =
-                    self.schedules.first_due(now, &self.log_clock, pace).unwrap_or(u64::MAX);
+                let due_ms = self
+                    .extensions
+                    .schedules
+                    .first_due(now, &self.log_clock, pace)
+                    .unwrap_or(u64::MAX);
                 Ok(vec![Command::PauseSchedule { name, paused, due_ms }])
             }
             ScheduleChange::Run(name, task) => {
                 find(&name)?;
                 let by_hand = Some(task);
                 let scheduled_for_ms = if state.has_journals() {
-                    self.schedules.wall_now(now, &self.log_clock)
+                    self.extensions.schedules.wall_now(now, &self.log_clock)
                 } else {
                     0
                 };

@@ -7,12 +7,11 @@ use super::calendar::{Plan, TimeZones};
 use crate::MonotonicTime;
 use crate::feature::Feature;
 use crate::ids::{TaskId, Term};
-use crate::messages::Effect;
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
-use crate::scheduler::nodes::workers::Workers;
-use crate::scheduler::{LogClock, View};
+use crate::scheduler::nodes::Workers;
+use crate::scheduler::{LogClock, Scheduler, Step, View};
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function};
 use crate::state::schedules::{CatchUp, Fire, Overlap, Pace, Schedule, Scheduled};
@@ -220,7 +219,7 @@ impl Schedules {
     fn record_changes(&mut self, term: Term, state: &ClusterState, out: &mut Outbox) {
         let mut record = |kind, value: u64, detail: String| {
             let record = Record::new(kind).term(term).value(value as f64).detail(detail);
-            out.push(Effect::Record(record));
+            out.record(record);
         };
         let told = &mut self.told;
         for (name, scheduled) in state.schedules() {
@@ -336,7 +335,7 @@ impl Schedules {
     }
 
     /// The first run of a schedule that is created now.
-    pub(super) fn first_due(
+    pub(crate) fn first_due(
         &self,
         now: MonotonicTime,
         log_clock: &LogClock,
@@ -380,5 +379,15 @@ impl Schedules {
             "" => state.schedules().values().map(row).collect(),
             name => state.schedules().get(name).into_iter().map(row).collect(),
         }
+    }
+}
+
+impl Scheduler {
+    pub(crate) fn check_schedules(&mut self, step: &mut Step) {
+        let Scheduler { workers, log_clock, config, extensions, .. } = self;
+        let (tasks, bytes) = self.proposals.unfinished(step.state);
+        let has_room = tasks < config.limits.queued_tasks && bytes < config.limits.queued_bytes;
+        let view = View { now: step.now, state: step.state, workers, log_clock };
+        extensions.schedules.check(view, self.term, has_room, step.out);
     }
 }

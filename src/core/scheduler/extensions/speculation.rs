@@ -9,9 +9,8 @@
 
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::scheduler::nodes::holdings::TaskCost;
-use crate::scheduler::nodes::workers::{IDLE_STATUSES_PER_LEASE, WorkerState};
-use crate::scheduler::queue::deadlines::Deadlines;
+use crate::scheduler::nodes::{IDLE_STATUSES_PER_LEASE, TaskCost, WorkerState};
+use crate::scheduler::queue::Deadlines;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
@@ -73,7 +72,7 @@ enum Verdict {
     Copy {
         to: NodeId,
         beside: FencingToken,
-        charge: TaskCost,
+        cost: TaskCost,
     },
 }
 
@@ -83,39 +82,36 @@ impl Scheduler {
         if self.config.speculate && live.spec.idempotent && live.copy.is_none() {
             let kind = self.durations.known_kind(&live.spec);
             let limit = self.durations.straggles(kind).map_or(LOOK_AGAIN, |limit| limit.max(FLOOR));
-            self.copies.due.watch(live.spec.id, now.after(limit));
+            self.extensions.copies.due.watch(live.spec.id, now.after(limit));
         }
     }
 
     /// Copies attempts that take too long to idle nodes. Called after queued tasks were assigned.
     pub(crate) fn copy_stragglers(&mut self, step: &mut Step) {
-        if !self.proposals.may_assign() || self.copies.paused.is_some_and(|until| until > step.now)
+        if !self.proposals.may_assign()
+            || self.extensions.copies.paused.is_some_and(|until| until > step.now)
         {
             return;
         }
-        self.copies.paused = None;
-        let mut commands = Vec::new();
-        while let Some(task) = self.copies.due.pop(step.now) {
+        self.extensions.copies.paused = None;
+        while let Some(task) = self.extensions.copies.due.pop(step.now) {
             match self.judge(step.now, step.state, task) {
                 Verdict::Nothing => {}
-                Verdict::Later(due) => self.copies.due.watch(task, due),
+                Verdict::Later(due) => self.extensions.copies.due.watch(task, due),
                 Verdict::Full => {
-                    self.copies.due.watch(task, step.now);
-                    self.copies.paused = Some(step.now.after(LOOK_AGAIN));
+                    self.extensions.copies.due.watch(task, step.now);
+                    self.extensions.copies.paused = Some(step.now.after(LOOK_AGAIN));
                     break;
                 }
-                Verdict::Copy { to, beside, charge } => {
-                    if let Some(worker) = self.workers.get_mut(&to) {
-                        worker.holds.expect(task, charge);
-                    }
-                    self.copies.note(task, to);
+                Verdict::Copy { to, beside, cost } => {
+                    self.reserve(to, task, cost);
+                    self.extensions.copies.note(task, to);
                     let cause = AssignCause::Copied;
-                    commands.push(Command::Assign { task, to, cause, replaces: beside });
-                    self.follow_nodes();
+                    step.out.propose([Command::Assign { task, to, cause, replaces: beside }]);
+                    self.refresh_nodes();
                 }
             }
         }
-        step.out.propose(commands);
     }
 
     fn judge(&self, now: MonotonicTime, state: &ClusterState, task: TaskId) -> Verdict {
@@ -125,7 +121,7 @@ impl Scheduler {
         };
         let Some(worker) = self.workers.get(&holder.node) else { return Verdict::Nothing };
         let held = worker.holds.get(task).filter(|held| held.token == holder.token);
-        let Some(held) = held.filter(|_| !self.copies.out.contains_key(&task)) else {
+        let Some(held) = held.filter(|_| !self.extensions.copies.out.contains_key(&task)) else {
             return Verdict::Nothing;
         };
         // If a node is silent, the leader does not know what runs there.
@@ -133,7 +129,7 @@ impl Scheduler {
         let Some(began) = held.started.or(silent.then_some(held.since)) else {
             return Verdict::Later(now.after(SILENT.max(now.since(held.since))));
         };
-        let Some(limit) = self.durations.straggles(held.charge.kind) else {
+        let Some(limit) = self.durations.straggles(held.cost.kind) else {
             return Verdict::Later(now.after(LOOK_AGAIN.max(now.since(began))));
         };
         let due = began.after(limit.max(FLOOR));
@@ -142,16 +138,16 @@ impl Scheduler {
         }
         let idle = |worker: &WorkerState| worker.holds.slots() < worker.slots();
         let first = self.pools.all().by_want().next().and_then(|node| self.workers.get(&node));
-        if self.copies.out.len() >= self.copies_allowed() || !first.is_some_and(idle) {
+        if self.extensions.copies.out.len() >= self.copies_allowed() || !first.is_some_and(idle) {
             return Verdict::Full;
         }
         if let Some(limit) = &live.spec.limit
-            && !self.pending.limited().may_copy(state, &limit.key, (now, &self.log_clock))
+            && !self.pending.limited.may_copy(state, &limit.key, (now, &self.log_clock))
         {
             return Verdict::Later(now.after(LOOK_AGAIN));
         }
-        match self.place_for_copy(now, live, &held.charge, (worker, began)) {
-            Some(to) => Verdict::Copy { to, beside: holder.token, charge: held.charge.clone() },
+        match self.place_for_copy(now, live, &held.cost, (worker, began)) {
+            Some(to) => Verdict::Copy { to, beside: holder.token, cost: held.cost.clone() },
             None => Verdict::Later(now.after(LOOK_AGAIN)),
         }
     }
@@ -176,19 +172,18 @@ impl Scheduler {
         &self,
         now: MonotonicTime,
         live: &ActiveTask,
-        charge: &TaskCost,
+        cost: &TaskCost,
         (holder, began): (&WorkerState, MonotonicTime),
     ) -> Option<NodeId> {
-        let mut avoided = self.avoided(now, (&live.spec, Some(live)), charge);
+        let mut avoided = self.avoided(now, (&live.spec, Some(live)), cost);
         avoided.extend(
             self.failing_nodes
                 .bans_of(&live.spec.function)
                 .filter(|(_, ban)| ban.is_sick)
                 .map(|(node, _)| node),
         );
-        let from =
-            self.candidates(charge).but(&avoided).lasting_until(self.needed_until(now, &live.spec));
-        let expected_us = self.durations.expected_us(charge.kind);
+        let from = self.filter(now, &live.spec, cost, &avoided);
+        let expected_us = self.durations.expected_us(cost.kind);
         let age_us = now.since(began).as_micros() as u64;
         let would_help = |worker: &&WorkerState| {
             let elsewhere = worker.member.id != holder.member.id;

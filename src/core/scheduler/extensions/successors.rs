@@ -6,11 +6,11 @@
 
 use crate::MonotonicTime;
 use crate::feature::Feature;
-use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::scheduler::queue::lines::Turn;
+use crate::ids::{FencingToken, TaskId};
+use crate::scheduler::queue::Turn;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
-use crate::state::command::{AssignCause, Command, Payload};
+use crate::state::command::{Command, Payload};
 
 /// Successors of one task, and inputs of each, that a report looks at. In a wider graph one commit serves many tasks.
 const MAX_LINKS: usize = 32;
@@ -24,7 +24,7 @@ impl Scheduler {
         result: &Payload,
     ) {
         let is_usable = step.state.supports(Feature::Successors) && !self.scan.is_running();
-        let live = step.state.live().get(&task).filter(|live| is_usable && live.token() == token);
+        let live = step.task(task).filter(|live| is_usable && live.token() == token);
         let Some(live) = live else { return };
         let successors: Vec<TaskId> = step.state.dependents(task).take(MAX_LINKS + 1).collect();
         // The consumer of a large result is placed by the location of that result, which the state does not know yet.
@@ -32,12 +32,11 @@ impl Scheduler {
         if successors.len() > most || (successors.is_empty() && live.spec.limit.is_none()) {
             return;
         }
-        self.succeeding.insert(task);
+        self.extensions.succeeding.insert(task);
         let key_of = |live: &ActiveTask| live.spec.limit.as_ref().map(|limit| limit.key.clone());
         // A task that this end wakes may be the first in the order of the limit.
         let competes = |other: &ActiveTask| key_of(other) == key_of(live);
-        let parent =
-            live.spec.parent.as_ref().and_then(|parent| step.state.live().get(&parent.task));
+        let parent = live.spec.parent.as_ref().and_then(|parent| step.task(parent.task));
         let mut keeps_place = parent.is_some_and(|parent| competes(parent));
         for successor in successors.iter().filter_map(|task| step.state.live().get(task)) {
             if self.is_about_to_be_ready(step.now, successor) {
@@ -47,7 +46,7 @@ impl Scheduler {
             }
         }
         if !keeps_place {
-            self.pending.expect_end(task, true);
+            self.pending.limited.expect_end(task, true);
         }
     }
 
@@ -57,30 +56,20 @@ impl Scheduler {
             && live.replaced.is_none()
             && live.ready_ms <= self.log_clock.log_ms(now)
             && self.pending.place(live.spec.id).is_none()
-            && live.waits_for().all(|input| self.succeeding.contains(&input))
+            && live.waits_for().all(|input| self.extensions.succeeding.contains(&input))
     }
 
     /// These commands have entered the log or have failed, so the state knows better.
     pub(crate) fn end_expectations(&mut self, commands: &[Command]) {
-        if self.succeeding.is_empty() {
+        if self.extensions.succeeding.is_empty() {
             return;
         }
         for command in commands {
             if let Command::Complete { task, .. } = command
-                && self.succeeding.remove(task)
+                && self.extensions.succeeding.remove(task)
             {
-                self.pending.expect_end(*task, false);
+                self.pending.limited.expect_end(*task, false);
             }
         }
-    }
-
-    /// The command that assigns a queued task.
-    pub(crate) fn assignment(&self, live: &ActiveTask, to: NodeId) -> Command {
-        let (task, limit) = (live.spec.id, live.spec.limit.as_ref());
-        let after = limit.map_or(&[][..], |limit| self.pending.limited().ending(&limit.key));
-        if live.is_blocked() || !after.is_empty() {
-            return Command::AssignAfter { task, to, after: after.to_vec() };
-        }
-        Command::Assign { task, to, cause: AssignCause::Placed, replaces: FencingToken(0) }
     }
 }

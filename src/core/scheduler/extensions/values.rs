@@ -1,16 +1,16 @@
 //! The leader's part in large values: it admits uploads, tracks downloads, and keeps a full store from stalling tasks.
 
+use super::Extensions;
 use super::full_store::FullStore;
 use crate::MonotonicTime;
 use crate::feature::Feature;
-use crate::ids::{BlobRef, NodeId, SessionId, TaskId};
+use crate::ids::{BlobRef, SessionId, TaskId};
 use crate::messages::Finished;
 use crate::outbox::Outbox;
-use crate::scheduler::View;
-use crate::scheduler::nodes::voters::Voters;
-use crate::scheduler::nodes::workers::{WorkerState, Workers};
-use crate::scheduler::queue::pending_tasks::PendingTasks;
+use crate::scheduler::nodes::Workers;
+use crate::scheduler::queue::PendingTasks;
 use crate::scheduler::rules::FittedLimits;
+use crate::scheduler::{Scheduler, Step, View};
 use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
@@ -113,62 +113,7 @@ impl ValueTracker {
         std::mem::take(&mut self.was_full)
     }
 
-    /// Admits an upload and returns its stamp. `nonce` is a random number.
-    pub(crate) fn begin_upload(
-        &mut self,
-        View { now, state, workers, .. }: View<'_>,
-        (voters, limits): (&Voters, &FittedLimits),
-        upload: (BlobRef, Purpose),
-        nonce: u64,
-    ) -> Result<Stamp, Denial> {
-        let will_rise = state.supports(Feature::ListedValues)
-            || state
-                .next_level(voters.ids())
-                .is_some_and(|level| Feature::ListedValues.exists_at(level))
-            || voters.are_joining(now, state);
-        if will_rise && !state.lists_uploads() {
-            // The value would not be listed, and its task would be refused a moment later.
-            return Err(Denial::Busy);
-        }
-        if voters.is_majority_full(workers) && !state.uses_store() {
-            let text = "the disks of a majority of the voters are full; see `hustings status`";
-            return Err(Denial::Full(text.to_owned()));
-        }
-        let stamp = Stamp { index: state.applied(), nonce };
-        let frees = match upload.1 {
-            Purpose::Result(Some(task)) => state.freed_by(task),
-            Purpose::Result(None) | Purpose::Argument => 0,
-        };
-        let store = (state.blobs(), state.lists_uploads() && !limits.is_overfull(), frees);
-        let begun = self.uploads.begin(store, limits.get(), upload, stamp);
-        if begun.is_err() {
-            self.next_check = now;
-            self.was_full |= matches!(begun, Err(Denial::Full(_)));
-        }
-        begun.map(|()| stamp)
-    }
-
-    /// The command that lists an uploaded value; `None` if the upload must be repeated.
-    pub(crate) fn finish_upload(
-        &mut self,
-        stamp: Stamp,
-        lease: Lease,
-        holders: &Holders,
-        voters: &Voters,
-    ) -> Option<ValueCommand> {
-        self.uploads.finish(stamp, lease, holders, voters.ids())
-    }
-
-    pub(crate) fn bypass_upload(&mut self, stamp: Stamp) {
-        self.uploads.bypass(stamp);
-    }
-
-    pub(crate) fn end_upload(&mut self, stamp: Stamp) {
-        self.uploads.end(stamp);
-    }
-
-    /// Proposes what has become due. Nothing here is urgent, so it needs no timer of its own.
-    pub(crate) fn check(
+    fn check(
         &mut self,
         view: View<'_>,
         limits: &mut FittedLimits,
@@ -252,28 +197,63 @@ pub(super) fn waiting_results(workers: &Workers) -> impl Iterator<Item = (TaskId
     living.flat_map(|worker| worker.status.values.waiting.iter().copied())
 }
 
-/// Returns a function that tells how many bytes of the task's values a node has on its machine. A node that computed
-/// a result has that one. Without an external store, voters have all.
-pub(crate) fn local_bytes<'a>(
-    state: &ClusterState,
-    workers: &'a Workers,
-    voters: &Voters,
-    spec: &TaskSpec,
-) -> impl Fn(&WorkerState) -> u64 + use<'a> {
-    let host_of = |node: &NodeId| workers.get(node).map(|worker| worker.member.host());
-    let mut bytes: BTreeMap<&str, u64> = BTreeMap::new();
-    for input in &spec.inputs {
-        let size = input.value.as_ref().and_then(|value| value.blob).map(|blob| blob.size);
-        let host = state.outcome(input.task).and_then(|finished| host_of(&finished.node));
-        if let (Some(size), Some(host)) = (size, host) {
-            *bytes.entry(host).or_default() += size;
+impl Scheduler {
+    /// Admits an upload and returns its stamp. `nonce` is a random number.
+    pub(crate) fn begin_upload(
+        &mut self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        upload: (BlobRef, Purpose),
+        nonce: u64,
+    ) -> Result<Stamp, Denial> {
+        let Scheduler { voters, limits, workers, extensions: Extensions { values, .. }, .. } = self;
+        let will_rise = state.supports(Feature::ListedValues)
+            || state
+                .next_level(voters.ids())
+                .is_some_and(|level| Feature::ListedValues.exists_at(level))
+            || voters.are_joining(now, state);
+        if will_rise && !state.lists_uploads() {
+            // The value would not be listed, and its task would be refused a moment later.
+            return Err(Denial::Busy);
         }
+        if voters.is_majority_full(workers) && !state.uses_store() {
+            let text = "the disks of a majority of the voters are full; see `hustings status`";
+            return Err(Denial::Full(text.to_owned()));
+        }
+        let stamp = Stamp { index: state.applied(), nonce };
+        let frees = match upload.1 {
+            Purpose::Result(Some(task)) => state.freed_by(task),
+            Purpose::Result(None) | Purpose::Argument => 0,
+        };
+        let store = (state.blobs(), state.lists_uploads() && !limits.is_overfull(), frees);
+        let begun = values.uploads.begin(store, limits.get(), upload, stamp);
+        if begun.is_err() {
+            values.next_check = now;
+            values.was_full |= matches!(begun, Err(Denial::Full(_)));
+        }
+        begun.map(|()| stamp)
     }
-    if !state.uses_store() {
-        let all = spec.blobs().map(|blob| blob.size).sum();
-        bytes.extend(voters.ids().iter().filter_map(host_of).map(|host| (host, all)));
+
+    /// The command that lists an uploaded value; `None` if the upload must be repeated.
+    pub(crate) fn finish_upload(
+        &mut self,
+        stamp: Stamp,
+        lease: Lease,
+        holders: &Holders,
+    ) -> Option<ValueCommand> {
+        self.extensions.values.uploads.finish(stamp, lease, holders, self.voters.ids())
     }
-    move |worker| bytes.get(worker.member.host()).copied().unwrap_or(0)
+
+    pub(crate) fn uploads(&mut self) -> &mut Uploads {
+        &mut self.extensions.values.uploads
+    }
+
+    /// Proposes what has become due. Nothing here is urgent, so it needs no timer of its own.
+    pub(crate) fn check_values(&mut self, step: &mut Step) {
+        let Scheduler { workers, log_clock, limits, pending, extensions, .. } = self;
+        let view = View { now: step.now, state: step.state, workers, log_clock };
+        extensions.values.check(view, limits, pending, step.out);
+    }
 }
 
 #[cfg(test)]

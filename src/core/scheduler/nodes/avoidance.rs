@@ -10,7 +10,7 @@ use super::holdings::TaskCost;
 use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
-use crate::messages::{Effect, Ended};
+use crate::messages::Ended;
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::scheduler::{Scheduler, Step};
@@ -30,7 +30,7 @@ impl Scheduler {
         &self,
         now: MonotonicTime,
         (spec, live): (&TaskSpec, Option<&ActiveTask>),
-        charge: &TaskCost,
+        cost: &TaskCost,
     ) -> Vec<NodeId> {
         let has_failed = live.is_some_and(|live| live.failed_on().next().is_some());
         if self.failing_nodes.is_empty() && !has_failed {
@@ -55,18 +55,24 @@ impl Scheduler {
             let is_left = |worker: &&WorkerState| {
                 !avoided.contains(&worker.member.id)
                     && !group.contains(&worker.member.id)
-                    && (may_wait || worker.holds.slots() + charge.slots() <= worker.slots())
+                    && (may_wait || worker.holds.slots() + cost.slots() <= worker.slots())
             };
             if self
                 .workers
                 .values()
                 .filter(is_left)
-                .any(|worker| self.will_take(now, worker, spec, charge))
+                .any(|worker| self.will_take(now, worker, spec, cost))
             {
                 avoided.extend(group);
             }
         }
         avoided
+    }
+
+    pub(crate) fn lift_bans(&mut self, step: &Step) {
+        if self.failing_nodes.try_again(step.now) {
+            self.pending.unpark(false);
+        }
     }
 
     /// True if the node takes such a task once it has room. Its session may be about to open.
@@ -75,9 +81,9 @@ impl Scheduler {
         now: MonotonicTime,
         worker: &WorkerState,
         spec: &TaskSpec,
-        charge: &TaskCost,
+        cost: &TaskCost,
     ) -> bool {
-        worker.could_run(charge)
+        worker.could_run(cost)
             && !worker.is_silent
             && !worker.status.draining
             && worker.hops.is_some()
@@ -133,11 +139,7 @@ impl Scheduler {
             Report::Crashed(text) => Some(text.clone()),
             _ => return 0,
         };
-        let live = step
-            .state
-            .live()
-            .get(&ended.task)
-            .filter(|live| live.attempt_of(ended.token).is_some());
+        let live = step.task(ended.task).filter(|live| live.attempt_of(ended.token).is_some());
         let Some(live) = live else { return 0 };
         let (function, times) = (&*live.spec.function, (step.now, self.log_ms(step.now)));
         if let Some(error) = error {
@@ -175,6 +177,6 @@ impl Scheduler {
             ),
             None => (RecordKind::NodeRecovered, format!("{name} succeeds on {place} again")),
         };
-        out.push(Effect::Record(Record::new(kind).subject(node).name(name).detail(detail)));
+        out.record(Record::new(kind).subject(node).name(name).detail(detail));
     }
 }

@@ -224,7 +224,7 @@ impl FailingNodes {
     }
 
     /// Forgets the failures of a node that was restarted or removed.
-    pub(crate) fn forget_node(&mut self, node: NodeId) {
+    pub(super) fn forget_node(&mut self, node: NodeId) {
         self.last.retain(|(_, other), _| *other != node);
         self.bans.retain(|_, nodes| nodes.remove(&node).is_none() || !nodes.is_empty());
         self.streaks.retain(|_, nodes| nodes.remove(&node).is_none() || !nodes.is_empty());
@@ -236,7 +236,7 @@ impl FailingNodes {
     }
 
     /// Lifts the bans whose time has come. Returns true if there were any.
-    pub(crate) fn try_again(&mut self, now: MonotonicTime) -> bool {
+    pub(super) fn try_again(&mut self, now: MonotonicTime) -> bool {
         if self.due.is_none_or(|due| due > now) {
             return false;
         }

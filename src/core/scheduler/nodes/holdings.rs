@@ -3,7 +3,7 @@
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::registry::Code;
-use crate::scheduler::assign::durations::{Durations, Kind, remaining_us};
+use crate::scheduler::assign::{Durations, Kind, remaining_us};
 use crate::scheduler::sorted_vec_map::SortedVecMap;
 use crate::state::command::TaskSpec;
 use crate::state::needs::{Needs, Taken};
@@ -35,6 +35,9 @@ pub struct TaskCost {
     pub(crate) frees_room: bool,
 }
 
+/// Tasks with equal footprints find a place on the same nodes, if these know their functions.
+pub(crate) type Footprint = (Option<Arc<Needs>>, u8, Option<Share>);
+
 impl TaskCost {
     pub(crate) fn of(spec: &TaskSpec, kind: Kind, code: Arc<Code>) -> Self {
         let timeout_class = (u64::BITS - spec.timeout_ms.leading_zeros()) as u8;
@@ -47,6 +50,14 @@ impl TaskCost {
             avoids: None,
             frees_room: spec.has_large_inputs(),
         }
+    }
+
+    pub(crate) fn footprint(&self) -> Footprint {
+        (self.needs.clone(), self.timeout_class, self.share)
+    }
+
+    pub(crate) fn takes_whole_slots(&self) -> bool {
+        self.share.is_none()
     }
 
     /// How many such tasks share a slot.
@@ -63,7 +74,7 @@ impl TaskCost {
 pub struct Held {
     /// Fencing token.
     pub token: FencingToken,
-    pub(crate) charge: TaskCost,
+    pub(crate) cost: TaskCost,
     /// When the node got the attempt.
     pub since: MonotonicTime,
     /// When the attempt started, as far as the leader knows.
@@ -100,35 +111,29 @@ pub struct Holdings {
 
 impl Holdings {
     /// An assignment to this node was proposed.
-    pub fn expect(&mut self, task: TaskId, charge: TaskCost) {
+    pub fn expect(&mut self, task: TaskId, cost: TaskCost) {
         self.give_up_on(task);
-        self.add(&charge);
-        self.incoming.insert(task, charge);
+        self.add(&cost);
+        self.incoming.insert(task, cost);
     }
 
     /// A proposed assignment will not be committed.
     pub(crate) fn give_up_on(&mut self, task: TaskId) {
-        if let Some(charge) = self.incoming.remove(task) {
-            self.subtract(&charge);
+        if let Some(cost) = self.incoming.remove(task) {
+            self.subtract(&cost);
         }
     }
 
     /// The assignment is committed.
-    pub fn hold(
-        &mut self,
-        now: MonotonicTime,
-        task: TaskId,
-        token: FencingToken,
-        charge: TaskCost,
-    ) {
+    pub fn hold(&mut self, now: MonotonicTime, task: TaskId, token: FencingToken, cost: TaskCost) {
         self.give_up_on(task);
         self.let_go(task);
-        self.add(&charge);
+        self.add(&cost);
         self.by_age.insert((token, task), ());
         self.waiting.insert((token, task), ());
         let held = Held {
             token,
-            charge,
+            cost,
             since: now,
             started: None,
             leaving: false,
@@ -169,9 +174,9 @@ impl Holdings {
         self.leaving -= usize::from(held.leaving);
         if held.paused {
             self.paused -= 1;
-            self.give_back(&held.charge);
+            self.give_back(&held.cost);
         } else {
-            self.subtract(&held.charge);
+            self.subtract(&held.cost);
         }
         Some(held)
     }
@@ -253,13 +258,13 @@ impl Holdings {
             let Some(held) = self.assigned.get_mut(task) else { continue };
             held.paused = !held.paused;
             self.age_us -= std::mem::take(&mut held.age_us);
-            let (paused, charge) = (held.paused, held.charge.clone());
+            let (paused, cost) = (held.paused, held.cost.clone());
             if paused {
                 self.paused += 1;
-                self.subtract_work(&charge);
+                self.subtract_work(&cost);
             } else {
                 self.paused -= 1;
-                self.add_work(&charge);
+                self.add_work(&cost);
             }
         }
     }
@@ -348,43 +353,43 @@ impl Holdings {
         begun
     }
 
-    fn add(&mut self, charge: &TaskCost) {
-        if let Some(needs) = &charge.needs {
+    fn add(&mut self, cost: &TaskCost) {
+        if let Some(needs) = &cost.needs {
             self.taken.take(needs);
         }
-        self.add_work(charge);
+        self.add_work(cost);
     }
 
-    fn subtract(&mut self, charge: &TaskCost) {
-        self.give_back(charge);
-        self.subtract_work(charge);
+    fn subtract(&mut self, cost: &TaskCost) {
+        self.give_back(cost);
+        self.subtract_work(cost);
     }
 
-    fn give_back(&mut self, charge: &TaskCost) {
-        if let Some(needs) = &charge.needs {
+    fn give_back(&mut self, cost: &TaskCost) {
+        if let Some(needs) = &cost.needs {
             self.taken.give_back(needs);
         }
     }
 
-    fn add_work(&mut self, charge: &TaskCost) {
-        if let Some(share) = charge.share {
-            self.shared_kind = charge.kind;
+    fn add_work(&mut self, cost: &TaskCost) {
+        if let Some(share) = cost.share {
+            self.shared_kind = cost.kind;
             return self.shares.add(share);
         }
-        self.slots += charge.slots();
-        match self.kinds.iter().position(|(kind, _)| *kind == charge.kind) {
+        self.slots += cost.slots();
+        match self.kinds.iter().position(|(kind, _)| *kind == cost.kind) {
             Some(at) => self.kinds[at].1 += 1,
-            None if self.kinds.len() < KINDS => self.kinds.push((charge.kind, 1)),
+            None if self.kinds.len() < KINDS => self.kinds.push((cost.kind, 1)),
             None => self.count_other(1),
         }
     }
 
-    fn subtract_work(&mut self, charge: &TaskCost) {
-        if let Some(share) = charge.share {
+    fn subtract_work(&mut self, cost: &TaskCost) {
+        if let Some(share) = cost.share {
             return self.shares.remove(share);
         }
-        self.slots = self.slots.saturating_sub(charge.slots());
-        match self.kinds.iter().position(|(kind, _)| *kind == charge.kind) {
+        self.slots = self.slots.saturating_sub(cost.slots());
+        match self.kinds.iter().position(|(kind, _)| *kind == cost.kind) {
             Some(at) if self.kinds[at].1 > 1 => self.kinds[at].1 -= 1,
             // The entry becomes free for another kind.
             Some(at) if self.kinds[at].0 != Kind::default() => {
@@ -405,7 +410,7 @@ impl Holdings {
 
 /// Difference between the remaining time of a running attempt and the usual duration of its kind.
 fn aged_us(age: Duration, held: &Held, durations: &Durations, speed: f64) -> i64 {
-    let expected = durations.expected_us(held.charge.kind);
+    let expected = durations.expected_us(held.cost.kind);
     let worked = Duration::from_secs_f64(age.as_secs_f64() * speed);
-    (remaining_us(expected, worked) as i64 - expected as i64) / held.charge.per_slot() as i64
+    (remaining_us(expected, worked) as i64 - expected as i64) / held.cost.per_slot() as i64
 }

@@ -90,7 +90,7 @@ impl Scheduler {
         let is_unheard = worker.status == NodeStatus::default();
         let left = |task: TaskId, held: &Held| {
             let may_run = is_unheard || held.started.is_some();
-            let live = step.state.live().get(&task).filter(|_| may_run)?;
+            let live = step.task(task).filter(|_| may_run)?;
             let assigned_ms = live.story.steps.iter().rfind(|step| step.node == node)?.at_ms;
             let age = Duration::from_millis(now_ms.saturating_sub(assigned_ms));
             // If its loss would quarantine the task, all of the task is at stake.
@@ -107,7 +107,7 @@ impl Scheduler {
         let held: Vec<_> = held.map(|(task, held)| (task, held.token, left(task, held))).collect();
         let Some(next) = held.iter().filter_map(|(.., left)| *left).min() else {
             let why = (Cause::LEASE_EXPIRED, "its lease ran out");
-            return self.give_up(step.now, Command::Remove { node }, node, why, step.out);
+            return self.give_up(step.now, node, why, step.out);
         };
         self.leases.watch(node, step.now.after(next.min(limits.worker_lease)));
         for (task, replaces, _) in held.into_iter().filter(|(.., left)| left.is_none()) {
@@ -121,7 +121,7 @@ impl Scheduler {
                 .value(silence.as_secs_f64())
                 .name(&worker.member.name)
                 .detail(format!("{}: its long attempts are waited for", worker.member.name));
-            step.out.push(Effect::Record(record));
+            step.out.record(record);
             // A new session begins with an inventory, which shows the attempts that were given up meanwhile.
             step.out.open_session(worker.member.clone());
             self.on_broken(step, node, false);
@@ -137,7 +137,7 @@ impl Scheduler {
         ))));
         for node in self.workers.keys().collect::<Vec<_>>() {
             let why = (Cause::RECOVERED, "the cluster was recovered");
-            self.give_up(step.now, Command::Remove { node }, node, why, step.out);
+            self.give_up(step.now, node, why, step.out);
         }
     }
 
@@ -147,36 +147,28 @@ impl Scheduler {
         self.steals.forget_revocations(worker);
         self.reach.on_session_changed();
         if refused {
-            self.give_up(
-                step.now,
-                Command::Remove { node },
-                node,
-                (Cause::REFUSED, "its port answers no more"),
-                step.out,
-            );
+            self.give_up(step.now, node, (Cause::REFUSED, "its port answers no more"), step.out);
         }
     }
 
     /// An operator removes the node, whether it is reachable or not.
     pub(crate) fn on_removal_asked(&mut self, step: &mut Step, node: NodeId) {
-        let expel = Command::Expel { node };
         if self.workers.get(&node).is_none_or(|worker| worker.lost) {
-            step.out.propose([expel]);
+            step.out.propose([Command::Expel { node }]);
         } else {
-            self.give_up(step.now, expel, node, (Cause::REMOVED, "removed"), step.out);
+            self.give_up(step.now, node, (Cause::REMOVED, "removed"), step.out);
         }
     }
 
-    /// Gives up a node and queues its tasks again. `last` is the command that removes the node from the log.
+    /// Gives up a node and queues its tasks again.
     pub(super) fn give_up(
         &mut self,
         now: MonotonicTime,
-        last: Command,
         node: NodeId,
         (cause, why): (Cause, &str),
         out: &mut Outbox,
     ) {
-        let on_purpose = matches!(last, Command::Expel { .. });
+        let on_purpose = cause == Cause::REMOVED;
         let Some(worker) = self.workers.get_mut(&node).filter(|worker| !worker.lost) else {
             return;
         };
@@ -190,7 +182,7 @@ impl Scheduler {
             .cause(cause)
             .name(&worker.member.name)
             .detail(format!("{}: {why}", worker.member.name));
-        out.push(Effect::Record(record));
+        out.record(record);
         let mut commands: Vec<Command> = worker
             .holds
             .tokens()
@@ -203,7 +195,7 @@ impl Scheduler {
                 Command::Release { task, replaces: token, cause }
             })
             .collect();
-        commands.push(last);
+        commands.push(if on_purpose { Command::Expel { node } } else { Command::Remove { node } });
         out.push(Effect::CloseSession { node });
         out.propose(commands);
     }

@@ -3,7 +3,6 @@
 use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::ids::Term;
-use crate::messages::Effect;
 use crate::record::{Record, RecordKind};
 use crate::scheduler::Step;
 use std::time::Duration;
@@ -42,7 +41,7 @@ impl LoadRecords {
                 .score(worker.status.score)
                 .value(worker.assigned_count() as f64)
                 .detail(&worker.member.name);
-            step.out.push(Effect::Record(record));
+            step.out.record(record);
         }
     }
 }

@@ -1,12 +1,22 @@
 //! The leader's view of the nodes: what they hold, whether they answer, and where tasks fail.
 
-pub(crate) mod avoidance;
+mod avoidance;
 pub mod failing_nodes;
-pub(crate) mod holdings;
-pub(crate) mod leases;
-pub(crate) mod load_records;
-pub(crate) mod sessions;
-pub(crate) mod time_left;
-pub(crate) mod voters;
-pub(crate) mod worker_outbox;
+mod holdings;
+mod leases;
+mod load_records;
+mod members;
+mod sessions;
+mod time_left;
+mod voters;
+mod worker_outbox;
 pub(crate) mod workers;
+
+pub(super) use failing_nodes::{Ban, FailingNodes};
+pub(super) use holdings::{Footprint, Held, TaskCost};
+pub(super) use leases::Leases;
+pub(super) use load_records::LoadRecords;
+pub(super) use time_left::{LastStarts, check_timeout, needed_until};
+pub(super) use voters::Voters;
+pub(super) use worker_outbox::WorkerOutbox;
+pub(super) use workers::{IDLE_STATUSES_PER_LEASE, WorkerState, Workers};

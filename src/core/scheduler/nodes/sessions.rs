@@ -1,17 +1,14 @@
-//! The leader's sessions with the nodes: who may join, what each node holds, its status, its reports and its position.
+//! The leader's sessions with the nodes: what each node holds, its status and its reports.
 
 use super::workers::WorkerState;
 use crate::MonotonicTime;
-use crate::error::Error;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
-use crate::load::Position;
-use crate::messages::{Assignment, Effect, Ended, NodeStatus, ToWorker};
-use crate::record::{Cause, Record, RecordKind};
+use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
+use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::scheduler::{Scheduler, Step};
-use crate::state::ClusterState;
-use crate::state::command::{Command, Failure, Member, ReleaseCause, Report};
+use crate::state::command::{Command, Failure, ReleaseCause, Report};
 use crate::task::{Marks, Retry};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -22,96 +19,6 @@ use std::time::Duration;
 const NAMES: usize = 256;
 
 impl Scheduler {
-    /// Checks whether `newcomer` may join. It is refused if it was removed, if it does not support the feature level,
-    /// if it is an earlier incarnation of a member, if its name or id belongs to a living member elsewhere, or if there
-    /// is no room.
-    pub fn refuse_newcomer(&self, state: &ClusterState, newcomer: &Member) -> Option<Error> {
-        if state.is_expelled(newcomer.id) {
-            return Some(Error::Removed { node: newcomer.name.clone() });
-        }
-        if newcomer.knows() < state.level() {
-            return Some(Error::below_level(&newcomer.name, newcomer.knows(), state.level()));
-        }
-        if let Some(worker) = self.workers.get(&newcomer.id) {
-            let (known, given) = (worker.member.incarnation, newcomer.incarnation);
-            if known > given {
-                return Some(Error::incarnation_mismatch(newcomer.id, known, given));
-            }
-            // Without a session the address is only what the log remembers: the node may have moved since.
-            if worker.answers() && worker.member.address != newcomer.address {
-                return Some(Error::node_id_in_use(newcomer.id, &worker.member.address));
-            }
-        }
-        let living = |worker: &&WorkerState| !worker.lost && !worker.is_silent;
-        let rival = self.workers.values().filter(living).find(|worker| {
-            worker.member.name == newcomer.name
-                && worker.member.id != newcomer.id
-                && worker.member.address != newcomer.address
-        });
-        if let Some(rival) = rival {
-            let (name, address) = (newcomer.name.clone(), rival.member.address.clone());
-            return Some(Error::NodeNameInUse { name, address });
-        }
-        let max = self.config.limits.members;
-        let full = self.workers.len() as u64 >= max && !self.workers.contains_key(&newcomer.id);
-        full.then(|| Error::InvalidPeers {
-            problem: format!("the cluster has {max} members, its limit (limits.members)"),
-        })
-    }
-
-    pub(crate) fn on_join(&mut self, step: &mut Step, member: Member) {
-        // If the member was moved while running, its position at the start is outdated.
-        let member = match step.state.members().get(&member.id) {
-            Some(known)
-                if (known.incarnation, &known.address) == (member.incarnation, &member.address) =>
-            {
-                Member { position: known.position, ..member }
-            }
-            _ => member,
-        };
-        // The node that used this address before is gone, because two processes cannot share a port. A silent node
-        // also yields its name.
-        let is_silent = |node| self.workers.get(&node).is_some_and(|worker| worker.is_silent);
-        let previous: Vec<NodeId> = step
-            .state
-            .members()
-            .values()
-            .filter(|m| m.address == member.address || (m.name == member.name && is_silent(m.id)))
-            .filter(|m| m.id != member.id)
-            .map(|m| m.id)
-            .collect();
-        for node in previous {
-            let gone = Command::Remove { node };
-            self.give_up(
-                MonotonicTime(0),
-                gone,
-                node,
-                (Cause::ADDRESS_TAKEN, "its address was taken over"),
-                step.out,
-            );
-        }
-        // After a restart the node has forgotten its assignments.
-        let known = step.state.members().get(&member.id);
-        if known.is_some_and(|known| known.incarnation < member.incarnation) {
-            let gone = Command::Remove { node: member.id };
-            self.give_up(
-                MonotonicTime(0),
-                gone,
-                member.id,
-                (Cause::STARTED_AGAIN, "it was started again"),
-                step.out,
-            );
-        }
-        if step.state.members().get(&member.id) == Some(&member) {
-            // The node is a member already, but its session may have been given up.
-            if self.workers.get(&member.id).is_some_and(|worker| !worker.open && !worker.lost) {
-                step.out.open_session(member);
-            }
-        } else {
-            step.out.propose([Command::Admit(member)]);
-        }
-    }
-
     /// A node sent its registered functions. New names are written to the log, so that their tasks are accepted even
     /// while the node is away.
     pub(crate) fn on_registry(&mut self, step: &mut Step, node: NodeId, registry: Arc<Registry>) {
@@ -119,7 +26,7 @@ impl Scheduler {
         self.failing_nodes.forget_node(node);
         let is_new = |name: &&String| step.state.meaning(name) != Some(FunctionHash(0));
         let names: Vec<String> = registry.functions().keys().filter(is_new).cloned().collect();
-        self.schedules.on_registry(step.state, &registry);
+        self.extensions.schedules.on_registry(step.state, &registry);
         worker.registry = Some(registry);
         let offers = names.chunks(NAMES).map(|names| Command::Offer(names.to_vec()));
         step.out.propose(offers);
@@ -140,7 +47,7 @@ impl Scheduler {
         if worker.is_silent {
             let name = &worker.member.name;
             let record = Record::new(RecordKind::PeerUp).subject(node).name(name);
-            step.out.push(Effect::Record(record.detail(format!("{name}: it is heard again"))));
+            step.out.record(record.detail(format!("{name}: it is heard again")));
         }
         (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
@@ -148,8 +55,8 @@ impl Scheduler {
         // An earlier leader may have assigned these.
         let started: BTreeSet<TaskId> = worker.status.started().collect();
         for (task, _) in worker.holds.iter().filter(|(task, _)| !started.contains(task)) {
-            if let Some(live) = step.state.live().get(&task) {
-                self.pending.note_unstarted(step.state, &live.spec, node);
+            if let Some(live) = step.task(task) {
+                self.pending.limited.note_unstarted(step.state, &live.spec, node);
             }
         }
         let there: BTreeSet<(TaskId, FencingToken)> = held.iter().copied().collect();
@@ -170,7 +77,7 @@ impl Scheduler {
             .filter(|(task, token)| step.state.finishing(*task, *token).is_none())
             .collect();
         let again = |(task, token): (TaskId, FencingToken)| {
-            let live = step.state.live().get(&task)?;
+            let live = step.task(task)?;
             let attempt = live.attempt_of(token)?.attempt;
             let (spec, end_by_ms) = (live.spec.clone(), self.end_by(Some(live)));
             Some(Assignment { spec, token, attempt, end_by_ms })
@@ -188,13 +95,8 @@ impl Scheduler {
     }
 
     /// A node sent its status and the progress of its tasks.
-    pub(crate) fn hear(&mut self, step: &mut Step, node: NodeId, mut status: NodeStatus) {
+    pub(crate) fn on_status(&mut self, step: &mut Step, node: NodeId, mut status: NodeStatus) {
         self.pass_on_progress(step, std::mem::take(&mut status.progress));
-        self.on_status(step, node, status);
-        self.check_stall(step, node);
-    }
-
-    pub(super) fn on_status(&mut self, step: &Step, node: NodeId, status: NodeStatus) {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         worker.heard = step.now;
         let speed = worker.speed.ratio();
@@ -204,17 +106,18 @@ impl Scheduler {
         if worker.status.values.room != status.values.room {
             self.limits.outdate();
         }
-        self.pending.note_status(step.now, node, &status);
+        self.pending.limited.note_status(step.now, node, &status);
         worker.status = status;
         if waiting_changed {
             let limit = self.limits.for_waiting_results();
-            self.values.throttle(step.state, &self.workers, limit, &mut self.pending);
+            self.extensions.values.throttle(step.state, &self.workers, limit, &mut self.pending);
         }
         for task in begun {
-            if let Some(live) = step.state.live().get(&task) {
+            if let Some(live) = step.task(task) {
                 self.watch_attempt(step.now, live);
             }
         }
+        self.check_stall(step, node);
     }
 
     pub(crate) fn on_reported(&mut self, step: &mut Step, node: NodeId, reports: Vec<Ended>) {
@@ -234,7 +137,7 @@ impl Scheduler {
                 if self.judge_node(step, node, &ended) <= 1 {
                     self.learn(step.now, node, &ended);
                 }
-                self.pending.note_begun(step.now, task, node);
+                self.pending.limited.note_begun(step.now, task, node);
                 self.note_end(step, node, (task, token));
                 let Ended { mut report, output, .. } = ended;
                 if has_successors && let Report::Value(result) = &report {
@@ -278,9 +181,9 @@ impl Scheduler {
         (task, token): (TaskId, FencingToken),
         failure: Failure,
     ) -> Command {
-        let live = step.state.live().get(&task).filter(|live| live.attempt_of(token).is_some());
+        let live = step.task(task).filter(|live| live.attempt_of(token).is_some());
         if let Some(live) = live {
-            let (charge, function) = (self.cost_of(&live.spec), &live.spec.function);
+            let (cost, function) = (self.cost_of(&live.spec), &live.spec.function);
             self.failing_nodes.on_not_loaded(step.now, function, node, &failure);
             let now_ms = self.log_ms(step.now);
             let tried_ms = now_ms.saturating_sub(live.story.first_tried_ms().unwrap_or(now_ms));
@@ -288,7 +191,7 @@ impl Scheduler {
             let may = |worker: &WorkerState| {
                 // If failures are slow, the first node is allowed again before the last one has failed.
                 let failed = self.failing_nodes.last(function, worker.member.id);
-                worker.could_run(&charge)
+                worker.could_run(&cost)
                     && !self.failing_nodes.cannot_load(function, worker.member.id)
                     && failed.is_none_or(|failed| step.now.since(failed) > tried)
             };
@@ -306,7 +209,7 @@ impl Scheduler {
     fn note_end(&mut self, step: &Step, node: NodeId, (task, token): (TaskId, FencingToken)) {
         let worker = self.workers.get_mut(&node);
         let next = worker.and_then(|worker| worker.note_end(step.now, task, token));
-        if let Some(live) = next.and_then(|task| step.state.live().get(&task)) {
+        if let Some(live) = next.and_then(|task| step.task(task)) {
             self.watch_attempt(step.now, live);
         }
     }
@@ -324,10 +227,9 @@ impl Scheduler {
         if !whole || took.is_zero() {
             return;
         }
-        let kind = held.charge.kind;
+        let kind = held.cost.kind;
         // A call that shares its slot mostly waits, which says nothing about its node.
-        if let Some(usual_us) =
-            self.durations.known_us(kind).filter(|_| held.charge.share.is_none())
+        if let Some(usual_us) = self.durations.known_us(kind).filter(|_| held.cost.share.is_none())
         {
             worker.speed.learn(usual_us, took);
         }
@@ -337,70 +239,5 @@ impl Scheduler {
         if let Report::Value(result) = &ended.report {
             self.durations.learn_result(kind, result.blob.map_or(0, |blob| blob.size));
         }
-    }
-
-    /// An operator sets the position of a member.
-    pub(crate) fn on_move_asked(&mut self, step: &mut Step, node: NodeId, position: Position) {
-        if let Some(member) = step.state.members().get(&node) {
-            let member = Member { position, ..member.clone() };
-            step.out.propose([Command::Admit(member)]);
-        }
-    }
-
-    /// Adds or replaces a member in the leader's view.
-    pub(crate) fn seat(&mut self, mut worker: WorkerState) {
-        let node = worker.member.id;
-        let me = self.workers.get(&self.me).map(|worker| &worker.member);
-        match me.filter(|_| node != self.me && !self.reach.relays()) {
-            Some(me) => worker.hops = self.reach.may_assign(me, &worker.member).then_some(1),
-            None => self.reach.on_moved(),
-        }
-        if node != self.me {
-            let due = worker.heard.after(self.config.limits.worker_lease);
-            self.leases.watch(node, due);
-        }
-        self.workers.insert(worker);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::Config;
-    use crate::scheduler::nodes::workers::WorkerState;
-
-    fn member(id: u64, name: &str, address: &str) -> Member {
-        let (name, address) = (name.to_owned(), address.to_owned());
-        Member { id: NodeId(id), name, address, ..Member::default() }
-    }
-
-    fn check(newcomer: &Member, lost: bool, max: f64, expected: Option<&str>) {
-        let mut config = Config::default();
-        config.set("limits.members", max).unwrap();
-        let mut leader =
-            Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 1, 0);
-        let mut worker = WorkerState::new(member(1, "a", "h:1"), MonotonicTime(0));
-        (worker.lost, worker.open) = (lost, !lost);
-        leader.workers.insert(worker);
-        let state = ClusterState::default();
-        let refused = leader.refuse_newcomer(&state, newcomer).map(|e| e.to_string());
-        match (refused, expected) {
-            (None, None) => {}
-            (Some(text), Some(part)) => assert!(text.contains(part), "{text}"),
-            other => panic!("{newcomer:?}: {other:?}"),
-        }
-    }
-
-    #[test]
-    fn a_newcomer_is_refused_for_a_taken_name_or_id_and_for_lack_of_room() {
-        check(&member(2, "b", "h:2"), false, 2.0, None);
-        check(&member(2, "a", "h:2"), false, 2.0, Some("in use"));
-        check(&member(1, "b", "h:2"), false, 2.0, Some("is alive at h:1"));
-        check(&member(1, "a", "h:2"), false, 2.0, Some("is alive at h:1"));
-        check(&member(2, "b", "h:2"), false, 1.0, Some("limits.members"));
-        // The same node again, a new node at the same address, and the name of a node that is gone.
-        check(&member(1, "a", "h:1"), false, 1.0, None);
-        check(&member(2, "a", "h:1"), false, 2.0, None);
-        check(&member(2, "a", "h:2"), true, 2.0, None);
     }
 }

@@ -3,15 +3,13 @@
 //! A node announces its end by its wall clock, and the leader compares that with its own. Clocks that differ can make
 //! an attempt run again elsewhere, but lose none.
 
-use super::worker_outbox::WorkerOutbox;
 use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::config::Limits;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::Refusal;
-use crate::scheduler::LogClock;
-use crate::scheduler::queue::deadlines::{Deadlines, LOOK_AGAIN};
-use crate::state::ClusterState;
+use crate::scheduler::queue::{Deadlines, LOOK_AGAIN};
+use crate::scheduler::{LogClock, Scheduler, Step};
 use crate::state::command::TaskSpec;
 use std::time::Duration;
 
@@ -59,16 +57,19 @@ impl LastStarts {
             self.0.watch(spec.id, now.after(Duration::from_millis(left_ms)));
         }
     }
+}
+
+impl Scheduler {
+    /// [`needed_until`] for an attempt that starts now.
+    pub(crate) fn needed_until(&self, now: MonotonicTime, spec: &TaskSpec) -> u64 {
+        needed_until(self.log_clock.wall_ms(now), spec)
+    }
 
     /// Asks for the tasks back that have waited on their nodes until too little time is left.
-    pub(crate) fn check(
-        &mut self,
-        (now, log_clock): (MonotonicTime, &LogClock),
-        state: &ClusterState,
-        workers: &mut Workers,
-        to_workers: &mut WorkerOutbox,
-    ) {
-        while let Some(task) = self.0.pop(now) {
+    pub(crate) fn check_last_starts(&mut self, step: &Step) {
+        let Scheduler { last_starts, log_clock, workers, to_workers, .. } = self;
+        let (now, state) = (step.now, step.state);
+        while let Some(task) = last_starts.0.pop(now) {
             let Some(live) = state.live().get(&task) else { continue };
             let Some(worker) = live.holder.and_then(|holder| workers.get(&holder.node)) else {
                 continue;
@@ -77,7 +78,7 @@ impl LastStarts {
                 worker.member.lasts_until(needed_until(log_clock.wall_ms(now), &live.spec));
             if !has_time && !worker.status.running.contains(&task) {
                 to_workers.ask_back(workers, state, task);
-                self.0.watch(task, now.after(LOOK_AGAIN));
+                last_starts.0.watch(task, now.after(LOOK_AGAIN));
             }
         }
     }

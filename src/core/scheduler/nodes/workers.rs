@@ -5,7 +5,7 @@ use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::NodeStatus;
 use crate::registry::{Code, Registry};
-use crate::scheduler::assign::durations::{Durations, Speed};
+use crate::scheduler::assign::{Durations, Speed};
 use crate::scheduler::sorted_vec_map::SortedVecMap;
 use crate::state::command::Member;
 use std::collections::{BTreeMap, VecDeque};
@@ -73,10 +73,10 @@ impl WorkerState {
     }
 
     /// True if the node could run the task when it is idle and answers.
-    pub(crate) fn could_run(&self, charge: &TaskCost) -> bool {
+    pub(crate) fn could_run(&self, cost: &TaskCost) -> bool {
         !self.lost
-            && self.runs(&charge.code)
-            && charge.needs.as_ref().is_none_or(|needs| needs.is_met_by(&self.member))
+            && self.runs(&cost.code)
+            && cost.needs.as_ref().is_none_or(|needs| needs.is_met_by(&self.member))
     }
 
     /// True if the node may get new work.

@@ -1,14 +1,14 @@
-//! Cancels tasks. Only its node knows whether a task has started, so the leader first asks for the task back. The
-//! client gets its answer once the log has decided, so that the answer holds under the next leader too.
+//! Cancels tasks. Only its node knows whether a task has started, so the leader first asks for the task back, as
+//! a steal does. The client gets its answer once the log has decided, so that it holds under the next leader too.
 
 use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::messages::Effect;
 use crate::outbox::Outbox;
 use crate::scheduler::Step;
-use crate::scheduler::nodes::worker_outbox::WorkerOutbox;
-use crate::scheduler::nodes::workers::Workers;
+use crate::scheduler::nodes::{WorkerOutbox, Workers};
 use crate::state::ClusterState;
+use crate::state::active::ActiveTask;
 use crate::state::command::Command;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,8 +51,13 @@ impl Cancellations {
     }
 
     /// The command that cancels the task, if a request waits for this decision.
-    pub(crate) fn decide(&mut self, task: TaskId) -> Option<Command> {
+    fn decide(&mut self, task: TaskId) -> Option<Command> {
         self.undecided.remove(&task).map(|_| Command::Cancel { task })
+    }
+
+    /// Its node has given the task back, so it has not started, unless a copy has.
+    pub(crate) fn on_given_back(&mut self, live: &ActiveTask) -> Option<Command> {
+        if live.copy.is_some() { None } else { self.decide(live.spec.id) }
     }
 
     /// The task has an outcome, or goes on. Answers the requests that wait for no other task.

@@ -1,14 +1,10 @@
 //! Watches the time limits of tasks. The leader proposes to end a task, and the log decides.
 
-use super::pending_tasks::PendingTasks;
 use crate::MonotonicTime;
 use crate::ids::TaskId;
-use crate::outbox::Outbox;
-use crate::scheduler::LogClock;
-use crate::scheduler::nodes::worker_outbox::WorkerOutbox;
-use crate::scheduler::nodes::workers::Workers;
+use crate::scheduler::nodes::Workers;
+use crate::scheduler::{LogClock, Scheduler, Step};
 use crate::shared_map::SharedMap;
-use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::{Command, ExpireCause};
 use std::time::Duration;
@@ -82,19 +78,15 @@ impl TimeLimits {
             self.checks.watch(live.spec.id, log_clock.moment(now, by_ms));
         }
     }
+}
 
-    pub(crate) fn check(
-        &mut self,
-        (now, log_clock): (MonotonicTime, &LogClock),
-        state: &ClusterState,
-        pending: &mut PendingTasks,
-        workers: &mut Workers,
-        to_workers: &mut WorkerOutbox,
-        out: &mut Outbox,
-    ) {
+impl Scheduler {
+    pub(crate) fn check_deadlines(&mut self, step: &mut Step) {
+        let Scheduler { deadlines, log_clock, pending, workers, to_workers, .. } = self;
+        let (now, state) = (step.now, step.state);
         let mut commands = Vec::new();
-        for _ in self.proposed..self.slice {
-            let Some(task) = self.checks.pop(now) else { break };
+        for _ in deadlines.proposed..deadlines.slice {
+            let Some(task) = deadlines.checks.pop(now) else { break };
             let Some(live) = state.live().get(&task) else { continue };
             let over = |by: Option<u64>| by.is_some_and(|by| by <= log_clock.log_ms(now));
             let (ends, starts) = (over(live.end_by_ms()), over(live.start_by_ms()));
@@ -105,13 +97,13 @@ impl TimeLimits {
                 commands.push(Command::Expire { task, cause: ExpireCause::NeverStarted });
             } else if starts && !is_running(workers, task, live) {
                 to_workers.ask_back(workers, state, task);
-                self.checks.watch(task, now.after(LOOK_AGAIN));
+                deadlines.checks.watch(task, now.after(LOOK_AGAIN));
             } else if let Some(by_ms) = live.end_by_ms() {
-                self.checks.watch(task, log_clock.moment(now, by_ms));
+                deadlines.checks.watch(task, log_clock.moment(now, by_ms));
             }
         }
-        self.proposed += commands.len();
-        out.propose(commands);
+        deadlines.proposed += commands.len();
+        step.out.propose(commands);
     }
 }
 

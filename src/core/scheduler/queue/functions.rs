@@ -3,7 +3,7 @@
 
 use crate::MonotonicTime;
 use crate::ids::FunctionHash;
-use crate::scheduler::Step;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionSource};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,5 +109,12 @@ impl ClientFunctions {
         self.forgetting.extend(&gone);
         let commands = gone.chunks(FORGOTTEN).map(|some| Command::Forget(some.to_vec()));
         step.out.propose(commands);
+    }
+}
+
+impl Scheduler {
+    pub(crate) fn forget_functions(&mut self, step: &mut Step) {
+        let needs_room = self.extensions.values.take_was_full() && step.state.lists_uploads();
+        self.functions.check(step, self.config.limits.functions as usize, needs_room);
     }
 }

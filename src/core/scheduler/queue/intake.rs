@@ -3,11 +3,10 @@
 use crate::MonotonicTime;
 use crate::config::did_you_mean;
 use crate::feature::Feature;
-use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use crate::messages::{Effect, Finished, Progress, Refusal, ToClient, ToWorker};
-use crate::scheduler::extensions::shared_machine::fit_to_nodes;
-use crate::scheduler::nodes::time_left::check_timeout;
-use crate::scheduler::nodes::workers::WorkerState;
+use crate::ids::{FencingToken, FunctionHash, SessionId, TaskId};
+use crate::messages::{Effect, Finished, Progress, Refusal, ToClient};
+use crate::scheduler::extensions::fit_to_nodes;
+use crate::scheduler::nodes::{WorkerState, check_timeout};
 use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
@@ -350,11 +349,11 @@ impl Scheduler {
         let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
         for task in tasks {
             if let Some(finished) = step.state.outcome(task) {
-                self.values.on_delivery(session, finished);
+                self.extensions.values.on_delivery(session, finished);
                 outcomes.push(finished.clone());
             } else if step.state.live().contains_key(&task) || self.pending.place(task).is_some() {
                 // The submitter gets the outcome in any case.
-                if step.state.live().get(&task).is_none_or(|live| live.spec.session != session) {
+                if step.task(task).is_none_or(|live| live.spec.session != session) {
                     self.followers.add(session, task);
                 }
                 if let Some(progress) = self.progress_of(step.state, task) {
@@ -370,37 +369,17 @@ impl Scheduler {
         unknown
     }
 
-    pub(crate) fn on_finished(
+    /// Sends the outcome of a task to its submitter and to the clients that follow it.
+    pub(crate) fn deliver(
         &mut self,
         step: &mut Step,
         finished: &Arc<Finished>,
-        session: SessionId,
-        from: Option<NodeId>,
-        token: FencingToken,
+        submitter: SessionId,
     ) {
-        use crate::state::command::Outcome;
-        let task = finished.task;
-        self.pending.on_finished(task);
-        self.pending.note_ended(task);
-        self.deadlines.forget(task);
-        self.last_starts.forget(task);
-        self.schedules.on_finished(task);
-        self.steals.end(task, None);
-        self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), step.out);
-        if let Some(node) = from {
-            self.take_from(node, task, Some(token));
-            if !finished.outcome.is_cut_short() {
-                self.to_workers.settle(node, task);
-            } else if step.state.finishing(task, token).is_none() {
-                self.to_workers.withdraw(node, task);
-                step.out.tell_worker(node, ToWorker::Revoke(vec![task]));
-                step.out.tell_worker(node, ToWorker::Kill(vec![task]));
-            }
-        }
-        let followers = self.followers.take(task);
-        let submitter = (!followers.contains(&session)).then_some(session);
+        let followers = self.followers.take(finished.task);
+        let submitter = (!followers.contains(&submitter)).then_some(submitter);
         for session in followers.into_iter().chain(submitter) {
-            self.values.on_delivery(session, finished);
+            self.extensions.values.on_delivery(session, finished);
             step.out.tell_client(session, ToClient::Outcomes(vec![finished.clone()]));
         }
     }
@@ -412,14 +391,14 @@ impl Scheduler {
         progress: Vec<(TaskId, FencingToken, Progress)>,
     ) {
         for (task, token, progress) in progress {
-            if step.state.live().get(&task).is_some_and(|live| live.attempt_of(token).is_some()) {
+            if step.task(task).is_some_and(|live| live.attempt_of(token).is_some()) {
                 self.on_progress(step, task, progress);
             }
         }
     }
 
     pub(crate) fn on_progress(&mut self, step: &mut Step, task: TaskId, progress: Progress) {
-        let Some(live) = step.state.live().get(&task) else { return };
+        let Some(live) = step.task(task) else { return };
         let others = self.followers.of(task).filter(|session| *session != live.spec.session);
         for session in others.chain([live.spec.session]) {
             step.out.tell_client(session, ToClient::Progress { task, progress: progress.clone() });
@@ -435,7 +414,7 @@ impl Scheduler {
     }
 
     pub(crate) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
-        self.values.on_session_closed(now, session);
+        self.extensions.values.on_session_closed(now, session);
         self.followers.on_closed(session);
     }
 }

@@ -9,8 +9,8 @@
 //! (Graham, SIAM J. Appl. Math. 17(2), 1969). With a steady stream of tasks, none is passed for ever.
 
 use crate::ids::{FunctionHash, NodeId, TaskId};
-use crate::scheduler::assign::durations::Kind;
-use crate::scheduler::nodes::holdings::TaskCost;
+use crate::scheduler::assign::Kind;
+use crate::scheduler::nodes::TaskCost;
 use crate::shared_map::SharedMap;
 use crate::state::needs::Needs;
 use crate::task::rank::{MAX_DEPTH, TURN_BITS, priority_of, rank_of, urgency};
@@ -79,24 +79,24 @@ pub(crate) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Op
 /// not determine it.
 pub(crate) type Knowing = (bool, bool, Option<Arc<str>>);
 
-pub(crate) fn like(charge: &TaskCost) -> Like {
-    let code = &charge.code;
-    let name = (charge.kind == Kind::default()).then(|| code.name.clone());
+pub(crate) fn like(cost: &TaskCost) -> Like {
+    let code = &cost.code;
+    let name = (cost.kind == Kind::default()).then(|| code.name.clone());
     let knowing = (code.hash != FunctionHash(0), code.pickled, name);
     (
-        charge.kind,
-        charge.needs.clone(),
+        cost.kind,
+        cost.needs.clone(),
         knowing,
-        charge.timeout_class,
-        charge.share,
-        charge.avoids,
-        charge.frees_room,
+        cost.timeout_class,
+        cost.share,
+        cost.avoids,
+        cost.frees_room,
     )
 }
 
 #[derive(Debug)]
 struct Line {
-    charge: TaskCost,
+    cost: TaskCost,
     tasks: SharedMap<Key, Waiting>,
     length: u32,
     parked: Option<Parked>,
@@ -122,7 +122,7 @@ pub(crate) fn oldest_of(tasks: &SharedMap<Key, Waiting>) -> Option<u64> {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     lines: BTreeMap<u32, Line>,
-    by_charge: BTreeMap<Like, u32>,
+    by_cost: BTreeMap<Like, u32>,
     /// The first task of each line that is not parked.
     by_age: BTreeSet<(Key, u32)>,
     /// The same tasks, sorted by arrival minus head start.
@@ -155,7 +155,7 @@ impl Queue {
 
     /// The needs and the number of tasks of each line.
     pub(crate) fn lines(&self) -> impl Iterator<Item = (&TaskCost, usize)> {
-        self.lines.values().map(|line| (&line.charge, line.tasks.len()))
+        self.lines.values().map(|line| (&line.cost, line.tasks.len()))
     }
 
     /// The first and the last task of each parked line.
@@ -202,10 +202,10 @@ impl Queue {
         task: TaskId,
         (priority, depth, turn): (u8, u32, Turn),
         since_ms: u64,
-        charge: TaskCost,
+        cost: TaskCost,
         length: u32,
     ) -> Spot {
-        self.push_ranked(task, (rank_of(priority, depth), turn), since_ms, charge, length)
+        self.push_ranked(task, (rank_of(priority, depth), turn), since_ms, cost, length)
     }
 
     /// Adds a task whose rank contains its turn.
@@ -214,19 +214,19 @@ impl Queue {
         task: TaskId,
         (rank, turn): (u64, Turn),
         since_ms: u64,
-        charge: TaskCost,
+        cost: TaskCost,
         length: u32,
     ) -> Spot {
         self.arrivals += 1;
         let key = (rank, turn.number(self.arrivals));
-        let by = like(&charge);
-        let line = match self.by_charge.get(&by) {
+        let by = like(&cost);
+        let line = match self.by_cost.get(&by) {
             Some(line) => *line,
             None => {
                 self.next_line = self.next_line.wrapping_add(1);
-                let line = Line { charge, tasks: SharedMap::default(), length, parked: None };
+                let line = Line { cost, tasks: SharedMap::default(), length, parked: None };
                 self.lines.insert(self.next_line, line);
-                self.by_charge.insert(by, self.next_line);
+                self.by_cost.insert(by, self.next_line);
                 self.next_line
             }
         };
@@ -247,7 +247,7 @@ impl Queue {
         if let Some(line) = done.then(|| self.lines.remove(&spot.line)).flatten() {
             self.hopeless -= usize::from(line.parked == Some(Parked::NoOffer));
             self.parked.remove(&spot.line);
-            self.by_charge.remove(&like(&line.charge));
+            self.by_cost.remove(&like(&line.cost));
         }
     }
 
@@ -259,7 +259,7 @@ impl Queue {
         }?;
         let found = self.lines.get(&line)?;
         let (key, waiting) = found.tasks.first_key_value()?;
-        Some((Spot { line, key: *key }, waiting.task, &found.charge))
+        Some((Spot { line, key: *key }, waiting.task, &found.cost))
     }
 
     /// The first task of the line at `spot`.
@@ -297,7 +297,7 @@ impl Queue {
     /// Sets the new expected length of all tasks of a kind.
     pub(super) fn set_length(&mut self, kind: Kind, length: u32) {
         let first = (kind, None, Knowing::default(), 0, None, None, false);
-        let of_kind = self.by_charge.range(first..).take_while(|((k, ..), _)| *k == kind);
+        let of_kind = self.by_cost.range(first..).take_while(|((k, ..), _)| *k == kind);
         let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
         for line in lines {
             self.change(line, |line| line.length = length);
@@ -356,7 +356,7 @@ mod tests {
     use crate::scheduler::assign::durations::tests::spec;
 
     /// Charges of three kinds.
-    fn charges() -> [TaskCost; 3] {
+    fn costs() -> [TaskCost; 3] {
         let mut durations = Durations::default();
         ["short", "long", "other"].map(|name| {
             let kind = durations.kind_of(&spec(name, 0));
@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn priority_comes_before_arrival_whatever_the_line() {
-        let [short, long, _] = charges();
+        let [short, long, _] = costs();
         let mut queue = Queue::default();
         queue.push(TaskId(1), (5, 0, Turn::Last), 0, short.clone(), 1);
         queue.push(TaskId(2), (5, 0, Turn::Last), 0, long.clone(), 9);
@@ -386,12 +386,12 @@ mod tests {
         assert_eq!((queue.depths(), queue.oldest_ms()), (depths, Some(0)));
         assert_eq!(drain(&mut queue, false), [3, 1, 2, 5, 4]);
         assert_eq!((queue.depths(), queue.oldest_ms()), ([0; PRIORITIES], None));
-        assert!(queue.is_empty() && queue.lines.is_empty() && queue.by_charge.is_empty());
+        assert!(queue.is_empty() && queue.lines.is_empty() && queue.by_cost.is_empty());
     }
 
     #[test]
     fn tasks_of_tasks_come_first_the_deepest_before_all_whatever_takes_longest() {
-        let [short, long, _] = charges();
+        let [short, long, _] = costs();
         for longest_first in [false, true] {
             let mut queue = Queue::default();
             queue.push(TaskId(1), (5, 0, Turn::Last), 0, long.clone(), 30);
@@ -405,11 +405,11 @@ mod tests {
 
     #[test]
     fn longest_first_but_every_eighth_is_the_one_that_came_first() {
-        let [short, long, _] = charges();
+        let [short, long, _] = costs();
         let mut queue = Queue::default();
         for id in 0..20 {
-            let charge = if id < 4 { short.clone() } else { long.clone() };
-            queue.push(TaskId(id), (5, 0, Turn::Last), 0, charge, if id < 4 { 1 } else { 9 });
+            let cost = if id < 4 { short.clone() } else { long.clone() };
+            queue.push(TaskId(id), (5, 0, Turn::Last), 0, cost, if id < 4 { 1 } else { 9 });
         }
         let order = drain(&mut queue, true);
         assert_eq!(order[..8], [0, 4, 5, 6, 7, 8, 9, 10]);
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn a_task_passes_those_that_came_no_earlier_than_it_takes() {
-        let [short, long, _] = charges();
+        let [short, long, _] = costs();
         let mut queue = Queue::default();
         // The expected durations are about 1 ms and 1 s.
         let came_ms = [5_000, 5_900, 6_100];
@@ -429,7 +429,7 @@ mod tests {
         queue.push(TaskId(9), (5, 0, Turn::Last), 6_900, long, 20);
         // The first turn takes the oldest task.
         assert_eq!(drain(&mut queue, true), [0, 9, 1, 2]);
-        let [short, long, _] = charges();
+        let [short, long, _] = costs();
         let mut queue = Queue::default();
         for (id, ms) in (0..).zip(came_ms) {
             queue.push(TaskId(id), (5, 0, Turn::Last), ms, short.clone(), 10);
@@ -440,7 +440,7 @@ mod tests {
 
     #[test]
     fn a_kind_that_turns_out_long_moves_ahead() {
-        let [short, long, _] = charges();
+        let [short, long, _] = costs();
         let mut queue = Queue::default();
         queue.push(TaskId(0), (5, 0, Turn::Last), 0, short.clone(), 5);
         queue.push(TaskId(1), (5, 0, Turn::Last), 0, short, 5);
@@ -451,12 +451,12 @@ mod tests {
 
     #[test]
     fn parked_lines_are_passed_over_and_their_tasks_still_counted() {
-        let [short, long, other] = charges();
+        let [short, long, other] = costs();
         let mut queue = Queue::default();
         let spots: Vec<Spot> = [short, long, other]
             .into_iter()
             .zip(1..)
-            .map(|(charge, id)| queue.push(TaskId(id), (5, 0, Turn::Last), 0, charge, 1))
+            .map(|(cost, id)| queue.push(TaskId(id), (5, 0, Turn::Last), 0, cost, 1))
             .collect();
         queue.park(spots[0], Parked::NoPlace);
         queue.park(spots[1], Parked::NoOffer);

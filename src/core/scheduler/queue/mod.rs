@@ -1,10 +1,22 @@
 //! Tasks without a node, from their submission until their turn.
 
-pub(crate) mod cancellation;
-pub(crate) mod deadlines;
-pub(crate) mod followers;
-pub(crate) mod functions;
-pub(crate) mod intake;
-pub(crate) mod lines;
-pub(crate) mod pending_tasks;
-pub(crate) mod scan;
+mod cancellation;
+mod deadlines;
+mod followers;
+mod functions;
+mod intake;
+mod lines;
+mod pauses;
+mod pending_tasks;
+mod scan;
+
+pub(super) use cancellation::Cancellations;
+pub(super) use deadlines::{Deadlines, LOOK_AGAIN, TimeLimits, first_limit_ms};
+pub(super) use followers::Followers;
+pub(super) use functions::ClientFunctions;
+pub(super) use intake::without_unused_code;
+pub(super) use lines::{
+    Key, Like, PRIORITIES, Parked, Queue, Spot, Turn, Waiting, like, oldest_of,
+};
+pub(super) use pending_tasks::{Head, NEVER, PendingTasks, Place};
+pub(super) use scan::Scan;

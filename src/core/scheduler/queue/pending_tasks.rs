@@ -3,15 +3,12 @@
 use super::lines::{Parked, Queue, Spot, Turn};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
-use crate::messages::NodeStatus;
-use crate::scheduler::LogClock;
-use crate::scheduler::assign::durations::{Durations, Kind};
-use crate::scheduler::extensions::limited::{Limited, Lot};
-use crate::scheduler::nodes::holdings::TaskCost;
+use crate::scheduler::assign::{Durations, Kind};
+use crate::scheduler::extensions::{Limited, Lot};
+use crate::scheduler::nodes::TaskCost;
 use crate::shared_map::SharedMap;
-use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
-use crate::task::{TaskSpec, mapped_function};
+use crate::task::mapped_function;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +37,7 @@ pub(crate) enum Place {
 pub(crate) struct PendingTasks {
     places: SharedMap<TaskId, Place>,
     queue: Queue,
-    limited: Limited,
+    pub limited: Limited,
     /// True for those that wait for no retry. `postponed` is their number.
     delayed: SharedMap<(MonotonicTime, TaskId), bool>,
     postponed: usize,
@@ -81,10 +78,6 @@ impl PendingTasks {
         &self.queue
     }
 
-    pub(crate) fn limited(&self) -> &Limited {
-        &self.limited
-    }
-
     pub(crate) fn postponed(&self) -> usize {
         self.postponed
     }
@@ -120,7 +113,7 @@ impl PendingTasks {
         &mut self,
         live: &ActiveTask,
         turn: Turn,
-        charge: TaskCost,
+        cost: TaskCost,
         durations: &Durations,
     ) {
         let (spec, task) = (&live.spec, live.spec.id);
@@ -131,13 +124,13 @@ impl PendingTasks {
         let place = match &spec.limit {
             Some(limit) => {
                 let order = (spec.priority, spec.depth(), live.number);
-                Place::Limited(self.limited.push(task, order, live.ready_ms, charge, &limit.key))
+                Place::Limited(self.limited.push(task, order, live.ready_ms, cost, &limit.key))
             }
             None => {
-                let length = durations.length(charge.kind);
+                let length = durations.length(cost.kind);
                 let since_ms =
-                    if charge.avoids.is_some() { live.story.submitted_ms } else { live.ready_ms };
-                Place::Queued(self.queue.push(task, rank, since_ms, charge, length))
+                    if cost.avoids.is_some() { live.story.submitted_ms } else { live.ready_ms };
+                Place::Queued(self.queue.push(task, rank, since_ms, cost, length))
             }
         };
         self.places.insert(task, place);
@@ -164,51 +157,6 @@ impl PendingTasks {
 
     pub(crate) fn wait_for_replaced(&mut self, task: TaskId, node: NodeId) {
         self.places.insert(task, Place::Replacing(node));
-    }
-
-    /// The task has got a node.
-    pub(crate) fn note_started(&mut self, spec: &TaskSpec) {
-        if let Some(limit) = &spec.limit {
-            self.limited.note_started(spec.id, &limit.key);
-        }
-    }
-
-    /// An attempt is on `node`, and its function has not been called.
-    pub(crate) fn note_unstarted(&mut self, state: &ClusterState, spec: &TaskSpec, node: NodeId) {
-        let known = spec.limit.as_ref().and_then(|limit| state.limited_keys().get(&limit.key));
-        if let Some(known) = known.filter(|known| known.limit.per_second > 0) {
-            self.limited.starts.expect(spec.id, node, &known.limit);
-            self.limited.touch(&known.limit.key);
-        }
-    }
-
-    /// The function of an attempt may have been called by now, or never will be.
-    pub(crate) fn note_begun(&mut self, now: MonotonicTime, task: TaskId, node: NodeId) {
-        if let Some(key) = self.limited.starts.end_wait(Some(now), task, node) {
-            self.limited.touch(&key);
-        }
-    }
-
-    /// The node has given the attempt back.
-    pub(crate) fn note_returned(&mut self, task: TaskId, node: NodeId) {
-        if let Some(key) = self.limited.starts.end_wait(None, task, node) {
-            self.limited.touch(&key);
-        }
-    }
-
-    pub(crate) fn note_status(&mut self, now: MonotonicTime, node: NodeId, status: &NodeStatus) {
-        if self.limited.starts.waits_for(node) {
-            status.started().for_each(|task| self.note_begun(now, task, node));
-        }
-    }
-
-    pub(crate) fn expect_end(&mut self, task: TaskId, is_expected: bool) {
-        self.limited.expect_end(task, is_expected);
-    }
-
-    /// The task has no node any more.
-    pub(crate) fn note_ended(&mut self, task: TaskId) {
-        self.limited.note_ended(task);
     }
 
     pub(crate) fn delay(&mut self, live: &ActiveTask, due: MonotonicTime) {
@@ -269,8 +217,8 @@ impl PendingTasks {
             })
         });
         let is_limited = limited.is_some();
-        let (spot, task, charge) = limited.or(plain)?;
-        Some((Head { task, is_limited, spot }, charge.clone()))
+        let (spot, task, cost) = limited.or(plain)?;
+        Some((Head { task, is_limited, spot }, cost.clone()))
     }
 
     /// The task is proposed for `node`.
@@ -323,21 +271,6 @@ impl PendingTasks {
     /// The usual duration of `kind` has changed.
     pub(crate) fn on_duration(&mut self, kind: Kind, durations: &Durations) {
         self.queue.set_length(kind, durations.length(kind));
-    }
-
-    /// The limit `key` has changed, or has a free place.
-    pub(crate) fn touch_limit(&mut self, key: &str) {
-        self.limited.touch(key);
-    }
-
-    /// Updates which tasks their limits allow to start.
-    pub(crate) fn follow_limits(
-        &mut self,
-        now: MonotonicTime,
-        clock: &LogClock,
-        state: &ClusterState,
-    ) {
-        self.limited.follow(now, clock, state);
     }
 
     fn queue_of(&mut self, head: Head) -> &mut Queue {

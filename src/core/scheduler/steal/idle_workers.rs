@@ -7,14 +7,14 @@
 use super::stealing::StealRefusal;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
-use crate::scheduler::assign::reach::Cell;
+use crate::scheduler::assign::Cell;
 use crate::scheduler::{Scheduler, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
 /// How long a request for work is valid. Idle nodes repeat their request sooner.
-const HOLDS: Duration = Duration::from_secs(5);
+const VALID_FOR: Duration = Duration::from_secs(5);
 /// Idle nodes that are tried for one node with more work.
 const TRIES: usize = 4;
 /// Idle nodes that are examined in each cell of the plane.
@@ -27,22 +27,22 @@ const TRY_AGAIN: Duration = Duration::from_millis(4);
 
 /// One request for work.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bid {
+pub(crate) struct WorkRequest {
     pub(crate) free_slots: u32,
     pub(crate) cpu_available: f64,
     until: MonotonicTime,
 }
 
-impl Bid {
+impl WorkRequest {
     pub(crate) fn new(now: MonotonicTime, free_slots: u32, cpu_available: f64) -> Self {
-        Bid { free_slots, cpu_available, until: now.after(HOLDS) }
+        WorkRequest { free_slots, cpu_available, until: now.after(VALID_FOR) }
     }
 }
 
 /// All valid requests, at most one from each node.
 #[derive(Debug, Default)]
 pub(crate) struct IdleWorkers {
-    by_node: BTreeMap<NodeId, (Bid, Cell, u64)>,
+    by_node: BTreeMap<NodeId, (WorkRequest, Cell, u64)>,
     /// The idle nodes by position. Those that were tried longest ago come first.
     by_cell: BTreeMap<Cell, BTreeSet<(u64, NodeId)>>,
     turns: u64,
@@ -54,10 +54,10 @@ pub(crate) struct IdleWorkers {
 }
 
 impl IdleWorkers {
-    pub(crate) fn note(&mut self, node: NodeId, cell: Cell, bid: Bid) {
+    pub(crate) fn note(&mut self, node: NodeId, cell: Cell, request: WorkRequest) {
         self.unseat(node);
         self.turns += 1;
-        self.by_node.insert(node, (bid, cell, self.turns));
+        self.by_node.insert(node, (request, cell, self.turns));
         self.by_cell.entry(cell).or_default().insert((self.turns, node));
     }
 
@@ -106,8 +106,11 @@ impl IdleWorkers {
     }
 
     /// The request of `node`, if it is still valid.
-    fn of(&self, now: MonotonicTime, node: NodeId) -> Option<Bid> {
-        self.by_node.get(&node).map(|(bid, _, _)| *bid).filter(|bid| bid.until > now)
+    fn of(&self, now: MonotonicTime, node: NodeId) -> Option<WorkRequest> {
+        self.by_node
+            .get(&node)
+            .map(|(request, _, _)| *request)
+            .filter(|request| request.until > now)
     }
 
     /// The first node in `cell`, if its request has expired.
@@ -122,7 +125,7 @@ impl IdleWorkers {
         now: MonotonicTime,
         cells: &[Cell],
         may: impl Fn(NodeId) -> bool,
-    ) -> Vec<(NodeId, Bid)> {
+    ) -> Vec<(NodeId, WorkRequest)> {
         for cell in cells {
             while let Some(node) = self.outdated(now, *cell) {
                 self.forget(node);
@@ -134,19 +137,20 @@ impl IdleWorkers {
         let idle_workers =
             looks.filter_map(|(turn, node)| Some((*turn, *node, *self.by_node.get(node)?)));
         let mut idle_workers: Vec<_> = idle_workers.collect();
-        idle_workers
-            .sort_unstable_by_key(|(turn, _, (bid, ..))| (bid.cpu_available < IDLE_CPU, *turn));
+        idle_workers.sort_unstable_by_key(|(turn, _, (request, ..))| {
+            (request.cpu_available < IDLE_CPU, *turn)
+        });
         idle_workers.truncate(TRIES);
-        for (_, node, (bid, cell, _)) in &idle_workers {
-            self.note(*node, *cell, *bid);
+        for (_, node, (request, cell, _)) in &idle_workers {
+            self.note(*node, *cell, *request);
         }
-        idle_workers.into_iter().map(|(_, node, (bid, ..))| (node, bid)).collect()
+        idle_workers.into_iter().map(|(_, node, (request, ..))| (node, request)).collect()
     }
 }
 
 impl Scheduler {
     /// Remembers a request for work, unless thieves must wait between two requests.
-    pub(super) fn note_bid(
+    pub(super) fn note_request(
         &mut self,
         now: MonotonicTime,
         thief: NodeId,
@@ -158,13 +162,13 @@ impl Scheduler {
         }
         if let Some(worker) = self.workers.get(&thief) {
             let cell = self.reach.cell(worker.member.position);
-            self.idle_workers.note(thief, cell, Bid::new(now, free, cpu_available));
+            self.idle_workers.note(thief, cell, WorkRequest::new(now, free, cpu_available));
         }
     }
 
     /// Steals for idle nodes from nodes that have more work to give than before.
-    pub(crate) fn serve_bids(&mut self, step: &Step) {
-        for victim in self.pools.take_enriched() {
+    pub(crate) fn offer_work(&mut self, step: &Step) {
+        for victim in self.pools.take_new_victims() {
             if self.idle_workers.by_node.is_empty() {
                 break;
             }
@@ -176,10 +180,11 @@ impl Scheduler {
                 let near = near.is_some_and(|thief| reach.may_steal(&worker.member, thief));
                 near && !steals.is_served(step.now, thief)
             };
-            for (thief, bid) in self.idle_workers.next_around(step.now, &cells, may) {
-                let market = self.market(step);
-                match market.offer(victim, thief, bid.free_slots, bid.cpu_available) {
-                    Ok(steal) => self.begin_theft(step.now, thief, steal),
+            for (thief, request) in self.idle_workers.next_around(step.now, &cells, may) {
+                let steal_context = self.steal_context(step);
+                match steal_context.offer(victim, thief, request.free_slots, request.cpu_available)
+                {
+                    Ok(steal) => self.begin_steal(step.now, thief, steal),
                     Err(StealRefusal::NoProfit) => {
                         self.idle_workers.note_refusal(step.now, thief, StealRefusal::NoProfit);
                     }
@@ -188,22 +193,22 @@ impl Scheduler {
             }
         }
         for thief in self.idle_workers.next_hesitant(step.now) {
-            self.serve_again(step, thief);
+            self.retry_steal(step, thief);
         }
     }
 
     /// Tries to find other work for a thief whose steal failed.
-    pub(super) fn serve_again(&mut self, step: &Step, thief: NodeId) {
-        let Some(bid) = self
+    pub(super) fn retry_steal(&mut self, step: &Step, thief: NodeId) {
+        let Some(request) = self
             .idle_workers
             .of(step.now, thief)
             .filter(|_| !self.steals.is_served(step.now, thief))
         else {
             return;
         };
-        self.follow_nodes();
-        match self.plan_theft(step, thief, bid.free_slots, bid.cpu_available) {
-            Ok(steal) => self.begin_theft(step.now, thief, steal),
+        self.refresh_nodes();
+        match self.plan_steal(step, thief, request.free_slots, request.cpu_available) {
+            Ok(steal) => self.begin_steal(step.now, thief, steal),
             Err(why) => self.idle_workers.note_refusal(step.now, thief, why),
         }
     }
@@ -235,9 +240,9 @@ mod tests {
     fn those_around_are_tried_in_turn_and_nobody_else() {
         let mut idle_workers = IdleWorkers::default();
         for node in 1..=6 {
-            idle_workers.note(NodeId(node), (0, 0), Bid::new(at(0), 1, 1.0));
+            idle_workers.note(NodeId(node), (0, 0), WorkRequest::new(at(0), 1, 1.0));
         }
-        idle_workers.note(NodeId(9), (5, 5), Bid::new(at(0), 1, 1.0));
+        idle_workers.note(NodeId(9), (5, 5), WorkRequest::new(at(0), 1, 1.0));
         let mut next = || -> Vec<u64> {
             let next = idle_workers.next_around(at(1), &[(0, 0), (0, 1)], |_| true);
             next.into_iter().map(|(node, _)| node.0).collect()
@@ -257,7 +262,7 @@ mod tests {
     fn those_with_a_busy_cpu_are_tried_after_the_others() {
         let mut idle_workers = IdleWorkers::default();
         for (node, cpu_available) in [(1, 0.1), (2, 0.69), (3, 0.7), (4, 1.0)] {
-            idle_workers.note(NodeId(node), (0, 0), Bid::new(at(0), 1, cpu_available));
+            idle_workers.note(NodeId(node), (0, 0), WorkRequest::new(at(0), 1, cpu_available));
         }
         let next = idle_workers.next_around(at(1), &[(0, 0)], |_| true);
         let next: Vec<_> = next.into_iter().map(|(node, _)| node.0).collect();
@@ -271,7 +276,9 @@ mod tests {
             let all = nodes.iter().map(|node| NodeId(*node));
             all.for_each(|node| idle_workers.note_refusal(now, node, StealRefusal::NoProfit));
         };
-        (1..=6).for_each(|node| idle_workers.note(NodeId(node), (0, 0), Bid::new(at(0), 1, 1.0)));
+        (1..=6).for_each(|node| {
+            idle_workers.note(NodeId(node), (0, 0), WorkRequest::new(at(0), 1, 1.0))
+        });
         hesitate(&mut idle_workers, at(0), &[1, 2, 3, 4, 5, 6, 7]);
         assert_eq!(idle_workers.next(), Some(at(4)));
         let next = |idle_workers: &mut IdleWorkers, now| -> Vec<u64> {
@@ -290,10 +297,13 @@ mod tests {
     #[test]
     fn a_call_holds_for_a_while_and_the_newest_counts() {
         let mut idle_workers = IdleWorkers::default();
-        idle_workers.note(NodeId(1), (0, 0), Bid::new(at(0), 1, 1.0));
-        idle_workers.note(NodeId(1), (1, 0), Bid::new(at(100), 2, 1.0));
+        idle_workers.note(NodeId(1), (0, 0), WorkRequest::new(at(0), 1, 1.0));
+        idle_workers.note(NodeId(1), (1, 0), WorkRequest::new(at(100), 2, 1.0));
         assert!(idle_workers.next_around(at(101), &[(0, 0)], |_| true).is_empty());
-        assert_eq!(idle_workers.of(at(5_099), NodeId(1)).map(|bid| bid.free_slots), Some(2));
+        assert_eq!(
+            idle_workers.of(at(5_099), NodeId(1)).map(|request| request.free_slots),
+            Some(2)
+        );
         assert!(idle_workers.of(at(5_100), NodeId(1)).is_none());
         assert!(idle_workers.next_around(at(5_100), &[(1, 0)], |_| true).is_empty());
         assert!(idle_workers.by_cell.is_empty() && idle_workers.by_node.is_empty());

@@ -3,8 +3,8 @@
 
 use super::stealing::{Steal, StealContext, StealRefusal};
 use crate::MonotonicTime;
-use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::scheduler::nodes::workers::WorkerState;
+use crate::ids::{NodeId, TaskId};
+use crate::scheduler::nodes::WorkerState;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::command::{AssignCause, Command, ReleaseCause};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,14 +118,14 @@ impl Scheduler {
         cpu_available: f64,
     ) {
         // This renews no lease: it has a connection of its own, and may come from a node that gets no assignments.
-        self.follow_nodes();
+        self.refresh_nodes();
         self.steals.asked += 1;
-        self.note_bid(step.now, thief, free_slots, cpu_available);
+        self.note_request(step.now, thief, free_slots, cpu_available);
         if self.steals.is_served(step.now, thief) {
             return self.steals.refuse(StealRefusal::NotIdle);
         }
-        match self.plan_theft(step, thief, free_slots, cpu_available) {
-            Ok(steal) => self.begin_theft(step.now, thief, steal),
+        match self.plan_steal(step, thief, free_slots, cpu_available) {
+            Ok(steal) => self.begin_steal(step.now, thief, steal),
             Err(why) => {
                 self.steals.refuse(why);
                 self.idle_workers.note_refusal(step.now, thief, why);
@@ -133,7 +133,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn market<'a>(&'a self, step: &Step<'a>) -> StealContext<'a> {
+    pub(super) fn steal_context<'a>(&'a self, step: &Step<'a>) -> StealContext<'a> {
         StealContext {
             now: step.now,
             wall_ms: self.log_clock.wall_ms(step.now),
@@ -148,21 +148,21 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn plan_theft(
+    pub(super) fn plan_steal(
         &mut self,
         step: &Step,
         thief: NodeId,
         free_slots: u32,
         cpu_available: f64,
     ) -> Result<Steal, StealRefusal> {
-        let mut chance = self.chance.clone();
-        let found = self.market(step).plan(thief, free_slots, cpu_available, &mut chance);
-        self.chance = chance;
+        let mut rng = self.rng.clone();
+        let found = self.steal_context(step).plan(thief, free_slots, cpu_available, &mut rng);
+        self.rng = rng;
         found
     }
 
     /// Asks the victim for the tasks of a steal.
-    pub(super) fn begin_theft(&mut self, now: MonotonicTime, thief: NodeId, steal: Steal) {
+    pub(super) fn begin_steal(&mut self, now: MonotonicTime, thief: NodeId, steal: Steal) {
         let Some(victim) = self.workers.get_mut(&steal.victim) else { return };
         victim.revoking.extend(steal.tasks.iter().map(|task| (*task, Some(thief))));
         self.steals.served.insert(thief, now.after(SERVED));
@@ -181,17 +181,15 @@ impl Scheduler {
             }
             // If the task is no longer assigned to this node, its answer changes nothing.
             if let Some(held) = worker.holds.leave(task) {
-                returned.push((task, held.token, held.charge.clone(), thief));
+                returned.push((task, held.token, held.cost.clone(), thief));
             } else {
                 self.steals.begun.remove(&task);
             }
         }
         let mut commands = Vec::with_capacity(returned.len());
-        for (task, replaces, charge, thief) in returned {
-            let live = step.state.live().get(&task);
-            if live.is_some_and(|live| live.copy.is_none())
-                && let Some(cancel) = self.cancellations.decide(task)
-            {
+        for (task, replaces, cost, thief) in returned {
+            let live = step.task(task);
+            if let Some(cancel) = live.and_then(|live| self.cancellations.on_given_back(live)) {
                 commands.push(cancel);
                 continue;
             }
@@ -200,9 +198,7 @@ impl Scheduler {
             });
             commands.push(match ready {
                 Some(to) => {
-                    if let Some(worker) = self.workers.get_mut(&to) {
-                        worker.holds.expect(task, charge);
-                    }
+                    self.reserve(to, task, cost);
                     self.steals.granted += 1;
                     Command::Assign { task, to, cause: AssignCause::Stolen, replaces }
                 }
@@ -236,20 +232,7 @@ impl Scheduler {
             }
         }
         for thief in thieves {
-            self.serve_again(step, thief);
-        }
-    }
-
-    /// The log no longer assigns `task` to `node`. With a `token`, only that attempt is removed.
-    pub(crate) fn take_from(&mut self, node: NodeId, task: TaskId, token: Option<FencingToken>) {
-        let Some(worker) = self.workers.get_mut(&node) else { return };
-        let held = worker.holds.token(task);
-        if held.is_some() && token.is_some() && held != token {
-            return;
-        }
-        worker.let_go(task);
-        if let Some(thief) = worker.revoking.remove(&task) {
-            self.steals.end(task, thief);
+            self.retry_steal(step, thief);
         }
     }
 }

@@ -5,8 +5,8 @@
 
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
-use crate::scheduler::assign::placement::Candidates;
-use crate::scheduler::nodes::holdings::Held;
+use crate::scheduler::assign::Candidates;
+use crate::scheduler::nodes::Held;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
 use std::collections::BTreeSet;
@@ -25,17 +25,17 @@ impl Scheduler {
         let running: BTreeSet<_> = worker.status.running.iter().collect();
         let waiting: Vec<(&ActiveTask, &Held)> = (worker.holds.iter())
             .filter(|(task, held)| is_due(held.since) && !held.leaving && !running.contains(task))
-            .filter_map(|(task, held)| Some((&**step.state.live().get(&task)?, held)))
+            .filter_map(|(task, held)| Some((step.task(task)?, held)))
             .collect();
         // A task that needs several slots gets them only by waiting on a node.
-        let narrow = || waiting.iter().filter(|(_, held)| held.charge.slots() == 1);
-        let is_stalled = self.policy().assigns_late()
+        let narrow = || waiting.iter().filter(|(_, held)| held.cost.slots() == 1);
+        let is_stalled = self.policy().assigns_late
             && worker.hops.is_some()
             && !self.pending.is_hopeless()
-            && (narrow().filter(|(_, held)| held.charge.share.is_none()).count() > 1
+            && (narrow().filter(|(_, held)| held.cost.takes_whole_slots()).count() > 1
                 || narrow().take(1).any(|(live, held)| self.is_overtaken(step.now, live, held)));
         let is_taken = |(live, held): &&(&ActiveTask, &Held)| {
-            (is_stalled && held.charge.slots() == 1) || self.avoids_in_vain(step.now, live, held)
+            (is_stalled && held.cost.slots() == 1) || self.avoids_in_vain(step.now, live, held)
         };
         let tasks: Vec<TaskId> =
             waiting.iter().filter(is_taken).map(|(live, _)| live.spec.id).collect();
@@ -71,9 +71,8 @@ impl Scheduler {
         held: &Held,
         question: impl FnOnce(&Candidates<'_>) -> bool,
     ) -> bool {
-        let mut avoided = self.avoided(now, (&live.spec, Some(live)), &held.charge);
+        let mut avoided = self.avoided(now, (&live.spec, Some(live)), &held.cost);
         avoided.extend(live.holder.map(|holder| holder.node));
-        let all = self.candidates(&held.charge);
-        question(&all.but(&avoided).lasting_until(self.needed_until(now, &live.spec)))
+        question(&self.filter(now, &live.spec, &held.cost, &avoided))
     }
 }

@@ -5,13 +5,8 @@ use crate::MonotonicTime;
 use crate::config::StealPolicy;
 use crate::ids::{NodeId, TaskId};
 use crate::rng::SeededRng;
-use crate::scheduler::assign::durations::Durations;
-use crate::scheduler::assign::pools::Pools;
-use crate::scheduler::assign::reach::Reach;
-use crate::scheduler::nodes::failing_nodes::FailingNodes;
-use crate::scheduler::nodes::holdings::Held;
-use crate::scheduler::nodes::time_left::needed_until;
-use crate::scheduler::nodes::workers::{WorkerState, Workers};
+use crate::scheduler::assign::{Durations, Pools, Reach};
+use crate::scheduler::nodes::{FailingNodes, Held, WorkerState, Workers, needed_until};
 use crate::state::ClusterState;
 use crate::state::needs::Taken;
 use std::cmp::Reverse;
@@ -87,13 +82,13 @@ impl StealContext<'_> {
         thief: NodeId,
         free_slots: u32,
         cpu_available: f64,
-        chance: &mut SeededRng,
+        rng: &mut SeededRng,
     ) -> Result<Steal, StealRefusal> {
         let (thief, free) = self.idle(thief, free_slots, cpu_available)?;
         let mut why_not = None;
         // The victim with most work may have nothing that suits the thief.
-        for victim in self.victims_of(thief, chance)? {
-            match self.loot(victim, thief, free) {
+        for victim in self.victims_of(thief, rng)? {
+            match self.select_tasks(victim, thief, free) {
                 Ok(tasks) => return Ok(Steal { victim: victim.member.id, tasks }),
                 Err(why) => why_not = why_not.or(Some(why)),
             }
@@ -116,7 +111,7 @@ impl StealContext<'_> {
         if !self.reach.may_steal(&victim.member, &thief.member) {
             return Err(StealRefusal::OutOfReach);
         }
-        let tasks = self.loot(victim, thief, free)?;
+        let tasks = self.select_tasks(victim, thief, free)?;
         Ok(Steal { victim: victim.member.id, tasks })
     }
 
@@ -144,10 +139,10 @@ impl StealContext<'_> {
     fn victims_of(
         &self,
         thief: &WorkerState,
-        chance: &mut SeededRng,
+        rng: &mut SeededRng,
     ) -> Result<Vec<&WorkerState>, StealRefusal> {
         let own = usize::from(thief.queued() > 0);
-        if self.pools.rich_count() <= own {
+        if self.pools.victim_count() <= own {
             return Err(StealRefusal::NoVictim);
         }
         let cells = self.reach.cells_around(self.reach.cell(thief.member.position));
@@ -155,13 +150,13 @@ impl StealContext<'_> {
             true => MANY_LOOKS,
             false => LOOKS,
         };
-        let near = self.pools.rich_around(&cells, looks).filter_map(|(work_us, node)| {
+        let near = self.pools.victims_around(&cells, looks).filter_map(|(work_us, node)| {
             let worker = self.workers.get(&node).filter(|_| node != thief.member.id)?;
             self.reach.may_steal(&worker.member, &thief.member).then_some((work_us, node, worker))
         });
         let mut near: Vec<(u64, NodeId, &WorkerState)> = near.collect();
         if self.policy.random_victim {
-            let drawn = near.get(chance.below(near.len())).map(|(_, _, worker)| *worker);
+            let drawn = near.get(rng.below(near.len())).map(|(_, _, worker)| *worker);
             return drawn.map(|worker| vec![worker]).ok_or(StealRefusal::OutOfReach);
         }
         near.sort_unstable_by_key(|(us, node, _)| Reverse((*us, *node)));
@@ -170,7 +165,7 @@ impl StealContext<'_> {
 
     /// The tasks that the victim gives: its newest ones, because it would start them last. The number follows from the
     /// speed and slots of both nodes, rounded, but at least one.
-    fn loot(
+    fn select_tasks(
         &self,
         victim: &WorkerState,
         thief: &WorkerState,
@@ -192,7 +187,7 @@ impl StealContext<'_> {
                 why_not = why;
                 continue;
             }
-            let expected_us = self.durations.expected_us(held.charge.kind);
+            let expected_us = self.durations.expected_us(held.cost.kind);
             if tasks.is_empty() && !self.is_worth_it(victim, thief, expected_us) {
                 return Err(StealRefusal::NoProfit);
             }
@@ -200,7 +195,7 @@ impl StealContext<'_> {
             if enough || tasks.len() >= batch {
                 break;
             }
-            if let Some(needs) = &held.charge.needs {
+            if let Some(needs) = &held.cost.needs {
                 taken.take(needs);
             }
             given_us += expected_us;
@@ -218,7 +213,7 @@ impl StealContext<'_> {
         taken: &Taken,
     ) -> Option<StealRefusal> {
         let met =
-            held.charge.needs.as_ref().is_none_or(|needs| {
+            held.cost.needs.as_ref().is_none_or(|needs| {
                 needs.is_met_by(&thief.member) && needs.fits(&thief.member, taken)
             });
         let live = self.state.live().get(&task);
@@ -226,7 +221,7 @@ impl StealContext<'_> {
             None => Some(StealRefusal::NoVictim),
             Some(live) if live.steals >= self.policy.per_task => Some(StealRefusal::StolenTooOften),
             Some(live) => {
-                let able = thief.runs(&held.charge.code)
+                let able = thief.runs(&held.cost.code)
                     && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
                     && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
                     && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)

@@ -5,7 +5,7 @@ use crate::MonotonicTime;
 use crate::config::{Config, Distances};
 use crate::load::Position;
 use crate::scheduler::assign::durations::tests::spec;
-use crate::scheduler::nodes::holdings::TaskCost;
+use crate::scheduler::nodes::TaskCost;
 use crate::state::command::{AssignCause, Batch, Command, Member, TaskSpec};
 use crate::state::needs::Needs;
 use std::sync::Arc;
@@ -35,9 +35,9 @@ impl Field {
     }
 
     /// Nodes 1, 2 and so on in a row at distance 1, each with this number of tasks of one second.
-    fn line(burdens: &[usize]) -> Self {
+    fn line(counts: &[usize]) -> Self {
         let mut field = Field::new();
-        for (i, assigned_count) in burdens.iter().enumerate() {
+        for (i, assigned_count) in counts.iter().enumerate() {
             let position = Position { x: i as f64, y: 0.0 };
             let id = NodeId(i as u64 + 1);
             let name = format!("n{}", id.0);
@@ -62,12 +62,12 @@ impl Field {
             let needs = needs.clone().map(Arc::new);
             let id = TaskId(self.next_task);
             let spec = Arc::new(TaskSpec { id, needs: needs.clone(), ..spec("f", 0) });
-            let charge =
+            let cost =
                 TaskCost { kind: self.durations.kind_of(&spec), needs, ..TaskCost::default() };
             self.commit(vec![Command::Submit { spec, to: Some(node) }]);
             let token = self.state.live()[&id].token();
             let worker = self.workers.get_mut(&node).unwrap();
-            worker.holds.hold(MonotonicTime(0), id, token, charge);
+            worker.holds.hold(MonotonicTime(0), id, token, cost);
         }
     }
 
@@ -87,7 +87,7 @@ impl Field {
     fn plan_with(&mut self, thief: u64, cpu: f64, seed: u64) -> Result<Steal, StealRefusal> {
         let reach = Reach::new(&self.config);
         self.pools.follow(&mut self.workers, &self.durations, &reach, 1_024);
-        let market = StealContext {
+        let steal_context = StealContext {
             now: MonotonicTime(0),
             wall_ms: 0,
             workers: &self.workers,
@@ -99,7 +99,7 @@ impl Field {
             policy: &self.config.steal,
             cost_us: 5_000,
         };
-        market.plan(NodeId(thief), 8, cpu, &mut SeededRng::seeded(seed))
+        steal_context.plan(NodeId(thief), 8, cpu, &mut SeededRng::seeded(seed))
     }
 
     fn plan(&mut self, thief: u64) -> Result<Steal, StealRefusal> {
