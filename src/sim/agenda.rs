@@ -1,7 +1,6 @@
 //! The queue of future events, by virtual time. Simultaneous events keep the order in which they were added.
 
 use hustings_core::MonotonicTime;
-use hustings_core::ids::NodeId;
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};
 
@@ -64,13 +63,4 @@ impl<A> Agenda<A> {
         };
         item.map(|item| (item.at, *item.what))
     }
-}
-
-/// Events number their machines from 0.
-pub(crate) fn id_of(machine: usize) -> NodeId {
-    NodeId(machine as u64 + 1)
-}
-
-pub(crate) fn machine_of(node: NodeId) -> usize {
-    (node.0 as usize).wrapping_sub(1)
 }

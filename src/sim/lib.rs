@@ -27,6 +27,7 @@ pub mod interrupt;
 pub(crate) mod invariants;
 mod leaderships;
 pub mod loads;
+mod machines;
 pub mod messages;
 mod moves;
 pub(crate) mod network;

@@ -130,13 +130,7 @@ impl Work {
         let takes = exponential(&mut chance, self.mean).min(self.mean * 10);
         let draw = unit(&mut chance);
         let report = if draw < self.raise {
-            Report::Failure(Failure {
-                type_name: "ValueError".to_owned(),
-                message: token.0.to_string(),
-                traceback: String::new(),
-                pickled: Bytes::new(),
-                retry: Default::default(),
-            })
+            raised(token)
         } else if draw < self.raise + self.crash {
             Report::Crashed(format!("imagined, attempt {}", token.0))
         } else if let Some(size) = self.large_size(&mut chance) {
@@ -145,8 +139,7 @@ impl Work {
             naming.add(&body);
             Report::Value(Payload::large(Codec::Json, body, naming.name()))
         } else {
-            let body = Bytes::from(token.0.to_string());
-            Report::Value(Payload::inline(Codec::Json, body))
+            Report::Value(value(token))
         };
         (takes, report)
     }
@@ -162,6 +155,17 @@ impl Work {
         let is_limited = self.limited > 0.0 && unit(chance) < self.limited;
         is_limited.then(|| Arc::new(Limit { key: "shared".into(), concurrent: 2, per_second: 0 }))
     }
+}
+
+/// The value that an attempt returns. It contains the token, for [`word`].
+pub(crate) fn value(token: FencingToken) -> Payload {
+    Payload::inline(Codec::Json, token.0.to_string().into())
+}
+
+/// The report of an attempt that raises an exception. It contains the token too.
+pub(crate) fn raised(token: FencingToken) -> Report {
+    let (type_name, message) = ("ValueError".to_owned(), token.0.to_string());
+    Report::Failure(Failure { type_name, message, ..Failure::default() })
 }
 
 /// The usual function of simulated clients, as every node registers it.

@@ -2,7 +2,7 @@
 
 use super::HoursSim;
 use super::actions::Action;
-use super::machines::id_of;
+use crate::machines::id_of;
 use std::time::Duration;
 
 /// Mean time between two faults of one machine.

@@ -1,10 +1,10 @@
 //! Leaders, their leases, and how their proposals enter the log.
 
 use super::actions::{Action, Input};
-use super::machines::{id_of, machine_of};
 use super::{Broken, HoursSim};
 use crate::bugs::distort;
 use crate::invariants::LogEntry;
+use crate::machines::{id_of, machine_of};
 use hustings_core::MonotonicTime;
 use hustings_core::ids::Term;
 use hustings_core::messages::{Change, Event};

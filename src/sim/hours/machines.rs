@@ -5,11 +5,12 @@ use super::strict_workflows;
 use super::time_left::MAX_CLOCK_ERROR_MS;
 use super::workflows::{self, Replay};
 use super::{Broken, EPOCH_MS, HoursSim, workload};
-pub(super) use crate::agenda::{id_of, machine_of};
+use crate::machines::{has_joined, id_of, machine_of, member};
+use crate::work::{raised, value};
 use hustings_core::MonotonicTime;
 use hustings_core::load::Load;
 use hustings_core::messages::{Assignment, Event};
-use hustings_core::state::command::{Codec, Failure, Member, Payload, Report};
+use hustings_core::state::command::{Member, Report};
 use hustings_core::testing::{Delivery, Notice, StreamId, TestNode};
 use hustings_node::clock::START;
 use std::time::Duration;
@@ -37,7 +38,6 @@ impl HoursSim {
         let wall_ms = EPOCH_MS + self.rng.below(2 * offset_ms) as u64 - offset_ms as u64;
         let life = self.machines[at].life + 1;
         self.machines[at] = Machine { life, ..Machine::default() };
-        let name = format!("n{}", at + 1);
         let mut ends_ms = 0;
         if at + 1 == self.machines.len() {
             ends_ms = wall_ms + self.cluster.now.since(START).as_millis() as u64 + LIFETIME_MS;
@@ -45,14 +45,10 @@ impl HoursSim {
         }
         let member = Member {
             ends_ms,
-            id: id_of(at),
-            address: format!("{name}:1"),
-            name,
-            slots: SLOTS,
             voter: at < self.voters,
             incarnation: life,
             level: self.cluster.options.config.limits.feature_level,
-            ..Member::default()
+            ..member(at, 'n', SLOTS)
         };
         self.cluster.start(member, self.rng.draw()).process.set_wall_ms(START, wall_ms);
         let load = Load { cpu_available: 0.9, ..Load::default() };
@@ -76,6 +72,12 @@ impl HoursSim {
     pub(super) fn tell(&mut self, machine: usize, after: Duration, input: Input) {
         let (life, input) = (self.machines[machine].life, Box::new(input));
         self.agenda.add(self.cluster.now.after(after), Action::To { machine, life, input });
+    }
+
+    /// Something reaches the process as a message.
+    pub(super) fn send(&mut self, machine: usize, input: Input) {
+        let latency = self.latency();
+        self.tell(machine, latency, input);
     }
 
     pub(super) fn reach(&mut self, machine: usize, life: u64, input: Input) {
@@ -127,12 +129,7 @@ impl HoursSim {
         while let Some(notice) = self.cluster.poll_notice() {
             match notice {
                 Notice::Sent { delivery, count } => {
-                    let latency = self.latency();
-                    self.tell(
-                        machine_of(delivery.receiver()),
-                        latency,
-                        Input::Deliver(delivery, count),
-                    );
+                    self.send(machine_of(delivery.receiver()), Input::Deliver(delivery, count));
                 }
                 Notice::Broken(stream) => self.on_broken(stream),
                 Notice::Proposed { .. } => proposed += 1,
@@ -173,17 +170,13 @@ impl HoursSim {
         self.tell(worker, late, Input::Deliver(Delivery::EndToWorker(stream), 1));
     }
 
-    /// A node asks to join until the log has it as it is since its last start, also if a leader speaks to it already.
     fn join(&mut self, machine: usize, again: u32) {
-        let member = self.node(machine).member.clone();
-        let known = self.cluster.state().members().get(&member.id);
-        let is_admitted = known.is_some_and(|known| known.incarnation == member.incarnation);
-        if self.node(machine).is_connected() && is_admitted {
+        if has_joined(&self.cluster, machine) {
             return;
         }
         if let Some(leader) = self.leader().filter(|leader| self.are_linked(*leader, machine)) {
-            let latency = self.latency();
-            self.tell(leader, latency, Input::Asked(Event::JoinAsked { member }));
+            let member = self.node(machine).member.clone();
+            self.send(leader, Input::Asked(Event::JoinAsked { member }));
         }
         let wait = (JOIN_AGAIN.0 * 2u32.pow(again.min(6))).min(JOIN_AGAIN.1);
         self.tell(machine, wait, Input::Join { again: again + 1 });
@@ -212,13 +205,9 @@ impl HoursSim {
         }
         let took = self.about(workload::mean_of(&assignment.spec.payload));
         let report = match self.rng.below(100) {
-            0..6 => Report::Failure(Failure {
-                type_name: "ValueError".to_owned(),
-                message: token.0.to_string(),
-                ..Failure::default()
-            }),
+            0..6 => raised(token),
             6..9 => Report::Crashed("simulated".to_owned()),
-            _ => Report::Value(Payload::inline(Codec::Json, token.0.to_string().into())),
+            _ => Report::Value(value(token)),
         };
         self.tell(machine, took, Input::AttemptEnded((task, token), report));
     }

@@ -3,8 +3,9 @@
 //! Without force the resume must be refused. With it, the charge keeps its result (G20).
 
 use super::actions::{Action, Input};
-use super::workflows::{AGAIN, NEXT, value};
+use super::workflows::{AGAIN, NEXT};
 use super::{Broken, HoursSim};
+use crate::work::value;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::{Failure, Report, TaskSpec};
 use hustings_core::state::journal::entry::{Entry, EntryState, JournalChange, Key};

@@ -6,8 +6,9 @@
 //! - A call does not start while the one that it replaced runs on a node that answers.
 
 use super::actions::Input;
-use super::machines::{SLOTS, id_of};
+use super::machines::SLOTS;
 use super::{Broken, HoursSim};
+use crate::machines::id_of;
 use bytes::Bytes;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};

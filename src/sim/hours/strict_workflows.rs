@@ -2,9 +2,10 @@
 //! cancelled during their step.
 
 use super::actions::{Action, Input};
-use super::workflows::{AGAIN, NEXT, child_of, suspended, value};
+use super::workflows::{AGAIN, NEXT, child_of, suspended};
 use super::{Broken, HoursSim};
 use crate::invariants::g20_journals::Journals;
+use crate::work::value;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::{Report, TaskSpec};
 use hustings_core::state::journal::Journal;

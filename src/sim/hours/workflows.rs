@@ -1,12 +1,13 @@
 //! Tasks with a journal. Each attempt replays [`SCRIPT`], as a runner does, and writes through the leader.
 
 use super::actions::{Action, Input};
-use super::machines::id_of;
 use super::workload::function;
 use super::{Broken, HoursSim};
+use crate::machines::id_of;
+use crate::work::value;
 use hustings_core::ids::{FencingToken, SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient};
-use hustings_core::state::command::{Codec, Command, Failure, Payload, Report, TaskSpec};
+use hustings_core::state::command::{Command, Failure, Report, TaskSpec};
 use hustings_core::state::journal::entry::{
     Entry, EntryState, JournalChange, Key, NEVER_MS, Signal,
 };
@@ -169,8 +170,7 @@ impl HoursSim {
     }
 
     pub(super) fn write(&mut self, leader: usize, task: TaskId, change: JournalChange) {
-        let latency = self.latency();
-        self.tell(leader, latency, Input::Write(Command::journal(task, change)));
+        self.send(leader, Input::Write(Command::journal(task, change)));
     }
 
     /// The leader on this machine receives a change of a journal.
@@ -179,10 +179,6 @@ impl HoursSim {
             self.cluster.propose(id_of(machine), command);
         }
     }
-}
-
-pub(super) fn value(token: FencingToken) -> Payload {
-    Payload::inline(Codec::Json, token.0.to_string().into())
 }
 
 pub(super) fn suspended() -> Report {

@@ -1,9 +1,9 @@
 //! The workload: schedules of every kind, workflows, and graphs of tasks that wait for each other.
 
 use super::actions::{Action, Input};
-use super::machines::id_of;
 use super::strict_workflows;
 use super::{Broken, EPOCH_MS, HoursSim, sweeps, workflows};
+use crate::machines::id_of;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
@@ -113,8 +113,7 @@ impl HoursSim {
         if is_paused || (is_possible && !self.workload.closed && self.once_in(PAUSES_ONE_IN)) {
             let command =
                 Command::PauseFunction { name: function().name.clone(), paused: !is_paused };
-            let latency = self.latency();
-            self.tell(leader, latency, Input::Write(command));
+            self.send(leader, Input::Write(command));
         }
     }
 
@@ -264,8 +263,7 @@ impl HoursSim {
 
     fn ask(&mut self, event: Event) {
         if let Some(leader) = self.leader() {
-            let latency = self.latency();
-            self.tell(leader, latency, Input::Asked(event));
+            self.send(leader, Input::Asked(event));
         }
     }
 

@@ -11,13 +11,8 @@ use std::time::Duration;
 pub(super) struct Tally {
     /// Tasks that are queued at the leader.
     pub(super) waiting: u64,
-    pub(super) steals: u64,
-    pub(super) copies: u64,
-    pub(super) entries: u64,
-    pub(super) late: u64,
-    pub(super) deaths: u64,
-    /// Total time of all attempts.
-    pub(super) busy: Duration,
+    /// The figures that are counted as they happen.
+    pub(super) figures: Figures,
     /// Requests for work to previous leaders.
     pub(super) calls: Calls,
     /// Requests for work before the measurement.
@@ -118,6 +113,7 @@ pub struct Figures {
     pub spell: Stays,
     /// Total of these durations.
     pub idle: Duration,
+    /// Total time of all attempts.
     pub busy: Duration,
     pub entries: u64,
     /// Reports of replaced attempts.
@@ -140,16 +136,11 @@ pub(super) fn of(shop: &SchedulerSim<'_>, spells: &[Duration]) -> Figures {
         bound: client.bound(spec),
         stays: Stays::of(stays),
         ideal: Stays::of(central_queue(client.jobs(), &spec.all_speeds(), spec.slots)),
-        steals: tally.steals,
-        copies: tally.copies,
         calls: asked,
         refused,
         spells: spells.len(),
         spell: Stays::of(spells.to_vec()),
         idle: spells.iter().sum(),
-        busy: tally.busy,
-        entries: tally.entries,
-        late: tally.late,
-        deaths: tally.deaths,
+        ..tally.figures
     }
 }

@@ -36,7 +36,7 @@ impl SchedulerSim<'_> {
         let Some(entry) = self.measure(Phase::Apply, |cluster| cluster.apply_next()) else {
             return;
         };
-        self.tally.entries += 1;
+        self.tally.figures.entries += 1;
         entry.changes.iter().for_each(|change| self.count(change));
         if self.spec.detail {
             self.starving.see_waiting(self.cluster.now, self.tally.waiting > 0);
@@ -48,13 +48,12 @@ impl SchedulerSim<'_> {
     fn count(&mut self, change: &Change) {
         let tally = &mut self.tally;
         match change {
-            Change::Submitted { .. } => tally.waiting += 1,
-            Change::Requeued { .. } => tally.waiting += 1,
-            Change::Assigned { cause: AssignCause::Copied, .. } => tally.copies += 1,
+            Change::Submitted { .. } | Change::Requeued { .. } => tally.waiting += 1,
+            Change::Assigned { cause: AssignCause::Copied, .. } => tally.figures.copies += 1,
             Change::Assigned { from: None, .. } => tally.waiting = tally.waiting.saturating_sub(1),
-            Change::Assigned { cause: AssignCause::Stolen, .. } => tally.steals += 1,
+            Change::Assigned { cause: AssignCause::Stolen, .. } => tally.figures.steals += 1,
             Change::Finished { from: None, .. } => tally.waiting = tally.waiting.saturating_sub(1),
-            Change::LateCompletion { .. } => tally.late += 1,
+            Change::LateCompletion { .. } => tally.figures.late += 1,
             _ => {}
         }
     }

@@ -6,14 +6,15 @@ use super::spec::SchedulerSpec;
 use super::workload::STRAGGLER;
 use super::{SchedulerSim, id_of};
 use crate::loads::{exponential, unit};
+use crate::machines::{has_joined, member};
 use crate::total_queue::Kind;
-use bytes::Bytes;
+use crate::work::value;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::load::{Load, Position};
 use hustings_core::messages::{Assignment, Event};
 use hustings_core::rng::SeededRng;
-use hustings_core::state::command::{Codec, Member, Payload, Report};
+use hustings_core::state::command::{Member, Report};
 use hustings_node::clock::START;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,6 @@ const ASK_AGAIN: Duration = Duration::from_millis(100);
 pub(super) struct Machine {
     pub(super) member: Member,
     pub(super) name: Arc<str>,
-    pub(super) speed: f64,
     wakes: Option<MonotonicTime>,
     /// True while a request to join is planned.
     joins: bool,
@@ -32,16 +32,8 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(machine: usize, spec: &SchedulerSpec, position: Position) -> Self {
-        let name: Arc<str> = Arc::from(format!("w{}", machine + 1));
-        let member = Member {
-            id: id_of(machine),
-            name: name.to_string(),
-            address: format!("{name}:1"),
-            slots: spec.slots,
-            position,
-            ..Member::default()
-        };
-        Machine { speed: spec.speed(machine), member, name, wakes: None, joins: false }
+        let member = Member { position, ..member(machine, 'w', spec.slots) };
+        Machine { name: member.name.as_str().into(), member, wakes: None, joins: false }
     }
 }
 
@@ -72,8 +64,8 @@ impl SchedulerSim<'_> {
         let draw = self.spec.seed ^ (machine as u64 + 1).rotate_left(40) ^ second.rotate_left(8);
         let slow = unit(&mut SeededRng::seeded(draw)) < self.spec.workload.slow_spells;
         let takes = takes * if straggles || slow { STRAGGLER } else { 1 };
-        let takes = takes.div_f64(self.machines[machine].speed);
-        let report = Report::Value(Payload::inline(Codec::Json, Bytes::from(token.0.to_string())));
+        let takes = takes.div_f64(self.spec.speed(machine));
+        let report = Report::Value(value(token));
         self.agenda
             .add(self.cluster.now.after(takes), Action::Ended { machine, task, token, report });
         self.see_attempt(Kind::Started, machine, task, token);
@@ -87,7 +79,7 @@ impl SchedulerSim<'_> {
         report: Report,
     ) {
         if let Some(took) = self.cluster.end_attempt(id_of(machine), (task, token), report) {
-            self.tally.busy += took;
+            self.tally.figures.busy += took;
             self.see_attempt(Kind::Ended, machine, task, token);
             self.react(machine);
         }
@@ -146,9 +138,7 @@ impl SchedulerSim<'_> {
     pub(super) fn ask_to_join(&mut self, machine: usize) {
         self.machines[machine].joins = false;
         let node = self.node(machine);
-        let known = self.cluster.state().members().get(&node.member.id);
-        let is_admitted = known.is_some_and(|known| known.incarnation == node.member.incarnation);
-        if node.is_up() && !(node.is_connected() && is_admitted) {
+        if node.is_up() && !has_joined(&self.cluster, machine) {
             self.tell_leader(Event::JoinAsked { member: node.member.clone() });
             self.rejoin(machine);
         }
@@ -165,7 +155,7 @@ impl SchedulerSim<'_> {
         self.agenda.add(back, Action::Return { machine });
         self.agenda.add(back.after(next), Action::Die { machine });
         self.cluster.kill(id_of(machine));
-        self.tally.deaths += 1;
+        self.tally.figures.deaths += 1;
         self.react(machine);
     }
 

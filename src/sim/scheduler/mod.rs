@@ -20,9 +20,10 @@ pub(crate) use meter::Unmeasured;
 pub use meter::{Meter, Phase};
 pub use spec::{Churn, SchedulerSpec};
 
-use crate::agenda::{Agenda, id_of, machine_of};
+use crate::agenda::Agenda;
 use crate::diary::{Diary, TaskRow};
 use crate::loads::exponential;
+use crate::machines::{id_of, machine_of};
 use crate::total_queue::Verdict;
 use crate::world::Row;
 use actions::Action;
