@@ -14,6 +14,31 @@ PAGE = ROOT / "docs" / "reference.md"
 MARK = "<!-- `make fix` generates the rest of this page from the docstrings. -->"
 ALIASES = {"Outcome", "Reign", "Steadiness"}
 """docs/compatibility.md lists them."""
+INTERNAL = {
+    "hs.certs": "check_folder",
+    "hs.FailedTask": "blob_bytes codec payload",
+    "hs.Failover": "of",
+    "hs.Leader": "from_status",
+    "hs.Limit": "as_numbers",
+    "hs.loads.LoadSource": "for_name make",
+    "hs.Member": "from_row score_text",
+    "hs.Node": "enter founded hurry task_count",
+    "hs.Snapshot": "from_status",
+    "hs.StealCounts": "from_row",
+    "hs.Stream": "is_read",
+    "hs.Summary": "lines",
+    "hs.Task": "pace packer pickled reference",
+}
+"""Members that only the package itself calls. They keep working, but the page leaves them out."""
+NO_CONSTRUCTOR = {
+    "hs.Cluster",
+    "hs.FailedTask",
+    "hs.Leadership",
+    "hs.loads.LoadSource",
+    "hs.Stream",
+    "hs.Task",
+}
+"""Only the package makes these objects, from arguments that are internal."""
 SECTION = re.compile(r"^(Args|Raises|Returns|Yields|Example):\n((?:    .*\n?|\n(?=    ))+)", re.M)
 
 
@@ -55,11 +80,15 @@ def entry(name, found, level):
     found = resolve(found)
     yield f"{'#' * level} `{name}`"
     made = found.all_members.get("__init__") if found.is_class else found
+    if name in NO_CONSTRUCTOR:
+        made = None
     if made is not None and made.is_function and (found.is_function or found.docstring):
         yield f"```text\n{name}{signature(made)}\n```"
     yield prose(found)
     if found.is_module or found.is_class:
         members = {k: resolve(x) for k, x in found.all_members.items() if is_public(k, x, found)}
+        for key in INTERNAL.get(name, "").split():
+            del members[key]  # fails for a member that is gone
         attributes = {key: x for key, x in members.items() if x.is_attribute}
         lines = [f"- `{key}`: {' '.join(prose(x).split())}" for key, x in attributes.items()]
         yield "\n".join(line.rstrip(": ") for line in lines)
@@ -77,6 +106,8 @@ def resolve(found):
 def is_public(name, member, parent):
     if parent.is_module and parent.exports is not None:
         return name in parent.exports
+    if parent.is_module:
+        return name in dir(pydoc.locate(parent.path))
     return not name.startswith("_") and not (member.is_alias and not member.inherited)
 
 
@@ -84,7 +115,8 @@ def render():
     package = griffe.load("hustings", search_paths=[ROOT / "python"], allow_inspection=False)
     paragraphs = [PAGE.read_text().partition(MARK)[0] + MARK]
     names = set(hs.__all__) - {*hs.errors.__all__, "errors", *ALIASES}
-    for name in sorted(names, key=lambda name: (name.lower(), name)):
+    # `task` and `Task` have the same anchor, which leads to the first of them.
+    for name in sorted(names, key=lambda name: (name.lower(), name.swapcase())):
         if not name.startswith("_"):
             paragraphs += entry(f"hs.{name}", package[name], 2)
     return "\n\n".join(filter(None, paragraphs)) + "\n"

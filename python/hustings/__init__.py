@@ -1,4 +1,19 @@
-"""A self-electing task cluster: one door to everything a script needs.
+"""A self-electing task cluster.
+
+A first program needs these names:
+
+    hs.task             make a function a task
+    hs.Cluster.local    start a cluster on this machine
+    hs.Cluster.connect  connect to a cluster that runs
+    hs.Task.submit      run one call, and get its future
+    hs.Task.map         run one call for each item
+    hs.Task.options     set retries, a timeout or other options
+    hs.Future.result    wait for one result
+    hs.gather           wait for many results, in order
+    hs.as_completed     take futures as they finish
+    hs.get_context      inside a task: its attempt, progress and steps
+    hs.HustingsError    catch any error of the cluster
+    hs.testing.inline   run tasks in a unit test, without a cluster
 
 >>> import hustings as hs
 >>> @hs.task(retries=3)
@@ -7,6 +22,8 @@
 >>> with hs.Cluster.local(3) as c:  # doctest: +SKIP
 ...     print(square.submit(9).result())
 81
+
+``help(hs.Cluster.local)`` describes one name. docs/reference.md lists all others by topic.
 """
 
 from __future__ import annotations
@@ -190,7 +207,7 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__getattr__("__all__")})
+    return list({*__getattr__("__all__"), *(name for name in globals() if name.startswith("__"))})
 
 
 class _OldPaths:

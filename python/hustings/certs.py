@@ -244,3 +244,4 @@ __all__ = [
     "revoke",
     "worker_tokens",
 ]
+__dir__ = __all__.copy

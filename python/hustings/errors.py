@@ -422,3 +422,4 @@ if not TYPE_CHECKING:  # type checkers take all public names
         for name, x in globals().items()
         if isinstance(x, type) and issubclass(x, BaseException) and name[0] != "_"
     )
+    __dir__ = __all__.copy

@@ -388,3 +388,8 @@ def _positive(name: str, value: object, *, zero: bool = False) -> float:
             f"{name}={value!r}: give a {'non-negative' if zero else 'positive'}, finite number"
         )
     return checked
+
+
+def __dir__() -> list[str]:
+    sources = ["constant", "measured", "noise", "replay", "spikes", "steps", "trace", "wandering"]
+    return ["LoadSource", *sources]

@@ -106,3 +106,4 @@ def _replay(run: Run, scene: Scene) -> Replay:
 
 
 __all__ = ["partitioned_leader", "split_vote", "stale_log", "steal"]
+__dir__ = __all__.copy

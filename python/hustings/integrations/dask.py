@@ -45,3 +45,4 @@ def get(
 
 
 __all__ = ["get"]
+__dir__ = __all__.copy

@@ -392,3 +392,4 @@ def change(result: Any, **fields: Any) -> None:
 
 
 __all__ = ["DjangoTask", "HustingsBackend", "base", "normalize_json", "options", "signals"]
+__dir__ = ["DjangoTask", "HustingsBackend", "options"].copy

@@ -139,3 +139,4 @@ def run_batch(batch: Callable[[], Any]) -> Any:
 joblib.register_parallel_backend("hustings", HustingsBackend)
 
 __all__ = ["HustingsBackend"]
+__dir__ = __all__.copy

@@ -29,3 +29,4 @@ __all__ = [
     "tasks",
     "winners",
 ]
+__dir__ = __all__.copy
