@@ -182,8 +182,8 @@ impl HoursSim {
             self.find(kind, problem);
         }
         let entry = LogEntry { index: *index, wall_ms: *wall_ms, batch, changes };
-        for flaw in self.schedules.read(&entry) {
-            self.find_run(flaw);
+        for (kind, problem) in self.schedules.read(&entry) {
+            self.find(kind, problem);
         }
         for problem in self.inputs.read(&entry) {
             self.find(Broken::BeforeInputs, problem);

@@ -26,9 +26,11 @@ mod time_left;
 mod workflows;
 mod workload;
 
+pub use crate::invariants::Broken;
+
 use crate::agenda::Agenda;
 use crate::bugs::Bug;
-use crate::invariants::g17_schedules::{Flaw, Runs, Schedules};
+use crate::invariants::g17_schedules::{Runs, Schedules};
 use crate::invariants::g18_inputs::Inputs;
 use crate::invariants::g20_journals::Journals;
 use actions::Action;
@@ -45,7 +47,6 @@ use machines::Machine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use strum::VariantArray;
 use sweeps::Sweeps;
 use time_left::TimeLeft;
 use workload::Workload;
@@ -69,31 +70,6 @@ pub struct HoursSpec {
     pub seed: u64,
     /// A bug that is planted on purpose.
     pub bug: Option<Bug>,
-}
-
-/// What was broken.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, VariantArray,
-)]
-#[strum(serialize_all = "snake_case", const_into_str)]
-pub enum Broken {
-    CreatedTwice,
-    Forgotten,
-    /// A run that `catch_up` or `overlap` forbids, or a retry on the node that has just failed it.
-    AgainstRule,
-    /// A task started before its inputs had succeeded, or ended otherwise than they did.
-    BeforeInputs,
-    /// An accepted task has no outcome.
-    Lost,
-    /// Two nodes have different states after the same entry.
-    Differing,
-    /// More attempts of a key were live, or started within a second, than its limit allows; or a task was assigned
-    /// while its function was paused, or to a node with too little time left.
-    OverLimit,
-    /// Something that a journal had recorded was done again, or a sleep ended early.
-    AgainstJournal,
-    /// A cached call was computed twice, got the result of another one, or was held although it was needed.
-    AgainstCache,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -270,15 +246,6 @@ impl HoursSim {
         if self.run.findings.len() < MAX_FINDINGS {
             self.run.findings.push(Finding { kind, at: self.cluster.now.since(START), problem });
         }
-    }
-
-    fn find_run(&mut self, (flaw, problem): (Flaw, String)) {
-        let kind = match flaw {
-            Flaw::Twice => Broken::CreatedTwice,
-            Flaw::Forgotten => Broken::Forgotten,
-            Flaw::Rule => Broken::AgainstRule,
-        };
-        self.find(kind, problem);
     }
 
     /// A random duration with this mean, exponentially distributed.

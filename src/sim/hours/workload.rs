@@ -350,9 +350,9 @@ impl HoursSim {
             node.process.wall_ms(self.cluster.now),
         );
         if self.cluster.now.since(self.steady_since) > STEADY
-            && let Some(flaw) = self.schedules.be_steady(log_ms, wall_ms)
+            && let Some((kind, problem)) = self.schedules.be_steady(log_ms, wall_ms)
         {
-            self.find_run(flaw);
+            self.find(kind, problem);
         }
         self.pause_or_resume(leader);
         self.end_holds(leader);

@@ -12,10 +12,6 @@ pub(crate) struct ElectionSafety {
 }
 
 impl Promise for ElectionSafety {
-    fn name(&self) -> &'static str {
-        "G1"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         match *fact {
             Fact::Led { node, term } => {

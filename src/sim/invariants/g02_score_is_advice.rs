@@ -26,10 +26,6 @@ impl ScoreIsAdvice {
 }
 
 impl Promise for ScoreIsAdvice {
-    fn name(&self) -> &'static str {
-        "G2"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         match fact {
             Fact::Grouped { voters, .. } | Fact::Appended(voters) => {

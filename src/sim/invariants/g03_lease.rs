@@ -9,6 +9,7 @@ use std::time::Duration;
 
 /// When each voter last answered each leader.
 pub(crate) struct Lease {
+    /// The lease of a leader whose exchanges are quick.
     lease: Duration,
     groups: Vec<BTreeSet<NodeId>>,
     answered: BTreeMap<(NodeId, NodeId), Duration>,
@@ -48,10 +49,6 @@ impl Lease {
 }
 
 impl Promise for Lease {
-    fn name(&self) -> &'static str {
-        "G3"
-    }
-
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String> {
         match fact {
             Fact::Answered { leader, voter } => {

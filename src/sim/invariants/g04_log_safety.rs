@@ -13,10 +13,6 @@ pub(crate) struct LogSafety {
 }
 
 impl Promise for LogSafety {
-    fn name(&self) -> &'static str {
-        "G4"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Applied { node, life, index, entry } = *fact else { return None };
         let before = self.applied.insert((node, life), index);

@@ -13,10 +13,6 @@ pub(crate) struct AcceptedTasks {
 }
 
 impl Promise for AcceptedTasks {
-    fn name(&self) -> &'static str {
-        "G5"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Task(fact) = fact else { return None };
         match fact {

@@ -12,10 +12,6 @@ pub(crate) struct Acknowledged {
 }
 
 impl Promise for Acknowledged {
-    fn name(&self) -> &'static str {
-        "G5"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let (index, pair) = match *fact {
             Fact::Acknowledged { index, content } => {

@@ -12,10 +12,6 @@ pub(crate) struct Idempotent {
 }
 
 impl Promise for Idempotent {
-    fn name(&self) -> &'static str {
-        "G6"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Task(fact) = fact else { return None };
         match *fact {

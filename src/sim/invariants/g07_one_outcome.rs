@@ -15,10 +15,6 @@ pub(crate) struct OneOutcome {
 }
 
 impl Promise for OneOutcome {
-    fn name(&self) -> &'static str {
-        "G7"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Task(fact) = fact else { return None };
         match fact {

@@ -29,10 +29,6 @@ impl Fencing {
 }
 
 impl Promise for Fencing {
-    fn name(&self) -> &'static str {
-        "G8"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Task(fact) = fact else { return None };
         match fact {

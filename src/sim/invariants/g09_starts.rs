@@ -26,10 +26,6 @@ pub(crate) struct Starts {
 }
 
 impl Promise for Starts {
-    fn name(&self) -> &'static str {
-        "G9"
-    }
-
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String> {
         self.now = at;
         let Fact::Task(fact) = fact else { return None };

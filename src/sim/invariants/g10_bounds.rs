@@ -5,26 +5,14 @@ use hustings_core::config::Limits;
 use std::time::Duration;
 
 /// The limits in the configuration of the nodes.
-pub(crate) struct Bounds {
-    limits: Limits,
-}
-
-impl Bounds {
-    pub(crate) fn new(limits: Limits) -> Self {
-        Bounds { limits }
-    }
-}
+pub(crate) struct Bounds(pub Limits);
 
 impl Promise for Bounds {
-    fn name(&self) -> &'static str {
-        "G10"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Task(TaskFact::Waiting { node, live, bytes, queued, outcomes }) = fact else {
             return None;
         };
-        let limits = &self.limits;
+        let limits = &self.0;
         let held = [
             ("limits.queued_tasks", *live, limits.queued_tasks),
             ("limits.queued_bytes", *bytes, limits.queued_bytes),

@@ -8,10 +8,6 @@ use std::time::Duration;
 pub(crate) struct Reads;
 
 impl Promise for Reads {
-    fn name(&self) -> &'static str {
-        "G14"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Read { node, known, seen } = *fact else { return None };
         (seen < known).then(|| format!("{node} serves a read of {seen} after {known} was told"))

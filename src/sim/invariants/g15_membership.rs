@@ -35,10 +35,6 @@ fn meet(old: &[BTreeSet<NodeId>], new: &[BTreeSet<NodeId>]) -> bool {
 }
 
 impl Promise for Membership {
-    fn name(&self) -> &'static str {
-        "G15"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Grouped { node, index, voters } = fact else { return None };
         if voters.iter().any(BTreeSet::is_empty) {

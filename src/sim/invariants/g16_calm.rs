@@ -16,10 +16,6 @@ pub(crate) struct Calm {
 }
 
 impl Promise for Calm {
-    fn name(&self) -> &'static str {
-        "G16"
-    }
-
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String> {
         match *fact {
             Fact::Disturbed | Fact::Started { .. } => self.excused = at,

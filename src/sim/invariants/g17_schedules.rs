@@ -1,6 +1,7 @@
 //! G17: every due run of a schedule is created once, by the rules of `catch_up` and `overlap`. The due times are
 //! computed here again, by plain arithmetic: neither the schedule's stored next time nor the cron library is trusted.
 
+use super::Broken::{self, AgainstRule, CreatedTwice, Forgotten};
 use super::{Fact, LogEntry, Promise};
 use hustings_core::engine::ENTRIES_IN_FLIGHT;
 use hustings_core::ids::{LogIndex, SessionId, TaskId, Term};
@@ -23,17 +24,6 @@ const PATIENCE_MS: u64 = 5_000;
 const WALL_PATIENCE_MS: u64 = 65_000;
 
 const MINUTE: u64 = 60_000;
-
-/// How a schedule broke its promise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
-    /// A run was created that was not due, or no longer.
-    Twice,
-    /// A due run was not created.
-    Forgotten,
-    /// `catch_up` or `overlap` says otherwise.
-    Rule,
-}
 
 /// Due times, and what became of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,7 +86,7 @@ impl Line {
     }
 
     /// The first run of a new or resumed schedule must be the next one.
-    fn check_start(&self, now_ms: u64) -> Option<(Flaw, String)> {
+    fn check_start(&self, now_ms: u64) -> Option<(Broken, String)> {
         let step = self.step?;
         let on_time = match &self.schedule.pace {
             Pace::Every(_) => true,
@@ -107,36 +97,36 @@ impl Line {
         };
         let next = now_ms.saturating_sub(LAG_MS)..=now_ms + SKEW_MS + step;
         (!on_time || !next.contains(&self.due_ms))
-            .then(|| (Flaw::Forgotten, format!("begins at {}, and it is {now_ms}", self.due_ms)))
+            .then(|| (Forgotten, format!("begins at {}, and it is {now_ms}", self.due_ms)))
     }
 
     /// Checks the decision about one due time. `now_ms`: the clock of the schedule.
-    fn check(&self, fire: &Fire, now_ms: u64, lag_ms: u64) -> Option<(Flaw, String)> {
+    fn check(&self, fire: &Fire, now_ms: u64, lag_ms: u64) -> Option<(Broken, String)> {
         let (due, next, step) = (fire.due_ms, fire.next_ms, self.step?);
         let told = |text: &str| format!("{text}: due {due}, next {next}, now {now_ms}");
         if due > now_ms + SKEW_MS {
-            return Some((Flaw::Twice, told("runs before it is due")));
+            return Some((CreatedTwice, told("runs before it is due")));
         }
         if next <= due {
-            return Some((Flaw::Twice, told("stays due")));
+            return Some((CreatedTwice, told("stays due")));
         }
         if (next - due) % step != 0 || next > now_ms + SKEW_MS + step {
-            return Some((Flaw::Forgotten, told("leaves out what is not due yet")));
+            return Some((Forgotten, told("leaves out what is not due yet")));
         }
         let late = now_ms.saturating_sub(next - step);
         let catch_up = self.schedule.catch_up;
         if catch_up == CatchUp::All && next != due + step {
-            return Some((Flaw::Forgotten, told("leaves out a missed run")));
+            return Some((Forgotten, told("leaves out a missed run")));
         }
         if catch_up != CatchUp::All && next + lag_ms < now_ms {
-            return Some((Flaw::Rule, told("makes up for missed runs one by one")));
+            return Some((AgainstRule, told("makes up for missed runs one by one")));
         }
         match (catch_up, fire.run) {
             (CatchUp::Never, true) if late > GRACE_MS + lag_ms => {
-                Some((Flaw::Rule, told("makes up for a run that nobody wants")))
+                Some((AgainstRule, told("makes up for a run that nobody wants")))
             }
             (CatchUp::Never, false) if late + SKEW_MS > GRACE_MS => None,
-            (_, false) => Some((Flaw::Forgotten, told("leaves out a due run"))),
+            (_, false) => Some((Forgotten, told("leaves out a due run"))),
             (_, true) => None,
         }
     }
@@ -150,7 +140,7 @@ struct News {
 
 impl Schedules {
     /// Reads the next entry of the log.
-    pub(crate) fn read(&mut self, entry: &LogEntry<'_>) -> Vec<(Flaw, String)> {
+    pub(crate) fn read(&mut self, entry: &LogEntry<'_>) -> Vec<(Broken, String)> {
         if entry.index != self.read + 1 {
             // A snapshot hid entries. What is declared again is watched again.
             self.lines.clear();
@@ -178,7 +168,8 @@ impl Schedules {
         for (name, task) in
             news.created.iter().flat_map(|(n, tasks)| tasks.iter().map(move |t| (n, t)))
         {
-            flaws.push((Flaw::Twice, format!("schedule {name:?} runs as {task}, and none is due")));
+            flaws
+                .push((CreatedTwice, format!("schedule {name:?} runs as {task}, and none is due")));
         }
         for task in &news.ended {
             if self.busy.remove(task) {
@@ -202,7 +193,7 @@ impl Schedules {
     }
 
     /// A leader has been there for a while: nothing may be due for long.
-    pub(crate) fn be_steady(&self, log_ms: u64, wall_ms: u64) -> Option<(Flaw, String)> {
+    pub(crate) fn be_steady(&self, log_ms: u64, wall_ms: u64) -> Option<(Broken, String)> {
         let late = |(name, line): (&String, &Line)| {
             let (now_ms, patience_ms) = match is_cron(&line.schedule) {
                 true => (wall_ms, WALL_PATIENCE_MS),
@@ -214,10 +205,7 @@ impl Schedules {
                 && (line.last.is_some_and(|task| self.busy.contains(&task))
                     || log_ms < line.ended_ms + PATIENCE_MS);
             (!line.paused && !is_held && line.due_ms + patience_ms < now_ms).then(|| {
-                (
-                    Flaw::Forgotten,
-                    format!("schedule {name:?} was due {}, now {now_ms}", line.due_ms),
-                )
+                (Forgotten, format!("schedule {name:?} was due {}, now {now_ms}", line.due_ms))
             })
         };
         self.lines.iter().find_map(late)
@@ -251,7 +239,7 @@ impl Schedules {
         if is_cron(schedule) { self.wall_ms } else { self.log_ms }
     }
 
-    fn put(&mut self, schedule: &Arc<Schedule>, due_ms: u64) -> Option<(Flaw, String)> {
+    fn put(&mut self, schedule: &Arc<Schedule>, due_ms: u64) -> Option<(Broken, String)> {
         let now_ms = self.now_ms(schedule);
         if let Some(line) = self.lines.get_mut(&schedule.name)
             && line.schedule.pace == schedule.pace
@@ -265,7 +253,7 @@ impl Schedules {
         flaw
     }
 
-    fn pause(&mut self, name: &str, paused: bool, due_ms: u64) -> Option<(Flaw, String)> {
+    fn pause(&mut self, name: &str, paused: bool, due_ms: u64) -> Option<(Broken, String)> {
         let now_ms = self.lines.get(name).map(|line| self.now_ms(&line.schedule))?;
         let line = self.lines.get_mut(name).filter(|line| line.paused != paused)?;
         line.paused = paused;
@@ -276,7 +264,7 @@ impl Schedules {
         line.check_start(now_ms)
     }
 
-    fn fire(&mut self, fire: &Fire, news: &mut News) -> Option<(Flaw, String)> {
+    fn fire(&mut self, fire: &Fire, news: &mut News) -> Option<(Broken, String)> {
         let now_ms = self.lines.get(&fire.name).map(|line| self.now_ms(&line.schedule))?;
         let line = self.lines.get_mut(&fire.name)?;
         let by_hand = fire.by_hand.is_some();
@@ -299,13 +287,13 @@ impl Schedules {
         }
         let Some(task) = task else {
             let must = may && !skips && !by_hand;
-            let missing = || (Flaw::Forgotten, format!("was due {}: no run", fire.due_ms));
+            let missing = || (Forgotten, format!("was due {}: no run", fire.due_ms));
             return flaw.or_else(|| must.then(missing));
         };
         self.runs.created += 1;
         (line.last, _) = (Some(task), self.busy.insert(task));
         let beside = last.is_some() && !ends && line.schedule.overlap == Overlap::Replace;
-        flaw.or_else(|| beside.then(|| (Flaw::Rule, "replaces no run, and one is there".into())))
+        flaw.or_else(|| beside.then(|| (AgainstRule, "replaces no run, and one is there".into())))
     }
 }
 
@@ -314,10 +302,6 @@ fn is_cron(schedule: &Schedule) -> bool {
 }
 
 impl Promise for Schedules {
-    fn name(&self) -> &'static str {
-        "G17"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Steady { log_ms, wall_ms } = *fact else { return None };
         self.be_steady(log_ms, wall_ms).map(|(_, text)| text)

@@ -112,10 +112,6 @@ impl Inputs {
 }
 
 impl Promise for Inputs {
-    fn name(&self) -> &'static str {
-        "G18"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         match fact {
             Fact::Task(TaskFact::Waits { task, inputs }) => {

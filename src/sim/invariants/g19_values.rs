@@ -29,22 +29,12 @@ pub enum ValueFact {
 
 pub(crate) struct Values {
     /// `limits.blobs_bytes`.
-    limit: u64,
+    pub limit: u64,
     /// True after a recovery. The copies of a majority were lost then.
-    may_lack: bool,
-}
-
-impl Values {
-    pub(crate) fn new(limit: u64, may_lack: bool) -> Self {
-        Values { limit, may_lack }
-    }
+    pub may_lack: bool,
 }
 
 impl Promise for Values {
-    fn name(&self) -> &'static str {
-        "G19"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Value(fact) = fact else { return None };
         match *fact {

@@ -232,10 +232,6 @@ impl Paper {
 }
 
 impl Promise for Paper {
-    fn name(&self) -> &'static str {
-        "G21"
-    }
-
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String> {
         match *fact {
             Fact::Paper(fact) => return self.on_fact(at, fact),

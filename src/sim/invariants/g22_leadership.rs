@@ -12,10 +12,6 @@ pub(crate) struct OneLeadership {
 }
 
 impl Promise for OneLeadership {
-    fn name(&self) -> &'static str {
-        "G22"
-    }
-
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
         let Fact::Held(holders) = fact else { return None };
         if holders.len() > 1 {

@@ -123,6 +123,33 @@ pub struct LogEntry<'a> {
     pub changes: &'a [Change],
 }
 
+/// What was broken.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantArray,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+pub enum Broken {
+    /// A run was created that was not due, or no longer.
+    CreatedTwice,
+    /// A due run was not created.
+    Forgotten,
+    /// A run that `catch_up` or `overlap` forbids, or a retry on the node that has just failed it.
+    AgainstRule,
+    /// A task started before its inputs had succeeded, or ended otherwise than they did.
+    BeforeInputs,
+    /// An accepted task has no outcome.
+    Lost,
+    /// Two nodes have different states after the same entry.
+    Differing,
+    /// More attempts of a key were live, or started within a second, than its limit allows; or a task was assigned
+    /// while its function was paused, or to a node with too little time left.
+    OverLimit,
+    /// Something that a journal had recorded was done again, or a sleep ended early.
+    AgainstJournal,
+    /// A cached call was computed twice, got the result of another one, or was held although it was needed.
+    AgainstCache,
+}
+
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Violation {
@@ -136,8 +163,6 @@ pub struct Violation {
 
 /// One promise.
 trait Promise: Send {
-    /// `G1`, `G2` and so on.
-    fn name(&self) -> &'static str;
     /// Checks a fact. Returns a description if it breaks the promise.
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String>;
     /// Checks an entry of the log.
@@ -148,12 +173,11 @@ trait Promise: Send {
 
 /// Passes each fact to all promises, and collects the violations.
 pub struct Observer {
-    promises: Vec<Box<dyn Promise>>,
+    /// Each with its name: `G1`, `G2` and so on.
+    promises: Vec<(&'static str, Box<dyn Promise>)>,
     violations: Vec<Violation>,
     facts: u64,
     config: Config,
-    /// The lease of a leader whose exchanges are quick.
-    lease: Duration,
     /// `None` if the cluster is never recovered.
     replay: Option<Replay>,
     has_true_clocks: bool,
@@ -162,13 +186,11 @@ pub struct Observer {
 impl Observer {
     /// `voters` is the first group.
     pub fn new(config: &Config, voters: BTreeSet<NodeId>) -> Self {
-        let lease = config.election.dispatch_lease();
         let mut observer = Observer {
             promises: Vec::new(),
             violations: Vec::new(),
             facts: 0,
             config: config.clone(),
-            lease,
             replay: None,
             has_true_clocks: true,
         };
@@ -178,31 +200,31 @@ impl Observer {
 
     /// Starts all promises anew.
     fn begin(&mut self, voters: BTreeSet<NodeId>, is_recovered: bool) {
-        let (config, lease) = (&self.config, self.lease);
-        let mut promises: Vec<Box<dyn Promise>> = vec![
-            Box::<g01_election_safety::ElectionSafety>::default(),
-            Box::new(g02_score_is_advice::ScoreIsAdvice::new(voters.clone())),
-            Box::new(g03_lease::Lease::new(lease, voters.clone())),
-            Box::<g04_log_safety::LogSafety>::default(),
-            Box::<g05_acknowledged::Acknowledged>::default(),
-            Box::<g05_accepted_tasks::AcceptedTasks>::default(),
-            Box::<g06_idempotent::Idempotent>::default(),
-            Box::<g07_one_outcome::OneOutcome>::default(),
-            Box::<g08_fencing::Fencing>::default(),
-            Box::<g09_starts::Starts>::default(),
-            Box::new(g10_bounds::Bounds::new(config.limits.clone())),
-            Box::<g14_reads::Reads>::default(),
-            Box::new(g15_membership::Membership::new(voters)),
-            Box::<g16_calm::Calm>::default(),
-            Box::<g17_schedules::Schedules>::default(),
-            Box::<g18_inputs::Inputs>::default(),
-            Box::new(g19_values::Values::new(config.limits.blobs_bytes, is_recovered)),
-            Box::<g22_leadership::OneLeadership>::default(),
+        let (config, lease) = (&self.config, self.config.election.dispatch_lease());
+        let limit = config.limits.blobs_bytes;
+        self.promises = vec![
+            ("G1", Box::<g01_election_safety::ElectionSafety>::default()),
+            ("G2", Box::new(g02_score_is_advice::ScoreIsAdvice::new(voters.clone()))),
+            ("G3", Box::new(g03_lease::Lease::new(lease, voters.clone()))),
+            ("G4", Box::<g04_log_safety::LogSafety>::default()),
+            ("G5", Box::<g05_acknowledged::Acknowledged>::default()),
+            ("G5", Box::<g05_accepted_tasks::AcceptedTasks>::default()),
+            ("G6", Box::<g06_idempotent::Idempotent>::default()),
+            ("G7", Box::<g07_one_outcome::OneOutcome>::default()),
+            ("G8", Box::<g08_fencing::Fencing>::default()),
+            ("G9", Box::<g09_starts::Starts>::default()),
+            ("G10", Box::new(g10_bounds::Bounds(config.limits.clone()))),
+            ("G14", Box::<g14_reads::Reads>::default()),
+            ("G15", Box::new(g15_membership::Membership::new(voters))),
+            ("G16", Box::<g16_calm::Calm>::default()),
+            ("G17", Box::<g17_schedules::Schedules>::default()),
+            ("G18", Box::<g18_inputs::Inputs>::default()),
+            ("G19", Box::new(g19_values::Values { limit, may_lack: is_recovered })),
+            ("G22", Box::<g22_leadership::OneLeadership>::default()),
         ];
         if config.election.plain {
-            promises.push(Box::new(g21_paper::Paper::new(&config.election)));
+            self.promises.push(("G21", Box::new(g21_paper::Paper::new(&config.election))));
         }
-        self.promises = promises;
     }
 
     /// Keeps what [`Observer::rewind`] needs. Only with true clocks do tokens grow across a recovery.
@@ -216,7 +238,7 @@ impl Observer {
         self.begin(cut.voters.clone(), true);
         let Some(replay) = &mut self.replay else { return BTreeSet::new() };
         let touched = replay.cut(cut);
-        for promise in &mut self.promises {
+        for (_, promise) in &mut self.promises {
             // Whatever is wrong with these facts was reported when they were new.
             for (at, past) in &replay.past {
                 match past {
@@ -253,12 +275,11 @@ impl Observer {
 
     fn check(&mut self, at: Duration, mut ask: impl FnMut(&mut dyn Promise) -> Option<String>) {
         self.facts += 1;
-        for promise in &mut self.promises {
-            if let Some(problem) = ask(promise.as_mut()) {
-                let promise = promise.name();
-                if self.violations.len() < MAX_VIOLATIONS {
-                    self.violations.push(Violation { promise, at, problem });
-                }
+        for (promise, checker) in &mut self.promises {
+            if let Some(problem) = ask(checker.as_mut())
+                && self.violations.len() < MAX_VIOLATIONS
+            {
+                self.violations.push(Violation { promise, at, problem });
             }
         }
     }
