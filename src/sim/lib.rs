@@ -12,6 +12,7 @@
 
 mod agenda;
 mod audit;
+mod bounds;
 pub mod bugs;
 pub mod chronicle;
 pub(crate) mod clients;
@@ -49,6 +50,7 @@ mod worker_transport;
 pub mod workload;
 pub mod world;
 
+use bounds::within;
 use bugs::Bug;
 use chronicle::{Cause, LeadershipPeriod};
 use clients::{Client, Crowd};
@@ -259,16 +261,9 @@ impl Spec {
             let problem = format!("{least:?}, {most:?}: least and greatest, at most 10 s");
             return bound("latency_s", problem);
         }
-        if !(0.0..=0.5).contains(&self.ways.loss) {
-            let problem = format!("{} is out of bounds; it must lie in [0, 0.5]", self.ways.loss);
-            return bound("loss", problem);
-        }
-        for (field, rate) in [("writes_per_s", self.writes), ("reads_per_s", self.reads)] {
-            if !(0.0..=10_000.0).contains(&rate) {
-                let problem = format!("{rate} is out of bounds; it must lie in [0, 10000]");
-                return bound(field, problem);
-            }
-        }
+        within("loss", self.ways.loss, 0.0..=0.5)?;
+        within("writes_per_s", self.writes, 0.0..=10_000.0)?;
+        within("reads_per_s", self.reads, 0.0..=10_000.0)?;
         self.work.as_ref().map_or(Ok(()), Work::check)?;
         if self.workers > work::MAX_WORKERS || (self.workers > 0 && self.work.is_none()) {
             let problem = format!(

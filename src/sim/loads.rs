@@ -1,5 +1,6 @@
 //! The loads that simulated nodes measure: given values, or random ones that change with time.
 
+use crate::bounds::within;
 use crate::world::SimVoter;
 use hustings_core::config::Config;
 use hustings_core::election::score::Scorer;
@@ -96,13 +97,7 @@ pub struct Spikes {
 }
 
 fn ratio(field: &str, value: f64) -> Result<f64> {
-    match (0.0..=1.0).contains(&value) {
-        true => Ok(value),
-        false => {
-            let problem = format!("{value} is out of bounds; it must lie in [0, 1]");
-            Err(Error::config(field, problem))
-        }
-    }
+    within(field, value, 0.0..=1.0)
 }
 
 impl Loads {

@@ -1,6 +1,7 @@
 //! The tasks that simulated clients submit, and the duration and result of each attempt. All follow from ids and the
 //! seed.
 
+use crate::bounds::within;
 use crate::loads::{exponential, unit};
 use bytes::Bytes;
 use hustings_core::config::Limits;
@@ -90,19 +91,9 @@ impl Default for Work {
 impl Work {
     pub fn check(&self) -> Result<()> {
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
-        if !(0.0..=10_000.0).contains(&self.per_s) {
-            let problem = format!("{} is out of bounds; it must lie in [0, 10000]", self.per_s);
-            return bound("tasks_per_s", problem);
-        }
-        if self.clients == 0 || self.clients > MAX_CLIENTS {
-            let problem =
-                format!("{} is out of bounds; it must lie in [1, {MAX_CLIENTS}]", self.clients);
-            return bound("clients", problem);
-        }
-        if self.slots == 0 || self.slots > 1_024 {
-            let problem = format!("{} is out of bounds; it must lie in [1, 1024]", self.slots);
-            return bound("slots", problem);
-        }
+        within("tasks_per_s", self.per_s, 0.0..=10_000.0)?;
+        within("clients", self.clients, 1..=MAX_CLIENTS)?;
+        within("slots", self.slots, 1..=1_024)?;
         if self.mean.is_zero() || self.connection.is_zero() {
             return bound("task_s", "tasks and connections must last a while".to_owned());
         }

@@ -1,6 +1,7 @@
 //! The parameters of a simulation: machines, tasks, configuration and faults.
 
 use super::workload::Workload;
+use crate::bounds::within;
 use crate::interrupt::Interrupt;
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
@@ -77,15 +78,8 @@ impl SchedulerSpec {
         self.config.validate()?;
         self.workload.check()?;
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
-        if self.machines == 0 || self.machines > MAX_MACHINES {
-            let problem =
-                format!("{} is out of bounds; it must lie in [1, {MAX_MACHINES}]", self.machines);
-            return bound("workers", problem);
-        }
-        if self.slots == 0 || self.slots > 1_024 {
-            let problem = format!("{} is out of bounds; it must lie in [1, 1024]", self.slots);
-            return bound("slots", problem);
-        }
+        within("workers", self.machines, 1..=MAX_MACHINES)?;
+        within("slots", self.slots, 1..=1_024)?;
         if self.speeds.is_empty() || !self.speeds.iter().all(|s| (0.01..=100.0).contains(s)) {
             let problem = format!("{:?}: give at least one, each in [0.01, 100]", self.speeds);
             return bound("speeds", problem);

@@ -1,5 +1,6 @@
 //! The tasks of a simulation: their durations, their arrival, and what the leader can know about them.
 
+use crate::bounds::within;
 use crate::loads::{exponential, unit};
 use hustings_core::error::{Error, Result};
 use hustings_core::rng::SeededRng;
@@ -115,23 +116,17 @@ pub(crate) const STRAGGLER: u32 = 10;
 impl Workload {
     pub fn check(&self) -> Result<()> {
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
-        if self.tasks == 0 || self.tasks > MAX_TASKS {
-            let problem =
-                format!("{} is out of bounds; it must lie in [1, {MAX_TASKS}]", self.tasks);
-            return bound("workload.tasks", problem);
-        }
+        within("workload.tasks", self.tasks, 1..=MAX_TASKS)?;
         let (least, most) = (Duration::from_micros(10), Duration::from_secs(3_600));
         if self.mean < least || self.mean > most {
             let problem = format!("{:?} is out of bounds; it must lie in [10 us, 1 h]", self.mean);
             return bound("workload.mean_s", problem);
         }
-        if !(0.0..=1.0).contains(&self.straggling) {
-            let problem = format!("{} is out of bounds; shares lie in [0, 1]", self.straggling);
-            return bound("workload.straggling", problem);
-        }
-        if !(0.0..=1.0).contains(&self.slow_spells) {
-            let problem = format!("{} is out of bounds; shares lie in [0, 1]", self.slow_spells);
-            return bound("workload.slow_spells", problem);
+        for (name, share) in [("straggling", self.straggling), ("slow_spells", self.slow_spells)] {
+            if !(0.0..=1.0).contains(&share) {
+                let problem = format!("{share} is out of bounds; shares lie in [0, 1]");
+                return bound(&format!("workload.{name}"), problem);
+            }
         }
         if self.rho.is_some_and(|rho| !(0.01..=2.0).contains(&rho)) {
             let problem = format!("{:?} is out of bounds; it must lie in [0.01, 2]", self.rho);
