@@ -78,6 +78,7 @@ impl Chronicle {
         }
     }
 
+    /// The first write of `term` was acknowledged.
     pub(super) fn on_accepted(&mut self, at: Duration, term: Term) {
         if let Some(reign) = self.reigns.iter_mut().rev().find(|reign| reign.term == term) {
             reign.accepted.get_or_insert(at);
@@ -155,10 +156,6 @@ fn still_leads(world: &World, reign: &LeadershipPeriod) -> bool {
     })
 }
 
-fn well(post: &SimVoter) -> bool {
-    !post.life.has_ended() && !post.life.is_frozen()
-}
-
 fn in_touch(world: &World, a: NodeId, b: NodeId) -> bool {
     !world.table.fault(a, b).cut && !world.table.fault(b, a).cut
 }
@@ -169,13 +166,13 @@ fn companions(world: &World, post: &SimVoter) -> Vec<SimVoter> {
     let mut found = world.living();
     found.retain(|(_, other)| {
         let near = other.id == post.id || in_touch(world, post.id, other.id);
-        voters.contains_key(&other.id) && well(other) && near
+        voters.contains_key(&other.id) && other.life.is_running() && near
     });
     found.into_iter().map(|(_, post)| post).collect()
 }
 
 fn reaches_majority(world: &World, post: &SimVoter) -> bool {
-    well(post) && companions(world, post).len() > post.consensus.voters().len() / 2
+    post.life.is_running() && companions(world, post).len() > post.consensus.voters().len() / 2
 }
 
 /// True if enough voters could vote for `post` now.
@@ -183,7 +180,7 @@ fn can_win(world: &World, post: &SimVoter) -> bool {
     let mine = post.consensus.view().last_log;
     let companions = companions(world, post);
     let granting = companions.iter().filter(|other| other.consensus.view().last_log <= mine);
-    well(post) && granting.count() > post.consensus.voters().len() / 2
+    post.life.is_running() && granting.count() > post.consensus.voters().len() / 2
 }
 
 /// The voter that a majority of the survivors ranks first among those that can win.

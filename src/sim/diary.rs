@@ -114,11 +114,7 @@ impl Diary {
     /// Runs the checker. `drained`: every accepted task had time to finish.
     pub fn judge(&self, drained: bool) -> Verdict {
         let is_whole = drained && self.dropped == 0;
-        if self.excused.is_empty() {
-            return judge(&self.rows, is_whole);
-        }
-        let rows = self.rows.iter().filter(|row| !self.excused.contains(&row.task));
-        judge(&Vec::from_iter(rows.cloned()), is_whole)
+        judge(self.rows.iter().filter(|row| !self.excused.contains(&row.task)), is_whole)
     }
 
     pub(crate) fn take_rows(&mut self) -> Vec<TaskRow> {

@@ -134,13 +134,12 @@ impl Director {
             faults.into_iter().all(|fault| fault == LinkFault::default())
         };
         let well = posts.iter().filter(|(other, post)| {
-            let runs = !post.life.has_ended() && !post.life.is_frozen();
             let seated = || post.consensus.voters().contains_key(&post.id);
             let is_ready = || {
                 let has_values = world.count_values(|figures| figures.stored > 0);
                 !has_values || world.place(other).is_none_or(|place| place.has_caught_up())
             };
-            other != name && runs && whole(post.id) && seated() && is_ready()
+            other != name && post.life.is_running() && whole(post.id) && seated() && is_ready()
         });
         well.count() > posts.len() / 2
     }

@@ -67,18 +67,18 @@ use hustings_node::platform::spawn;
 use interrupt::Interrupt;
 use invariants::{Observer, Violation};
 use loads::{Loads, ScoreFn};
-use messages::{LogTail, Message, Recorder, Wait};
+use messages::{LogTail, Message, Wait};
 use nodes::Nodes;
 use script::{Action, Director, Step};
 use slowness::Slowness;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use total_queue::Verdict;
 use value_audit::ValueFigures;
 use work::Work;
 use workload::Ledger;
-use world::{NetworkModel, Row, World};
+use world::{NetworkModel, Row, Seen, World};
 
 /// Voters of one simulation. Textbooks use more than a live cluster may have.
 pub const MAX_VOTERS: usize = 9;
@@ -236,6 +236,13 @@ impl Spec {
         !self.disk && !self.storage
     }
 
+    /// True if no clock runs at a wrong rate.
+    fn has_true_clocks(&self) -> bool {
+        let mut kinds = self.failures.iter().flat_map(|failures| &failures.kinds);
+        !kinds.any(|kind| *kind == FailureKind::Clock)
+            && !self.script.iter().any(|step| matches!(step.action, Action::ClockRate(..)))
+    }
+
     fn check(&self) -> Result<()> {
         self.config.validate()?;
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
@@ -301,16 +308,7 @@ pub fn simulate(spec: Spec) -> Result<Run> {
 async fn run_spec(mut spec: Spec) -> Result<Run> {
     spec.config.score.seed = spec.seed;
     spec.config.election.max_voters = MAX_VOTERS;
-    let voters: BTreeSet<NodeId> = (1..=spec.nodes as u64).map(NodeId).collect();
-    let mut observer = Observer::new(&spec.config, voters);
-    if spec.is_in_memory() {
-        observer.expect_recoveries(has_true_clocks(&spec));
-    }
-    let recorder = Recorder::new(std::mem::take(&mut spec.recorded));
-    let mut world = World::new(spec.ways.clone(), spec.bug, observer, recorder);
-    (world.is_plain, world.positions) = (spec.config.election.plain, spec.positions.clone());
-    world.slowness = spec.slowness.clone().unwrap_or_default();
-    let (world, ledger) = (Arc::new(world), Arc::new(Ledger::default()));
+    let (world, ledger) = (Arc::new(World::new(&spec)), Arc::new(Ledger::default()));
     let played = spec.interrupt.clone().run(play(spec, &world, &ledger)).await;
     match played {
         Ok(run) => Ok(close(&world, &ledger, run).await),
@@ -325,19 +323,10 @@ async fn run_spec(mut spec: Spec) -> Result<Run> {
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts the nodes and their clients, lets the time pass, and repairs everything if that is asked for.
-async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
+async fn play(mut spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
     let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
-    let is_in_memory = spec.is_in_memory();
-    let config = Arc::new(spec.config);
-    let loads: BTreeMap<Arc<str>, Loads> = names.iter().cloned().zip(spec.loads).collect();
-    let nodes = Nodes::new(
-        world.clone(),
-        config.clone(),
-        (spec.disk, spec.storage),
-        spec.work.clone(),
-        loads,
-        spec.score_fn.clone(),
-    );
+    let nodes = Nodes::new(world.clone(), &names, &mut spec);
+    let config = nodes.config.clone();
     if spec.random_phase {
         let interval = config.election.heartbeat.min(LATEST_START).as_micros() as u64;
         world.clock.sleep(Duration::from_micros(random::random_u64() % interval.max(1))).await;
@@ -370,7 +359,7 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
     if spec.leaderships {
         spawn(leaderships::watch(world.clone(), spec.job_step));
     }
-    if is_in_memory {
+    if spec.is_in_memory() {
         spawn(recovery::operate(nodes.clone(), ledger.clone()));
     }
     let director = Director { nodes };
@@ -397,7 +386,8 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         task.abort();
     }
     let (mut healed, mut drained) = (None, None);
-    let (open, led) = (world.unfinished_election(), world.last_term_led());
+    let open = world.chronicle().unfinished(world);
+    let led = world.chronicle().last_term_led();
     if spec.heal && is_whole && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
         director.repair_all().await;
         healed = ending::serve_again(world, ledger, config.election.suspicion_max).await;
@@ -407,8 +397,8 @@ async fn play(spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Ru
         }
     }
     // A repair that brings the lost leader back does not finish the failover.
-    let unfinished =
-        open.filter(|(cause, _)| *cause == Cause::Failover && led == world.last_term_led());
+    let unfinished = open
+        .filter(|(cause, _)| *cause == Cause::Failover && led == world.chronicle().last_term_led());
     Ok(Run {
         healed,
         drained,
@@ -439,7 +429,7 @@ async fn end_nodes(world: &World) {
 }
 
 async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
-    let (duration, unfinished) = (world.elapsed(), world.unfinished_election().or(run.unfinished));
+    let (duration, unfinished) = (world.elapsed(), world.chronicle().unfinished(world));
     let verdict = world.diary(|diary| diary.judge(run.drained.is_some()));
     for finding in &verdict.findings {
         world.broken("G7", finding.to_string());
@@ -448,8 +438,8 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
     let (recorded, waits, logs) = world.recorder.take();
     end_nodes(world).await;
     let facts = world.observed(Observer::facts);
-    let (reigns, task_bytes) = (world.take_reigns(), world.task_bytes());
-    let (rows, dropped, trace, messages, violations) = world.take_seen();
+    let reigns = world.chronicle().take_reigns();
+    let (Seen { rows, dropped, trace, messages, task_bytes, .. }, violations) = world.take_seen();
     let writes = (ledger.asked(), ledger.acknowledged());
     let mut names = BTreeMap::new();
     let mut faults = BTreeMap::new();
@@ -464,7 +454,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
         dropped,
         skipped: hustings_node::platform::lock(&world.skipped).clone(),
         reigns,
-        unfinished,
+        unfinished: unfinished.or(run.unfinished),
         leaderships: world.leaderships.load(std::sync::atomic::Ordering::SeqCst),
         violations,
         facts,
@@ -483,11 +473,4 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
         logs,
         ..run
     }
-}
-
-/// True if no clock runs at a wrong rate.
-fn has_true_clocks(spec: &Spec) -> bool {
-    let mut kinds = spec.failures.iter().flat_map(|failures| &failures.kinds);
-    !kinds.any(|kind| *kind == FailureKind::Clock)
-        && !spec.script.iter().any(|step| matches!(step.action, Action::ClockRate(..)))
 }

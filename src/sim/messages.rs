@@ -105,10 +105,6 @@ impl Recorder {
         Recorder { spans, kept: Mutex::default() }
     }
 
-    pub(crate) fn is_on(&self) -> bool {
-        !self.spans.is_empty()
-    }
-
     fn covers(&self, at: Duration) -> bool {
         let next = self.spans.partition_point(|span| span.0 <= at);
         next.checked_sub(1).and_then(|last| self.spans.get(last)).is_some_and(|span| at < span.1)
@@ -146,17 +142,18 @@ impl Drop for Slip {
 }
 
 impl World {
+    /// True if the present time is recorded. Most runs record nothing, and do not read the clock for this.
+    fn is_recorded(&self) -> bool {
+        !self.recorder.spans.is_empty() && self.recorder.covers(self.elapsed())
+    }
+
     /// Records a message that `from` sends now. Tell the slip what became of it.
     pub(crate) fn sends(self: &Arc<Self>, content: Content, from: NodeId, to: NodeId) -> Slip {
-        if !self.recorder.is_on() {
-            return Slip::default();
-        }
-        let sent = self.elapsed();
-        if !self.recorder.covers(sent) {
+        if !self.is_recorded() {
             return Slip::default();
         }
         self.note_logs();
-        let (from, to) = (self.name_of(from), self.name_of(to));
+        let (sent, from, to) = (self.elapsed(), self.name_of(from), self.name_of(to));
         let mut kept = lock(&self.recorder.kept);
         if kept.messages.len() >= MAX_MESSAGES {
             return Slip::default();
@@ -168,7 +165,7 @@ impl World {
 
     /// Records the logs that have changed. A message or an applied entry follows each change at once.
     pub(crate) fn note_logs(&self) {
-        if !self.recorder.is_on() || !self.recorder.covers(self.elapsed()) {
+        if !self.is_recorded() {
             return;
         }
         for (node, post) in self.posts() {
@@ -185,7 +182,7 @@ impl World {
 
     /// Records how long the voter `node` waits from now on.
     pub fn waits(&self, node: NodeId) {
-        if !self.recorder.is_on() || !self.recorder.covers(self.elapsed()) {
+        if !self.is_recorded() {
             return;
         }
         self.note_logs();

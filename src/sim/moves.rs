@@ -6,8 +6,7 @@ use crate::nodes::member;
 use crate::script::Director;
 use crate::world::World;
 use hustings_core::record::{Cause, Record};
-use hustings_node::platform::spawn;
-use std::collections::BTreeMap;
+use hustings_node::platform::{lock, spawn};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,20 +15,16 @@ const ROUND: Duration = Duration::from_millis(100);
 /// A node starts at its name behind this prefix.
 const PREFIX: &str = "sim:";
 
-/// The addresses of the nodes that have moved.
-#[derive(Debug, Default)]
-pub(crate) struct Moves(pub BTreeMap<Arc<str>, String>);
-
-impl Moves {
+impl World {
     pub(crate) fn address_of(&self, name: &str) -> String {
-        self.0.get(name).cloned().unwrap_or_else(|| format!("{PREFIX}{name}"))
+        lock(&self.moves).get(name).cloned().unwrap_or_else(|| format!("{PREFIX}{name}"))
     }
 
     /// The name of the node at `address`; empty if there is none.
     pub(crate) fn name_at(&self, address: &str) -> Arc<str> {
-        let moved =
-            self.0.iter().find(|(_, there)| *there == address).map(|(name, _)| name.clone());
-        let first = address.strip_prefix(PREFIX).filter(|name| !self.0.contains_key(*name));
+        let moves = lock(&self.moves);
+        let moved = moves.iter().find(|(_, there)| *there == address).map(|(name, _)| name.clone());
+        let first = address.strip_prefix(PREFIX).filter(|name| !moves.contains_key(*name));
         moved.unwrap_or_else(|| first.unwrap_or_default().into())
     }
 }
@@ -45,9 +40,7 @@ impl Director {
         let new = format!("moved:{}", world.number());
         let new = other.as_ref().map_or(new, |other| world.address_of(other));
         let old = world.address_of(name);
-        world
-            .moves()
-            .0
+        lock(&world.moves)
             .extend(other.map(|other| (other, old)).into_iter().chain([(name.clone(), new)]));
         if let Some((id, ..)) = world.soul(name) {
             world.record_fault(id, id, Record::fault(Cause::MOVED), 0.0);

@@ -5,10 +5,10 @@ use crate::disk::{Down, SimulatedDisk};
 use crate::invariants::{Fact, TaskFact};
 use crate::loads::{Loads, ScoreFn, measure};
 use crate::network::Wire;
-use crate::places::{Place, Tenant, live};
+use crate::places::{Place, Tenant};
 use crate::work::{Work, content, word};
 use crate::world::{Incarnation, SimVoter, World};
-use crate::{founding, moves, timetable};
+use crate::{Spec, founding, moves, timetable};
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{ClusterId, LogIndex, NodeId, SessionId};
@@ -60,18 +60,19 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// `loads` are sorted by the name of the node.
-    pub(crate) fn new(
-        world: Arc<World>,
-        config: Arc<Config>,
-        (disk, storage): (bool, bool),
-        work: Option<Work>,
-        loads: BTreeMap<Arc<str>, Loads>,
-        score_fn: Option<ScoreFn>,
-    ) -> Self {
-        let shared = |(name, loads)| (name, Arc::new(Mutex::new(loads)));
-        let loads = Arc::new(loads.into_iter().map(shared).collect());
-        Nodes { world, config, disk, storage, work, loads, score_fn, lives: Arc::default() }
+    /// Takes the loads out of `spec`. They belong to the voters `names`, in that order.
+    pub(crate) fn new(world: Arc<World>, names: &[Arc<str>], spec: &mut Spec) -> Self {
+        let loads = spec.loads.drain(..).map(|loads| Arc::new(Mutex::new(loads)));
+        Nodes {
+            world,
+            config: Arc::new(spec.config.clone()),
+            disk: spec.disk,
+            storage: spec.storage,
+            work: spec.work.clone(),
+            loads: Arc::new(names.iter().cloned().zip(loads).collect()),
+            score_fn: spec.score_fn.clone(),
+            lives: Arc::default(),
+        }
     }
 
     /// Starts `names` as the first voters of one cluster, with the ids 1, 2, 3 and so on.
@@ -213,7 +214,7 @@ impl Nodes {
             timeout: self.config.limits.disk_timeout,
             records: Box::new(move |record| world.record(id, &name, record)),
         };
-        spawn(live(post.life.clone(), watch.run()));
+        spawn(post.life.clone().run(watch.run()));
     }
 
     /// Lets a voter that has lost confirmed entries rejoin under a new id, as a real node does. Without a rollback of
@@ -221,11 +222,8 @@ impl Nodes {
     fn watch_log(&self, name: Arc<str>, post: SimVoter) {
         let this = self.clone();
         let watch = async move {
-            let found = tokio::select! {
-                biased;
-                () = post.life.over() => return,
-                found = post.consensus.inconsistency() => found,
-            };
+            let found = post.life.clone().run(post.consensus.inconsistency());
+            let Some(found) = found.await else { return };
             let is_explained = matches!(found, Inconsistency::RolledBack { .. })
                 && lock(&this.world.rolled_back).contains(&post.id);
             if !is_explained {
@@ -322,13 +320,9 @@ impl Nodes {
     /// Ends a node whose disk fails, as a real node does. Unsynced data may be lost.
     async fn end_with_disk(self, name: Arc<str>, post: SimVoter) {
         let Some((_, storage)) = &post.disk else { return };
-        tokio::select! {
-            biased;
-            () = post.life.over() => {}
-            _ = storage.health().wait() => {
-                self.world.record_fault(post.id, post.id, Record::fault(Cause::DISK_FAILED), 0.0);
-                self.cut_power(&name, random_u64()).await;
-            }
+        if post.life.clone().run(storage.health().wait()).await.is_some() {
+            self.world.record_fault(post.id, post.id, Record::fault(Cause::DISK_FAILED), 0.0);
+            self.cut_power(&name, random_u64()).await;
         }
     }
 
@@ -363,7 +357,7 @@ impl Nodes {
             }
             other => other?,
         }
-        if self.world.has_moved(&name) {
+        if lock(&self.world.moves).contains_key(&name) {
             spawn(moves::announce(self.world.clone(), name.clone()));
         }
         if id != post.id {

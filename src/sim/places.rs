@@ -115,7 +115,8 @@ impl Place {
             driver: driver.clone(),
             leader: LeaderTracker::new(&member, consensus.clone()),
         };
-        let history = history_of(id, &name, &clock);
+        let wall = clock.clone();
+        let history = Arc::new(History::with_clock(id, &name, ROWS, move || wall.today_us()));
         let (ends, ended) = unbounded_channel();
         let runners =
             Runners::new(world.clone(), (id, name.clone()), life.clone(), work.clone(), ends);
@@ -142,11 +143,11 @@ impl Place {
             cluster_id: Arc::default(),
             observers: Vec::new(),
         });
-        spawn(live(life.clone(), task_loop.run(inputs)));
+        spawn(life.clone().run(task_loop.run(inputs)));
         let load = Load { cpu_available: IDLE, ..Load::default() };
         driver.handle(Event::Measured { load, score: IDLE });
         spawn(copy_rows(world.clone(), place.clone(), name.clone(), history));
-        spawn(live(life, place.leader.clone().follow(driver)));
+        spawn(life.run(place.leader.clone().follow(driver)));
         spawn(place.clone().stay_joined(world.clone()));
         world.take_place(&name, place.clone());
         Ok(place)
@@ -196,29 +197,10 @@ impl Place {
     }
 }
 
-/// Runs `work` until the process dies.
-pub(crate) async fn live(life: Arc<Incarnation>, work: impl Future<Output = ()>) {
-    tokio::select! {
-        biased;
-        () = life.over() => {}
-        () = work => {}
-    }
-}
-
-fn history_of(id: NodeId, name: &str, clock: &Clock) -> Arc<History> {
-    let wall = clock.clone();
-    Arc::new(History::with_clock(id, name, ROWS, move || wall.today_us()))
-}
-
 /// Copies the history of the task loop to the world, without the loads that have not changed.
 async fn copy_rows(world: Arc<World>, place: Place, name: Arc<str>, history: Arc<History>) {
     let (mut after, mut loads) = (0, BTreeMap::new());
-    loop {
-        tokio::select! {
-            biased;
-            () = place.life.over() => return,
-            () = history.grown(after) => {}
-        }
+    while place.life.clone().run(history.grown(after)).await.is_some() {
         let (rows, next) = history.after(after, ROWS as usize);
         after = next;
         for record in rows.iter().map(|row| &row.record) {

@@ -42,9 +42,7 @@ impl Runners {
     ) -> Self {
         Runners { world, node, name, life, work, ends, busy: Arc::default() }
     }
-}
 
-impl Runners {
     fn begin(&self, assignment: Assignment) {
         let (task, token) = (assignment.spec.id, assignment.token);
         let (takes, mut report) = self.work.fate(task, token);

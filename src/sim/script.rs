@@ -203,47 +203,38 @@ impl Director {
         self.world().soul(&self.name(who)?).map(|(id, ..)| id)
     }
 
+    fn voter(&self, who: &Who) -> Option<SimVoter> {
+        self.world().post(&self.name(who)?)
+    }
+
+    /// Does nothing if the action names a node that does not exist now.
     pub(super) async fn perform(&self, action: Action) {
+        self.try_perform(action).await;
+    }
+
+    async fn try_perform(&self, action: Action) -> Option<()> {
         let world = self.world();
         match action {
-            Action::Kill(who) => {
-                if let Some(name) = self.name(&who) {
-                    self.nodes.kill(&name).await;
-                }
-            }
-            Action::Move(who) => {
-                if let Some(name) = self.name(&who) {
-                    self.move_node(&name).await;
-                }
-            }
-            Action::Restart(who) => {
-                if let Some(name) = self.name(&who) {
-                    // A node that cannot start is treated as one that stays dead.
-                    let _ = self.nodes.restart(&name).await;
-                }
-            }
-            Action::Freeze(who) => {
-                self.name(&who).map(|name| self.nodes.freeze(&name));
-            }
-            Action::Resume(who) => {
-                self.name(&who).map(|name| self.nodes.resume(&name));
-            }
+            Action::Kill(who) => _ = self.nodes.kill(&self.name(&who)?).await,
+            Action::Move(who) => self.move_node(&self.name(&who)?).await,
+            // A node that cannot start is treated as one that stays dead.
+            Action::Restart(who) => _ = self.nodes.restart(&self.name(&who)?).await,
+            Action::Freeze(who) => _ = self.nodes.freeze(&self.name(&who)?),
+            Action::Resume(who) => _ = self.nodes.resume(&self.name(&who)?),
             Action::Partition(groups) => self.partition(&groups),
-            Action::Isolate(who) => self.isolate(&who),
-            Action::Reconnect(who) => {
-                self.name(&who).iter().for_each(|name| self.repair_links(name))
-            }
-            Action::Campaign(who) => self.campaign(&who),
+            Action::Isolate(who) => self.isolate(self.name(&who)?),
+            Action::Reconnect(who) => self.repair_links(&self.name(&who)?),
+            Action::Campaign(who) => self.campaign(&self.voter(&who)?),
             Action::Lag(who) => self.lag(&who).await,
             Action::Link(from, to, fault) => self.set_links(from.as_ref(), to.as_ref(), fault),
             Action::ClockRate(who, rate) => self.set_rate(&who, rate),
             Action::Handover(to) => self.hand_over(to.as_ref()),
-            Action::Unseat(who) => self.change_seat(&who, false),
-            Action::Seat(who) => self.change_seat(&who, true),
+            Action::Unseat(who) => self.nodes.change_seat(&self.name(&who)?, false),
+            Action::Seat(who) => self.nodes.change_seat(&self.name(&who)?, true),
             Action::PowerCut(who) => self.cut_power(who.as_ref()).await,
             Action::Rot(who) => {
-                if let Some(name) = self.name(&who)
-                    && self.nodes.kill(&name).await
+                let name = self.name(&who)?;
+                if self.nodes.kill(&name).await
                     && let Some((id, disk)) = self.nodes.disk(&name)
                 {
                     disk.rot(random_u64());
@@ -260,8 +251,8 @@ impl Director {
                     disk.set_slow((!slow.is_zero()).then_some(slow));
                 });
             }
-            Action::HungDisk(who) => self.name(&who).iter().for_each(|name| self.hang_disk(name)),
-            Action::Rollback(who, age) => self.roll_back_later(&who, age),
+            Action::HungDisk(who) => self.hang_disk(&self.name(&who)?),
+            Action::Rollback(who, age) => self.roll_back_later(self.name(&who)?, age),
             Action::Suspend(length) => drop(spawn(self.clone().suspend(length))),
             Action::Heal => {
                 world.table.heal();
@@ -269,6 +260,7 @@ impl Director {
                 world.record_fault(NodeId(0), NodeId(0), Record::fault(Cause::HEALED), 0.0);
             }
         }
+        Some(())
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
@@ -290,16 +282,14 @@ impl Director {
         }
     }
 
-    fn isolate(&self, who: &Who) {
-        let Some(name) = self.name(who) else { return };
+    fn isolate(&self, name: Arc<str>) {
         let others = self.world().names().into_iter();
         let others = others.filter(|other| *other != name).map(Who::Named).collect();
         self.partition(&[vec![Who::Named(name)], others]);
     }
 
-    fn campaign(&self, who: &Who) {
-        let post = self.name(who).and_then(|name| self.world().post(&name));
-        if let Some(post) = post.filter(|post| !post.life.has_ended() && !post.life.is_frozen()) {
+    fn campaign(&self, post: &SimVoter) {
+        if post.life.is_running() {
             self.world().note(Fact::Disturbed);
             self.world().note_for_paper(PaperFact::Interrupted { node: post.id });
             post.consensus.campaign();
@@ -307,8 +297,7 @@ impl Director {
     }
 
     async fn lag(&self, who: &Who) {
-        let leader = self.name(&Who::Leader).and_then(|name| self.world().post(&name));
-        let (Some(leader), Some(voter)) = (leader, self.id(who)) else { return };
+        let (Some(leader), Some(voter)) = (self.voter(&Who::Leader), self.id(who)) else { return };
         self.world().lags().insert((leader.id, voter));
         let at_ms = self.world().elapsed().as_millis() as u64;
         // No task has this id, so the entry changes nothing.
@@ -333,7 +322,7 @@ impl Director {
     }
 
     fn set_rate(&self, who: &Who, rate: f64) {
-        let Some(post) = self.name(who).and_then(|name| self.world().post(&name)) else { return };
+        let Some(post) = self.voter(who) else { return };
         post.clock.set_rate(rate);
         self.name(who).iter().for_each(|name| self.nodes.nudge(name));
         self.world().record_fault(post.id, post.id, Record::fault(Cause::CLOCK), rate);
@@ -353,8 +342,7 @@ impl Director {
         }
     }
 
-    fn roll_back_later(&self, who: &Who, age: Duration) {
-        let Some(name) = self.name(who) else { return };
+    fn roll_back_later(&self, name: Arc<str>, age: Duration) {
         let Some(image) = self.take_image(&name) else { return };
         let this = self.clone();
         spawn(async move {
@@ -371,16 +359,9 @@ impl Director {
         }
     }
 
-    fn change_seat(&self, who: &Who, seated: bool) {
-        if let Some(name) = self.name(who) {
-            self.nodes.change_seat(&name, seated);
-        }
-    }
-
     fn hand_over(&self, to: Option<&Who>) {
         let to = to.and_then(|who| self.id(who));
-        let leader = self.name(&Who::Leader).and_then(|name| self.world().post(&name));
-        if let Some(leader) = leader {
+        if let Some(leader) = self.voter(&Who::Leader) {
             spawn(async move {
                 // The next leader shows whether the transfer succeeded.
                 let _ = leader

@@ -127,8 +127,7 @@ fn is_well(world: &World, post: &SimVoter) -> bool {
             .iter()
             .all(|(from, to)| world.table.fault(*from, *to) == LinkFault::default())
     };
-    !post.life.has_ended()
-        && !post.life.is_frozen()
+    post.life.is_running()
         && !post.clock.is_wrong()
         && post.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
         && post.consensus.voters().contains_key(&post.id)

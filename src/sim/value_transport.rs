@@ -36,11 +36,7 @@ impl Wire {
             let life = place.life.clone();
             wire.pass(&life, wire.me, node).await.ok()?;
             wire.world.trace(VALUE, wire.me, node, &[]);
-            let answer = tokio::select! {
-                biased;
-                () = life.over() => return None,
-                answer = serve(place) => answer,
-            };
+            let answer = life.clone().run(serve(place)).await?;
             wire.pass(&life, node, wire.me).await.ok().map(|()| answer)
         };
         let answer = tokio::time::timeout(self.world.clock.stretch(PATIENCE), call);

@@ -132,11 +132,7 @@ fn content(kinds: &[(&'static str, usize)], term: Term) -> Option<Content> {
 /// Reads the leader's messages on a member, until the member or the stream ends.
 async fn read(wire: Wire, place: Place, stream: u64, mut heard: BoxStream<'static, LeaderMessage>) {
     loop {
-        let said = tokio::select! {
-            biased;
-            () = place.life.over() => return,
-            said = heard.next() => said,
-        };
+        let Some(said) = place.life.clone().run(heard.next()).await else { return };
         let Some(said) = said else { break };
         let instructions = upstream::instructions(said, &place.config.limits);
         place.driver.tell(Input::FromUpstream(stream, instructions));

@@ -82,7 +82,7 @@ impl Ledger {
         }
         drop(told);
         if self.last_term.fetch_max(term, SeqCst) < term {
-            world.accepted(term);
+            world.chronicle().on_accepted(world.elapsed(), term);
         }
         world.note(Fact::Acknowledged { index, content });
     }

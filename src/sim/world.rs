@@ -1,20 +1,20 @@
 //! The simulated world: its nodes, time, links and observations.
 
+use crate::Spec;
 use crate::bugs::Bug;
-use crate::chronicle::{Cause, Chronicle, LeadershipPeriod};
+use crate::chronicle::Chronicle;
 use crate::diary::Diary;
 use crate::disk::SimulatedDisk;
 use crate::external_store::Bucket;
 use crate::invariants::{Fact, LogEntry, Observer, PaperFact, TaskFact, Violation};
 use crate::messages::Recorder;
-use crate::moves::Moves;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
 use crate::places::Place;
 use crate::recovery::Cut;
 use crate::slowness::Slowness;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
-use hustings_core::ids::{FencingToken, NodeId, TaskId, Term};
+use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::load::Position;
 use hustings_core::messages::Change;
 use hustings_core::record::{Record, RecordKind};
@@ -85,6 +85,11 @@ impl Incarnation {
         self.frozen.load(SeqCst)
     }
 
+    /// True if the node is neither killed nor paused.
+    pub(crate) fn is_running(&self) -> bool {
+        !self.has_ended() && !self.is_frozen()
+    }
+
     pub(super) fn end(&self) {
         self.ended.store(true, SeqCst);
         self.changed.notify_waiters();
@@ -111,6 +116,15 @@ impl Incarnation {
                 return;
             }
             changed.await;
+        }
+    }
+
+    /// Runs `work` to its end, or returns `None` when the node dies.
+    pub(crate) async fn run<T>(self: Arc<Self>, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.over() => None,
+            done = work => Some(done),
         }
     }
 }
@@ -145,13 +159,13 @@ pub struct Row {
 }
 
 #[derive(Default)]
-struct Seen {
-    rows: Vec<Row>,
-    dropped: u64,
+pub(crate) struct Seen {
+    pub rows: Vec<Row>,
+    pub dropped: u64,
     faults: u64,
-    trace: u64,
-    messages: u64,
-    task_bytes: u64,
+    pub trace: u64,
+    pub messages: u64,
+    pub task_bytes: u64,
     values: ValueFigures,
 }
 
@@ -183,10 +197,11 @@ pub struct World {
     pub(crate) skipped: Mutex<Vec<Duration>>,
     /// The contents of the external store.
     pub(crate) bucket: Mutex<Bucket>,
+    /// The addresses of the nodes that have moved.
+    pub(crate) moves: Mutex<BTreeMap<Arc<str>, String>>,
     ways: NetworkModel,
     posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
-    moves: Mutex<Moves>,
     diary: Mutex<Diary>,
     numbers: AtomicU64,
     /// The last entry that the invariants have read.
@@ -201,27 +216,28 @@ fn draw((least, most): (Duration, Duration)) -> Duration {
 }
 
 impl World {
-    pub fn new(
-        ways: NetworkModel,
-        bug: Option<Bug>,
-        observer: Observer,
-        recorder: Recorder,
-    ) -> Self {
+    /// The world of a simulation, with its first voters.
+    pub(crate) fn new(spec: &Spec) -> Self {
+        let mut observer =
+            Observer::new(&spec.config, (1..=spec.nodes as u64).map(NodeId).collect());
+        if spec.is_in_memory() {
+            observer.expect_recoveries(spec.has_true_clocks());
+        }
         World {
             clock: Clock::imagined(STRETCH),
             table: FaultTable::default(),
-            bug,
-            recorder,
-            is_plain: false,
-            slowness: Slowness::default(),
-            positions: BTreeMap::new(),
+            bug: spec.bug,
+            recorder: Recorder::new(spec.recorded.clone()),
+            is_plain: spec.config.election.plain,
+            slowness: spec.slowness.clone().unwrap_or_default(),
+            positions: spec.positions.clone(),
             leaderships: AtomicU64::new(0),
             is_repaired: AtomicBool::new(false),
             rolled_back: Mutex::default(),
             lags: Mutex::default(),
             skipped: Mutex::default(),
             bucket: Mutex::default(),
-            ways,
+            ways: spec.ways.clone(),
             posts: Mutex::default(),
             places: Mutex::default(),
             moves: Mutex::default(),
@@ -289,25 +305,8 @@ impl World {
         lock(&self.places).insert(name.clone(), place);
     }
 
-    pub(crate) fn moves(&self) -> MutexGuard<'_, Moves> {
-        lock(&self.moves)
-    }
-
     pub(crate) fn lags(&self) -> MutexGuard<'_, BTreeSet<(NodeId, NodeId)>> {
         lock(&self.lags)
-    }
-
-    pub(crate) fn has_moved(&self, name: &str) -> bool {
-        self.moves().0.contains_key(name)
-    }
-
-    pub(crate) fn address_of(&self, name: &str) -> String {
-        self.moves().address_of(name)
-    }
-
-    /// The name of the node at `address`; empty if there is none.
-    pub(crate) fn name_at(&self, address: &str) -> Arc<str> {
-        self.moves().name_at(address)
     }
 
     /// See [`Slowness::slowest_exchange`].
@@ -452,11 +451,6 @@ impl World {
         lock(&self.seen).task_bytes += bytes as u64;
     }
 
-    /// Bytes of all messages about tasks so far.
-    pub fn task_bytes(&self) -> u64 {
-        lock(&self.seen).task_bytes
-    }
-
     /// Gives access to the counts about large values.
     pub(super) fn count_values<T>(&self, count: impl FnOnce(&mut ValueFigures) -> T) -> T {
         count(&mut lock(&self.seen).values)
@@ -475,23 +469,9 @@ impl World {
         }
     }
 
-    pub(super) fn last_term_led(&self) -> Option<Term> {
-        lock(&self.chronicle).last_term_led()
-    }
-
-    /// If nobody leads now: why an election began, and when.
-    pub(super) fn unfinished_election(&self) -> Option<(Cause, Duration)> {
-        lock(&self.chronicle).unfinished(self)
-    }
-
-    /// The first write of `term` was acknowledged.
-    pub(super) fn accepted(&self, term: Term) {
-        lock(&self.chronicle).on_accepted(self.elapsed(), term);
-    }
-
-    /// The periods of leadership.
-    pub(super) fn take_reigns(&self) -> Vec<LeadershipPeriod> {
-        lock(&self.chronicle).take_reigns()
+    /// Gives access to the periods of leadership.
+    pub(super) fn chronicle(&self) -> MutexGuard<'_, Chronicle> {
+        lock(&self.chronicle)
     }
 
     /// Reports a violation that is found only at the end.
@@ -521,10 +501,8 @@ impl World {
         look(&lock(&self.observer))
     }
 
-    /// Rows, number of dropped rows, hash of the trace, number of messages, and violations.
-    pub(super) fn take_seen(&self) -> (Vec<Row>, u64, u64, u64, Vec<Violation>) {
-        let seen = std::mem::take(&mut *lock(&self.seen));
-        let violations = lock(&self.observer).take_violations();
-        (seen.rows, seen.dropped, seen.trace, seen.messages, violations)
+    /// Takes all observations, and the violations.
+    pub(super) fn take_seen(&self) -> (Seen, Vec<Violation>) {
+        (std::mem::take(&mut *lock(&self.seen)), lock(&self.observer).take_violations())
     }
 }

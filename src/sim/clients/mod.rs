@@ -117,7 +117,7 @@ impl Client {
         let place = places.get(self.chance.below(places.len()))?.clone();
         self.world.clock.sleep(self.world.draw_latency()).await;
         let leader = match &place.consensus {
-            _ if place.life.has_ended() || place.life.is_frozen() => None,
+            _ if !place.life.is_running() => None,
             _ if serves(&place) => Some(place),
             Some(consensus) => {
                 let leader = consensus.view().leader;

@@ -140,7 +140,7 @@ impl Streams {
             let takes =
                 if place.life.is_frozen() { PROBE_TIMEOUT } else { world.draw_latency() * 2 };
             world.clock.sleep(takes).await;
-            let has_answered = !place.life.is_frozen() && !place.life.has_ended();
+            let has_answered = place.life.is_running();
             let stays = serves(&place) || !world.places().iter().any(serves);
             let _ = to_client.send(stays.then_some(Event::Probed { has_answered }));
         });

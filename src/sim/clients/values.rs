@@ -31,11 +31,7 @@ async fn call<T>(
     if !place.life.awake().await {
         return broken();
     }
-    let answer = tokio::select! {
-        biased;
-        () = place.life.over() => return broken(),
-        answer = request => answer,
-    };
+    let Some(answer) = place.life.clone().run(request).await else { return broken() };
     world.clock.sleep(world.draw_latency()).await;
     answer
 }

@@ -114,7 +114,7 @@ pub enum Fact {
 /// A committed entry about tasks. Each entry is read once, in the order of the log, from the first node that applies
 /// it.
 #[derive(Clone, Copy, Debug)]
-pub struct LogEntry<'a> {
+pub(crate) struct LogEntry<'a> {
     /// If numbers are missing, they came in a snapshot.
     pub index: LogIndex,
     /// The wall clock, in milliseconds since 1970.
@@ -172,7 +172,7 @@ trait Promise: Send {
 }
 
 /// Passes each fact to all promises, and collects the violations.
-pub struct Observer {
+pub(crate) struct Observer {
     /// Each with its name: `G1`, `G2` and so on.
     promises: Vec<(&'static str, Box<dyn Promise>)>,
     violations: Vec<Violation>,
@@ -185,7 +185,7 @@ pub struct Observer {
 
 impl Observer {
     /// `voters` is the first group.
-    pub fn new(config: &Config, voters: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(config: &Config, voters: BTreeSet<NodeId>) -> Self {
         let mut observer = Observer {
             promises: Vec::new(),
             violations: Vec::new(),
@@ -255,7 +255,7 @@ impl Observer {
     }
 
     /// Checks a fact against all promises.
-    pub fn note(&mut self, at: Duration, fact: &Fact) {
+    pub(crate) fn note(&mut self, at: Duration, fact: &Fact) {
         if let Some(replay) = &mut self.replay {
             if !replay.note(at, fact) {
                 return;
@@ -268,7 +268,7 @@ impl Observer {
     }
 
     /// Checks an entry of the log against all promises.
-    pub fn read(&mut self, at: Duration, entry: &LogEntry<'_>) {
+    pub(crate) fn read(&mut self, at: Duration, entry: &LogEntry<'_>) {
         self.replay.iter_mut().for_each(|replay| replay.read(at, entry));
         self.check(at, |promise| promise.read(entry));
     }
@@ -285,18 +285,18 @@ impl Observer {
     }
 
     /// Adds a violation that was found at the end of the run.
-    pub fn broken(&mut self, promise: &'static str, at: Duration, problem: String) {
+    pub(crate) fn broken(&mut self, promise: &'static str, at: Duration, problem: String) {
         if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(Violation { promise, at, problem });
         }
     }
 
     /// Number of checked facts.
-    pub fn facts(&self) -> u64 {
+    pub(crate) fn facts(&self) -> u64 {
         self.facts
     }
 
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         !self.violations.is_empty()
     }
 
