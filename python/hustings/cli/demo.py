@@ -3,6 +3,7 @@ frozen."""
 
 from __future__ import annotations
 
+import argparse
 import ast
 import contextlib
 import csv
@@ -214,22 +215,15 @@ class Work:
         return Counter(future.state for future, _ in self._open.values())
 
 
-def run(
-    folder: str | None = None,
-    *,
-    out: str = ".",
-    kill_entry: bool = False,
-    profile: str = "ci",
-    as_json: bool = False,
-) -> int:
+def run(arguments: argparse.Namespace) -> int:
     """Runs the demo; returns its exit code: 0 if the totals agree and nothing accepted was lost,
     else 1."""
-    root, files = find_files(folder)
-    target = Path(out)
+    root, files = find_files(arguments.folder)
+    target = Path(arguments.out)
     with contextlib.suppress(OSError):
         target.mkdir(parents=True, exist_ok=True)
     if not target.is_dir() or not os.access(target, os.W_OK):
-        raise DemoInputError(f"--out {out!r} is not a folder that can be written to")
+        raise DemoInputError(f"--out {arguments.out!r} is not a folder that can be written to")
 
     def say(line: str) -> None:
         print(f"  {line}", file=sys.stderr, flush=True)
@@ -237,18 +231,19 @@ def run(
     say(f"{len(files)} files below {root}")
     result = Result(files=len(files))
     config = Config(
-        profile=profile,  # by default the one for busy machines, which this one is about to be
+        # By default the one for busy machines, which this one is about to be.
+        profile=arguments.profile,
         placement="random",  # deals unevenly on purpose, so that there is something to steal
         limits=Limits(worker_lease_s=LEASE_S),
     )
     with Cluster.local(
         NODES, name="demo", isolated=True, voters=NODES, loads=LOADS, config=config
     ) as cluster:
-        events, works = _work(cluster, files, kill_entry, result, say)
+        events, works = _work(cluster, files, arguments.kill_entry, result, say)
     _explain_successor(result.scores, events, say)
     _check(result, works, files, say)
     _save(result, events, target, say)
-    print(json.dumps(_as_dict(result)) if as_json else _report(result), flush=True)
+    print(json.dumps(_as_dict(result)) if arguments.json else _report(result), flush=True)
     if not OPTIMISED:
         print(f"\n{NOT_OPTIMISED}", file=sys.stderr)
     return 0 if result.good else 1
@@ -329,7 +324,7 @@ def _account(result: Result, cluster: Cluster, work: Work, story: Incidents) -> 
     states = work.states()
     result.passes, result.submitted = work.passes, work.submitted
     result.accepted_without_outcome = states.pop("accepted", 0)
-    result.not_accepted = states.total() if hasattr(states, "total") else sum(states.values())
+    result.not_accepted = states.total()
     result.failed = len(work.failures)
     result.frozen, result.entry_killed = story.frozen, story.entry_killed
     log = cluster.events

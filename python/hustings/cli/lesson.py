@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import random
 import signal
 import tempfile
 import threading
 import time
-from types import FrameType
 
 from .._core import Future
 from .._platform import HAS_PROCESSES
@@ -40,15 +40,11 @@ def _work(cluster: Cluster, n: int, ended: threading.Event) -> None:
             under_way.append(cluster.submit(pretend, random.uniform(*TASK_S)))
 
 
-def run(n: int, *, port: int, profile: str | None, as_json: bool) -> int:
+def run(arguments: argparse.Namespace) -> int:
     """Starts ``n`` nodes and their page, and blocks until Ctrl-C or SIGTERM."""
-    ended = threading.Event()
-
-    def end(number: int, frame: FrameType | None) -> None:
-        ended.set()
-
+    n, ended = arguments.n, threading.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, end)
+        signal.signal(number, lambda *_: ended.set())
     # State on disk, so that a class may kill all of them and heal them again.
     with tempfile.TemporaryDirectory(prefix="hustings-class-") as folder:
         cluster = Cluster.local(
@@ -58,12 +54,12 @@ def run(n: int, *, port: int, profile: str | None, as_json: bool) -> int:
             slots=1,
             loads=[LOADS[i % len(LOADS)] for i in range(n)],
             # With the default policy tasks wait at the leader, and a class would see no steal.
-            config=Config(profile=profile, placement="random"),
+            config=Config(profile=arguments.profile, placement="random"),
             data_dir=folder,
             on_exit="cancel",
         )
-        with cluster, cluster.serve_page(port) as page:
-            if as_json:
+        with cluster, cluster.serve_page(arguments.http) as page:
+            if arguments.json:
                 print(json.dumps({"url": page.url}), flush=True)
             else:
                 print(f"open {page.url}\nCtrl-C ends it", flush=True)

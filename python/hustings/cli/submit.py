@@ -17,13 +17,13 @@ from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
 from ..future import as_completed
 from . import terminal
+from .arguments import CUT_SHORT, FAILED, OK
 from .json_values import as_data
 
 if TYPE_CHECKING:
     from .._client.submission import Submission
     from .._core import Future
 
-OK, FAILED, CUT_SHORT = 0, 1, 3
 MAX_COUNT = 1_000_000
 MAX_RATE = 1e6
 """Calls per second that may be asked for."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import json
 import os
@@ -36,58 +37,46 @@ def addresses() -> list[str]:
     return [str(node["address"]) for node in _read().get("nodes", [])]
 
 
-def start(
-    n: int,
-    *,
-    tasks: list[str],
-    allow_pickle: bool,
-    allow_threads: bool,
-    first_port: int | None,
-    profile: str | None,
-    timeout: float,
-    data_dir: str | None = None,
-    first_metrics_port: int | None = None,
-    first_http_port: int | None = None,
-    reload: bool = False,
-    external_store: str | None = None,
-) -> dict[str, Any]:
+def start(arguments: argparse.Namespace) -> dict[str, Any]:
     """Starts ``n`` detached nodes and waits for their leader; on failure none remains. Where some
     of ``n`` nodes are running still, the others are started again.
 
     With ``data_dir`` each keeps its state in a folder of its own below it. Metrics and pages are
     at consecutive ports of loopback.
     """
+    n, tasks, data_dir = arguments.n, arguments.tasks, arguments.data_dir
+    port, profile, external_store = arguments.port, arguments.profile, arguments.external_store
     made = {
         "tasks": tasks,
-        "allow_pickle": allow_pickle,
-        "allow_threads": allow_threads,
-        "first_port": first_port,
+        "allow_pickle": arguments.allow_pickle,
+        "allow_threads": arguments.allow_threads,
+        "first_port": port,
         "profile": profile,
-        "reload": reload,
+        "reload": arguments.reload,
         "external_store": external_store,
         "data_dir": data_dir and str(Path(data_dir).absolute()),
-        "first_metrics_port": first_metrics_port,
-        "first_http_port": first_http_port,
+        "first_metrics_port": arguments.metrics,
+        "first_http_port": arguments.http,
     }
     known = _read()
     old = [node for node in known.get("nodes", []) if _is_ours(node)]
     if old:
-        return _start_again(known, old, n, made, timeout)
+        return _start_again(known, old, n, made, arguments.timeout)
     # What every node would refuse is refused here, before any of them starts.
     Config(profile=profile, external_store=external_store)
     import_tasks(check_modules(tasks))
-    if reload:
-        reloading.check(tasks, allow_threads=allow_threads)
+    if arguments.reload:
+        reloading.check(tasks, allow_threads=arguments.allow_threads)
     _, voters = plan_voters(n, None)
-    ports = free_ports(n) if first_port is None else list(range(first_port, first_port + n))
-    places = [f"127.0.0.1:{port}" for port in ports]
+    ports = free_ports(n) if port is None else list(range(port, port + n))
+    places = [f"127.0.0.1:{number}" for number in ports]
     options = [part for module in tasks for part in ("--tasks", module)]
-    options += ["--allow-pickle"] if allow_pickle else []
-    options += ["--allow-threads"] if allow_threads else []
-    options += ["--reload"] if reload else []
+    options += ["--allow-pickle"] if arguments.allow_pickle else []
+    options += ["--allow-threads"] if arguments.allow_threads else []
+    options += ["--reload"] if arguments.reload else []
     options += [f"--external-store={external_store}"] if external_store else []
     options += ["--profile", profile] if profile else []
-    options += [] if first_http_port is None else ["--http-start", _command(n)]
+    options += [] if arguments.http is None else ["--http-start", _command(n)]
     folder = state_dir()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     state: dict[str, Any] = {"nodes": [], "made": made}
@@ -97,10 +86,10 @@ def start(
             own = ["--name", f"n{i + 1}", "--listen", place, "--join", ",".join(places[:voters])]
             kept = node_dir(data_dir, f"n{i + 1}")
             own += ["--data-dir", kept] if kept else []
-            own += _look("--metrics", first_metrics_port, i) + _look("--http", first_http_port, i)
+            own += _look("--metrics", arguments.metrics, i) + _look("--http", arguments.http, i)
             state["nodes"].append(_launch(f"n{i + 1}", place, [*own, *founding, *options], folder))
             _write(state)
-        state["leader"] = _await_leader(state, timeout)
+        state["leader"] = _await_leader(state, arguments.timeout)
         _write(state)
     except BaseException:
         stop(0.0, 0.0)

@@ -28,13 +28,7 @@ def define_demo(p: ArgumentParser) -> Run:
 def _demo(arguments: Namespace) -> int:
     from .. import demo
 
-    return demo.run(
-        arguments.folder,
-        out=arguments.out,
-        kill_entry=arguments.kill_entry,
-        profile=arguments.profile,
-        as_json=arguments.json,
-    )
+    return demo.run(arguments)
 
 
 def define_class(p: ArgumentParser) -> Run:
@@ -49,9 +43,7 @@ def define_class(p: ArgumentParser) -> Run:
 def _class(arguments: Namespace) -> int:
     from .. import lesson
 
-    return lesson.run(
-        arguments.n, port=arguments.http, profile=arguments.profile, as_json=arguments.json
-    )
+    return lesson.run(arguments)
 
 
 def define_sim(parser: ArgumentParser) -> Run:

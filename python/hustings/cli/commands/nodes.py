@@ -33,7 +33,6 @@ def define_up(p: ArgumentParser) -> Run:
         "MODULE",
         "import it first, here and in runners, and register the tasks it leads to",
     )
-    add_flag(p, "--allow-pickle", "accept pickled functions and arguments")
     add_running(p)
     p.add_argument(
         "--data-dir", metavar="DIR", help="keep log and state below it (default: in memory only)"
@@ -64,20 +63,7 @@ def _up(arguments: Namespace) -> int:
                 f"--{option} {getattr(arguments, option)}: {arguments.n} consecutive ports from "
                 f"there go beyond {MAX_PORT}"
             )
-    state = up.start(
-        arguments.n,
-        tasks=arguments.tasks,
-        allow_pickle=arguments.allow_pickle,
-        allow_threads=arguments.allow_threads,
-        reload=arguments.reload,
-        first_port=arguments.port,
-        profile=arguments.profile,
-        external_store=arguments.external_store,
-        timeout=arguments.timeout,
-        data_dir=arguments.data_dir,
-        first_metrics_port=arguments.metrics,
-        first_http_port=arguments.http,
-    )
+    state = up.start(arguments)
     if arguments.json:
         print(json.dumps(state))
     else:
@@ -152,7 +138,6 @@ def define_node(p: ArgumentParser) -> Run:
     p.add_argument("--position", default="0,0", metavar="X,Y", help="where the node stands")
     add_list(p, "--label", "NAME=VALUE", "what tasks may ask for by labels=")
     add_list(p, "--resource", "NAME=AMOUNT", "what tasks may ask for by resources=, besides slots")
-    add_flag(p, "--allow-pickle", "accept pickled functions and arguments")
     add_running(p)
     add_flag(p, "--allow-faults", "take fault calls: cut links, wrong clocks")
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
@@ -201,6 +186,7 @@ def add_launchers(parser: ArgumentParser) -> None:
 
 def add_running(parser: ArgumentParser) -> None:
     """The options about tasks that ``up`` and ``node`` share."""
+    add_flag(parser, "--allow-pickle", "accept pickled functions and arguments")
     parser.add_argument(
         "--external-store",
         metavar="URL",
