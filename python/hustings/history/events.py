@@ -89,21 +89,7 @@ KINDS = (
 )
 """Every value of the ``kind`` column."""
 
-COLUMNS = (
-    "seq",
-    "at_us",
-    "node",
-    "node_name",
-    "kind",
-    "term",
-    "subject",
-    "score",
-    "rank",
-    "task_id",
-    "attempt",
-    "value",
-    "detail",
-)
+COLUMNS = tuple(name for name in ROW_TYPES if name != "subject_name")
 """The columns of a table. Rows also have ``subject_name``, ``cause``, ``name`` and ``groups``."""
 
 

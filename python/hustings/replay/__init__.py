@@ -28,8 +28,6 @@ class Replay:
 
     def __init__(self, scenes: Sequence[Scene], first: int, total: int, inferred: bool) -> None:
         self._scenes = list(scenes)
-        self._first = first
-        self._inferred = inferred
         self.html = write_page(self._scenes, first, total, inferred)
         """The page."""
         self.run: Any = None

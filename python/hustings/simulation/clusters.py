@@ -176,7 +176,8 @@ class Simulation:
         self.nodes = nodes
         self.seed = _seed(seed)
         names = [f"n{i + 1}" for i in range(nodes)]
-        everybody = [*names, *(f"w{i + 1}" for i in range(_workers(workers)))]
+        workers = whole("workers", workers, 0, MAX_WORKERS)
+        everybody = [*names, *(f"w{i + 1}" for i in range(workers))]
         given = resolve(constant() if loads is None else loads, names)
         if any(load is None or load["kind"] == "measured" for load in given):
             raise ConfigError("loads: give one for every node; a simulated node cannot measure")
@@ -189,14 +190,14 @@ class Simulation:
             "loads": given,
             "score_fn": score_fn,
             "config": config.resolved() | {"external_store": ""},
-            "latency_s": NEIGHBOURS if isinstance(latency_s, Mapping) else _way(latency_s),
+            "latency_s": NEIGHBOURS if isinstance(latency_s, Mapping) else check_way(latency_s),
             "ways_s": _ways(latency_s, names) if isinstance(latency_s, Mapping) else [],
             "loss": number("loss", loss, 0.0, 0.5),
             "writes_per_s": number("writes_per_s", writes_per_s, 0.0, 10_000.0),
             "reads_per_s": number("reads_per_s", reads_per_s, 0.0, 10_000.0),
             "script": [_step(step, everybody) for step in script],
             "failures": None if failures is None else _failures(failures),
-            "workers": _workers(workers),
+            "workers": workers,
             "tasks_per_s": number("tasks_per_s", tasks_per_s, 0.0, 10_000.0),
             "task_s": number("task_s", task_s, 1e-3, 3_600.0),
             "disk": bool(disk),
@@ -215,7 +216,7 @@ class Simulation:
         _warn_of_skipped([result])
         events = EventLog(result["rows"])
         return Run(
-            **self._outcome(self.seed, result),
+            **_outcome(self.seed, self.nodes, result),
             events=events,
             task_rows=result["task_rows"],
             positions=dict(spec["positions"]),
@@ -260,7 +261,7 @@ class Simulation:
             results = call_native(_core.run_sweep, spec, chosen, threads)
             _warn_of_skipped(results)
             outcomes += [
-                SimulationResult(**simulation._outcome(seed, result), **labels)
+                SimulationResult(**_outcome(seed, simulation.nodes, result), **labels)
                 for seed, result in zip(chosen, results, strict=True)
             ]
         return Sweep(outcomes)
@@ -272,9 +273,6 @@ class Simulation:
             text = f"script has no effect: its first step comes after seconds={seconds:g}"
             warnings.warn(text, HustingsWarning, stacklevel=3)
         return {**self._spec, "seconds": seconds}
-
-    def _outcome(self, seed: int, result: Mapping[str, Any]) -> dict[str, Any]:
-        return {**_outcome(seed, result), "nodes": tuple(f"n{i + 1}" for i in range(self.nodes))}
 
     def __repr__(self) -> str:
         return f"Simulation({self.nodes} nodes, seed={self.seed})"
@@ -291,7 +289,7 @@ def _warn_of_skipped(results: Sequence[Mapping[str, Any]]) -> None:
         )
 
 
-def _outcome(seed: int, result: Mapping[str, Any]) -> dict[str, Any]:
+def _outcome(seed: int, nodes: int, result: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "seed": seed,
         "duration_s": result["duration_s"],
@@ -305,6 +303,7 @@ def _outcome(seed: int, result: Mapping[str, Any]) -> dict[str, Any]:
         "healed_s": result["healed_s"],
         "tasks": _tasks(result),
         "unfinished": _unfinished(result),
+        "nodes": tuple(f"n{i + 1}" for i in range(nodes)),
     }
 
 
@@ -334,10 +333,6 @@ def _failures(failures: RandomFailures) -> dict[str, Any]:
     }
 
 
-def _workers(value: object) -> int:
-    return whole("workers", value, 0, MAX_WORKERS)
-
-
 def _seed(value: object) -> int:
     value = plain(value)
     if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value < 2**64:
@@ -345,12 +340,13 @@ def _seed(value: object) -> int:
     return value
 
 
-def _way(value: object) -> Way:
+def check_way(value: object, name: str = "latency_s") -> Way:
+    """Return the least and the greatest seconds of the argument ``name``."""
     if not isinstance(value, (tuple, list)) or len(value) != 2:
-        raise ConfigError(f"latency_s={value!r}: give (least, greatest) seconds")
-    least, most = (number("latency_s", part, 0.0, 10.0) for part in value)
+        raise ConfigError(f"{name}={value!r}: give (least, greatest) seconds")
+    least, most = (number(name, part, 0.0, 10.0) for part in value)
     if least > most:
-        raise ConfigError(f"latency_s={value!r}: the least is greater than the greatest")
+        raise ConfigError(f"{name}={value!r}: the least is greater than the greatest")
     return least, most
 
 
@@ -359,7 +355,7 @@ def _ways(ways: Mapping[Any, Any], names: Sequence[str]) -> list[tuple[str, str,
         if not isinstance(ends, tuple) or len(ends) != 2 or not {*ends} <= {*names}:
             known = ", ".join(names)
             raise ConfigError(f"latency_s: {ends!r} is no pair of nodes; they are {known}")
-    return [(source, target, _way(way)) for (source, target), way in ways.items()]
+    return [(source, target, check_way(way)) for (source, target), way in ways.items()]
 
 
 def _step(step: object, names: Sequence[str]) -> Step:

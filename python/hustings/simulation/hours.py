@@ -85,6 +85,5 @@ def run_hours(hours: float, *, seed: int = 0, threads: int | None = None) -> Hou
 def _sum(ran: list[dict[str, Any]], name: str) -> dict[str, int]:
     total: collections.Counter[str] = collections.Counter()
     for one in ran:
-        for kind, count in one[name].items():
-            total[kind] += count
+        total.update(one[name])
     return dict(total)

@@ -18,6 +18,7 @@ from ..history.events import EventLog
 from ..history.layout import Layout
 from ..history.members import html_table
 from ..node import Position, check_position, cores
+from .clusters import check_way
 from .workloads import Workload
 
 MAX_WORKERS = 20_000
@@ -213,8 +214,8 @@ class TaskSimulation:
             "workload": workload.as_dict(),
             "config": config.resolved(),
             "seed": self.seed,
-            "latency_s": _pair("latency_s", latency_s, 0.0, 10.0),
-            "commit_s": _pair("commit_s", commit_s, 0.0, 10.0),
+            "latency_s": check_way(latency_s),
+            "commit_s": check_way(commit_s, "commit_s"),
             "cpu_available": number("cpu_available", cpu_available, 0.0, 1.0),
             "churn": None if churn is None else _lives(churn),
             "leader_dies_at_s": [
@@ -281,15 +282,6 @@ def _position(index: int, place: object) -> tuple[float, float]:
         raise ConfigError(f"positions[{index}]={place!r}: give (x, y)")
     x, y = (number(f"positions[{index}]", part, -1e9, 1e9) for part in place)
     return x, y
-
-
-def _pair(name: str, value: object, least: float, most: float) -> tuple[float, float]:
-    if not isinstance(value, (tuple, list)) or len(value) != 2:
-        raise ConfigError(f"{name}={value!r}: give (least, greatest) seconds")
-    low, high = (number(name, part, least, most) for part in value)
-    if low > high:
-        raise ConfigError(f"{name}={value!r}: the least is greater than the greatest")
-    return low, high
 
 
 def _lives(churn: object) -> tuple[float, float]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from ..history.attempts import task_rows
@@ -192,7 +192,6 @@ def _attempts_in(rows: Sequence[Mapping[str, Any]], log: EventLog) -> list[Attem
     first = min(int(row["at_us"]) for row in rows)
     last = max(int(row["at_us"]) for row in rows)
     began: dict[tuple[str, str, int], int] = {}
-    seen: set[str] = set()
     found: list[Attempt] = []
 
     def add(key: tuple[str, str, int], since: int, until: int, ended: bool) -> None:
@@ -210,7 +209,8 @@ def _attempts_in(rows: Sequence[Mapping[str, Any]], log: EventLog) -> list[Attem
     for key, since in began.items():
         add(key, since, next((at for at in losses.get(key[1], ()) if at >= since), last), False)
     found.sort(key=lambda attempt: attempt.since_s)
-    return [_mark(attempt, seen) for attempt in found]
+    earliest = {attempt.task: attempt for attempt in reversed(found)}
+    return [x if x is earliest[x.task] else replace(x, again=True) for x in found]
 
 
 def _losses(log: EventLog) -> dict[str, list[int]]:
@@ -220,16 +220,6 @@ def _losses(log: EventLog) -> dict[str, list[int]]:
         if row["kind"] == "member_lost" or (row["kind"], row["cause"]) == ("fault", "killed"):
             found.setdefault(row["subject_name"], []).append(int(row["at_us"]))
     return found
-
-
-def _mark(attempt: Attempt, seen: set[str]) -> Attempt:
-    again = attempt.task in seen
-    seen.add(attempt.task)
-    if not again:
-        return attempt
-    return Attempt(
-        attempt.task, attempt.node, attempt.since_s, attempt.until_s, attempt.ended, again=True
-    )
 
 
 def _rows_of(obj: Any) -> Sequence[Mapping[str, Any]]:

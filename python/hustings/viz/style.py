@@ -150,23 +150,25 @@ def name_legend(legend: Legend, names: Sequence[str]) -> None:
 
 def legend_below(ax: Axes, handles: Sequence[Any], below: float = 34.0) -> None:
     """A legend ``below`` points under the axes, whatever their height."""
+    if handles:
+        columns = min(len(handles), max(2, int(points_wide(ax) / 105)))
+        look = {"fontsize": SMALL + 0.5, "ncols": columns, "handletextpad": 0.5}
+        _legend(ax, handles, below, columnspacing=1.4, **look)
+
+
+def _legend(ax: Axes, handles: Sequence[Any], below: float, **look: Any) -> Legend:
     from matplotlib.transforms import ScaledTranslation
 
-    if not handles:
-        return
     down = ScaledTranslation(0, -below / 72, ax.figure.dpi_scale_trans)
-    ax.legend(
+    return ax.legend(
         handles=handles,
         loc="upper left",
         bbox_to_anchor=(0.0, 0.0),
         bbox_transform=ax.transAxes + down,
         borderaxespad=0.0,
         frameon=False,
-        fontsize=SMALL + 0.5,
         labelcolor=INK,
-        ncols=min(len(handles), max(2, int(points_wide(ax) / 105))),
-        handletextpad=0.5,
-        columnspacing=1.4,
+        **look,
     )
 
 
@@ -175,7 +177,6 @@ def table_below(
 ) -> None:
     """A legend with columns: the first to the left, the others to the right."""
     from matplotlib.lines import Line2D
-    from matplotlib.transforms import ScaledTranslation
 
     cells = [list(header), *(list(words) for _, words in rows)]
     wide = [max(len(line[i]) for line in cells) for i in range(len(header))]
@@ -189,17 +190,7 @@ def table_below(
 
     handles = [Line2D([], [], linestyle="", label="header")]
     handles += [Line2D([], [], label="row", **look) for look, _ in rows]
-    down = ScaledTranslation(0, -36 / 72, ax.figure.dpi_scale_trans)
-    legend = ax.legend(
-        handles=handles,
-        loc="upper left",
-        bbox_to_anchor=(0.0, 0.0),
-        bbox_transform=ax.transAxes + down,
-        borderaxespad=0.0,
-        frameon=False,
-        prop={"family": "monospace", "size": SMALL},
-        labelcolor=INK,
-    )
+    legend = _legend(ax, handles, 36, prop={"family": "monospace", "size": SMALL})
     name_legend(legend, [lay(header), *(lay(words) for _, words in rows)])
     legend.get_texts()[0].set_color(SOFT)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ..history.faults import Fault
@@ -23,22 +24,15 @@ ARROWS = 12
 """Past that many faulty links only the deaf ends are marked."""
 
 
+@dataclass
 class Troubles:
     """Draws the faults of a story; ``x`` places a moment in seconds."""
 
-    def __init__(
-        self,
-        story: Story,
-        ax: Axes,
-        x: Callable[[float], float],
-        points: float,
-        lane_points: float,
-    ) -> None:
-        self.story = story
-        self.ax = ax
-        self.x = x
-        self.points = points
-        self.lane_points = lane_points
+    story: Story
+    ax: Axes
+    x: Callable[[float], float]
+    points: float
+    lane_points: float
 
     def draw(self) -> list[Any]:
         """All of them; the entries of the legend."""
