@@ -2,13 +2,14 @@
 
 import json
 import re
+import subprocess
 import sys
 from importlib.metadata import version
 
 import pytest
 
 from digest_values import LAMBDAS, LIBRARIES, STANDARD, evaluate
-from harness import ROOT
+from harness import ROOT, SUPPORT
 from hustings._inspect.digests.contents import Code, content_digest, content_digests
 from hustings._inspect.digests.released import arguments, by_value, digest, layout
 from hustings._inspect.digests.stable import Digester
@@ -17,6 +18,7 @@ from hustings._serialization.state.values import Summary
 
 RELEASED = json.loads((ROOT / "tests/compat/digests-0262f728.json").read_text())
 STABLE = json.loads((ROOT / "tests/compat/digests-level-14.json").read_text())
+OF_GLOBALS = json.loads((ROOT / "tests/compat/digests-of-globals.json").read_text())
 ALL = [*STANDARD, *LIBRARIES, *LAMBDAS]
 
 
@@ -60,6 +62,16 @@ def test_stable_digests_are_the_same_with_every_python_and_library(text):
     # The cache tells the texts of pandas 3 from those of pandas 2, as a task can.
     count = 2 if text.startswith("pandas") and version("pandas") < "3" else 3
     assert stable(text)[:count] == STABLE[text].split()[:count]
+
+
+def test_the_globals_of_a_script_keep_their_versions_ids_and_cache_keys():
+    """A runner compares the versions in a stored function with those that it computes itself."""
+    if (known := OF_GLOBALS.get(sys.implementation.cache_tag)) is None:
+        pytest.skip("Python version: no digests of globals are recorded for it")
+    command = [sys.executable, str(SUPPORT / "script_digests.py")]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=110)
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout) == known
 
 
 def test_different_values_have_different_digests():

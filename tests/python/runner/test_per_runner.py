@@ -172,6 +172,34 @@ def test_the_old_value_is_cleaned_up_before_the_new_one_is_made():
     assert log == [1, "closed", 2]
 
 
+class Network(threading.Thread):
+    """A class of the user with a base in a library, as models have."""
+
+    layers, threshold, label = 1, 1, "a"
+
+    def __init__(self):
+        self.size = self.count()
+
+    def count(self):
+        return self.layers
+
+    def predict(self):
+        return self.threshold
+
+    def __repr__(self):
+        return self.label
+
+
+def test_only_the_methods_that_a_function_names_count(monkeypatch):
+    load = hs.per_runner(lambda: Network())
+    first = load()
+    monkeypatch.setattr(Network, "threshold", 2)
+    monkeypatch.setattr(Network, "label", "b")
+    assert load() is first
+    monkeypatch.setattr(Network, "layers", 2)
+    assert load().size == 2
+
+
 def test_a_failure_is_not_remembered(tmp_path):
     read = hs.per_runner(lambda: (tmp_path / "model").read_text())
     with pytest.raises(FileNotFoundError):
