@@ -1,8 +1,8 @@
-"""Stored pickles name this module. It forwards to ``_serialization.names``."""
+"""Stored pickles name this module. It forwards to ``_inspect.names``."""
 
 import sys
 
-from ._serialization import names as _module
-from ._serialization.names import *  # noqa: F403
+from ._inspect import names as _module
+from ._inspect.names import *  # noqa: F403
 
 sys.modules[__name__] = _module

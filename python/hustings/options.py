@@ -20,8 +20,8 @@ from typing import Any, Generic, TypeVar
 from ._base.durations import MAX_S, Duration, as_seconds, show
 from ._base.tracing import read_traceparent
 from ._core import Future
+from ._inspect.names import class_names, is_one_line, is_task
 from ._serialization import codec as codecs
-from ._serialization.names import class_names, is_one_line, is_task
 from .errors import ConfigError, InvalidTaskIdError, did_you_mean
 
 V = TypeVar("V")

@@ -34,8 +34,7 @@ from ._base.warning import warn
 from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, MapOptions, Unpack
 from ._client.schedules import Pace, take_pace, warn_never_runs
-from ._serialization import typed
-from ._serialization.names import (
+from ._inspect.names import (
     INDEX_IN_CHUNK,
     WORKFLOW_MARK,
     find,
@@ -44,6 +43,7 @@ from ._serialization.names import (
     reference_of,
     unwrap,
 )
+from ._serialization import typed
 from .errors import ConfigError
 from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
 

@@ -4,7 +4,7 @@ name classes there.
 Names in pickles do not change, because logs store them and nodes of the previous release load them.
 So ``tasks``, ``options``, ``context``, ``errors`` and ``bench_tasks`` stay where they are.
 ``codec``, ``exceptions``, ``names``, ``parts``, ``pickling``, ``_portable`` and ``_unpickling``
-forward to ``_serialization``, where ``pin_module`` gives each object its stored module name.
+forward to their present files, where ``pin_module`` gives each object its stored module name.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ MOVED = {
     "mapping": "future",
     "members": "history.members",
     "membership": "cluster",
-    "names": "_serialization.names",
+    "names": "_inspect.names",
     "offers": "options",
     "open_loop": "cli.bench",
     "operator_arguments": "cli.arguments",

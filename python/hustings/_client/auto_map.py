@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 from .._base.imports import asyncio
 from .._core import CompletionQueue, Future
 from .._inspect.modules import is_own
+from .._inspect.names import SCALARS, is_named
 from .._serialization import parts
 from .._serialization.codec import encode_pickle
 from .._serialization.future_arguments import find_futures
-from .._serialization.names import SCALARS, is_named
 from .._serialization.repeated import LARGE_BYTES
 from ..errors import QueueFullError, WaitTimeoutError
 from ..tasks import Task, chunk_task

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from .._base.warning import say
 from .._core import Future
-from .._serialization.names import INDEX_IN_CHUNK
+from .._inspect.names import INDEX_IN_CHUNK
 from ..errors import StoppedError
 from .timed_chunk import Frozen
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from .._base.imports import asyncio
 from .._base.tracebacks import add_note
 from .._core import CompletionQueue, Future
-from .._serialization.names import INDEX_IN_CHUNK
+from .._inspect.names import INDEX_IN_CHUNK
 from ..errors import ConfigError, QueueFullError
 from .bars import CallsBar
 from .insight.arguments import Arguments, show_call

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, Generic, TypeVar
 
-from .._serialization.names import is_named
+from .._inspect.names import is_named
 from ..tasks import Task
 
 V = TypeVar("V")

@@ -17,8 +17,8 @@ from typing import Any
 
 from .. import _core
 from .._inspect.modules import place_of
+from .._inspect.names import find
 from .._serialization.codec import encode_call
-from .._serialization.names import find
 from ..errors import ConfigError, HustingsWarning, NoQuorumError
 from ..tasks import Task
 from .schedules import warn_never_runs

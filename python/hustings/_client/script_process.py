@@ -13,8 +13,8 @@ import sys
 from contextlib import suppress
 
 from .._base.warning import warn
+from .._inspect.names import can_be_imported
 from .._platform.files import TemporaryPath
-from .._serialization.names import can_be_imported
 
 VARIABLE = "HUSTINGS_SCRIPT_PROCESS"
 """Names the file. Its first line has the key, and each further one a version of ``sys.path``."""

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 from types import CoroutineType
 from typing import Any
 
+from .._inspect.names import INDEX_IN_CHUNK, SCALARS
 from .._serialization.attempts import pickle_value
-from .._serialization.names import INDEX_IN_CHUNK, SCALARS
 from .._serialization.portable import load
 from . import parent
 

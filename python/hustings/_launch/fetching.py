@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._base.written_files import PIECE_BYTES, load
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 from .host_agent import HostError
 from .records import state_dir, write_private
 

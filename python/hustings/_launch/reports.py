@@ -15,7 +15,7 @@ from typing import Any
 
 from .._base import logs, relay
 from .._base.warning import warn
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 from .._serialization.state.verification import variable_digest
 from ..errors import HustingsWarning
 

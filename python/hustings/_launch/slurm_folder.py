@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any
 
 from .._base.written_files import load
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 from .records import write_private
 from .slurm_queue import Queue
 from .slurm_terms import Term

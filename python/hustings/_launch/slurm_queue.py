@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 from ..errors import HustingsError
 from .environment import after_setup
 

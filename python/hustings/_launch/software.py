@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._inspect.names import is_one_line
 from .._platform import NEEDED_PACKAGES
-from .._serialization.names import is_one_line
 from ..errors import ConfigError
 from .host_agent import HostError, this_platform
 from .ssh_session import Session

@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from .._base import relay, written_files
+from .._inspect.names import in_one_line
 from .._platform import environments
-from .._serialization.names import in_one_line
 from .._serialization.unpickling import VERSION
 from ..errors import ConfigError
 from . import host_agent, jump_hosts, multiplex

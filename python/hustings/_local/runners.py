@@ -16,10 +16,10 @@ from typing import Any
 from .._base import around
 from .._base.logs import levels_for_runners
 from .._client.registry import search_folder
+from .._inspect.names import reference_of, unwrap
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.files import TemporaryPath
 from .._serialization import initializers, parts
-from .._serialization.names import reference_of, unwrap
 from .._serialization.state.ledger import ledger
 from ..errors import ConfigError, NotSerializableError
 

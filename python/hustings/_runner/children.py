@@ -16,8 +16,8 @@ from typing import Any
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._core import Client
+from .._inspect.names import is_task
 from .._serialization.calls import BY_VALUE, STABLE, WITH_GLOBALS
-from .._serialization.names import is_task
 from . import branches, running
 
 _limited_steps: set[str] = set()

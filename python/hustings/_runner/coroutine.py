@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from .. import _core
 from .._base.imports import asyncio
-from .._serialization import names
+from .._inspect import names
 from . import branches, messages
 from .interpreter import event_loop
 from .leftovers import scope

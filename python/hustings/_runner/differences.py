@@ -15,10 +15,11 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from .._base.attempt import Attempt
+from .._inspect import names
 from .._inspect.modules import imported_source
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.references import explain_foreign_path
-from .._serialization import edits, names
+from .._serialization import edits
 from .._serialization.repeated import Call
 from .._serialization.shipping.packages import package_of
 from ..errors import HustingsWarning

@@ -21,9 +21,10 @@ from typing import Any, cast
 from .. import _core
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
+from .._inspect import names
+from .._inspect.names import NUMBERS, WORKFLOW_MARK
 from .._platform.allocator import reuse_large_blocks
-from .._serialization import attempts, edits, future_arguments, names, typed
-from .._serialization.names import NUMBERS, WORKFLOW_MARK
+from .._serialization import attempts, edits, future_arguments, typed
 from .._serialization.portable import PortableFunction, load
 from ..errors import CancelledError, StreamUnreadError, TaskTimeoutError
 from . import failures, gpus, preemption

@@ -12,8 +12,8 @@ from types import (
 
 from .._base import around, tracing
 from .._base.attempt import Attempt
+from .._inspect.names import classes_for_retries
 from .._serialization import attempts, typed
-from .._serialization.names import classes_for_retries
 from ..errors import Retry
 from . import loading
 from .answers import Raised

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 from .._base import around
 from .._base.seeds import ignoring_seeds
-from .._serialization import names
-from .._serialization.names import find, unwrap
+from .._inspect import names
+from .._inspect.names import find, unwrap
 from .._serialization.portable import PortableFunction, load
 from .._serialization.unpickling import check_version
 from . import messages

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import _core
-from .._serialization.names import find, here, unwrap
+from .._inspect.names import find, here, unwrap
 from ..errors import TaskNotRegisteredError
 from . import messages, recording
 from .interpreter import process_state

@@ -22,8 +22,8 @@ from typing import Any
 from .. import _core
 from .._base import around, tracing
 from .._base.attempt import Attempt
+from .._inspect.names import NUMBERS
 from .._serialization import typed
-from .._serialization.names import NUMBERS
 from . import (
     alarm,
     coroutine,

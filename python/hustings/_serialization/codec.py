@@ -15,6 +15,7 @@ from typing import Any
 from .. import _core
 from .._base.pinning import pin_module
 from .._base.tracebacks import with_source
+from .._inspect.names import SCALARS, here
 from .._platform import HAS_PROCESSES
 from .._platform.references import explain_foreign_path, mentions_os
 from ..errors import (
@@ -40,7 +41,6 @@ from ..errors import (
     TaskTimeoutError,
 )
 from . import exceptions, mapped_pickle, typed
-from .names import SCALARS, here
 
 CODECS = ("safe", "json", "pickle")
 MAX_SAFE = (1 << 32) - 1

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from .. import _core
+from .._inspect.names import reference_of, unwrap
 from ..errors import ConfigError
 from .codec import MAX_SAFE
-from .names import reference_of, unwrap
 from .parts import Ref, Unopened
 
 ARGUMENT = "\0initializer"

@@ -21,11 +21,20 @@ from .._base.pinning import pin_module
 from .._base.seeds import process_generator_name
 from .._inspect.code import globals_in_texts, scan, used_globals
 from .._inspect.modules import is_installed
+from .._inspect.names import (
+    can_be_imported,
+    data_of_task,
+    find,
+    here,
+    is_task,
+    named,
+    sentinel_name,
+    unwrap,
+)
 from .._inspect.signatures import annotations_of
 from .._platform import HAS_PROCESSES
 from .._platform.references import name_in_os
 from . import exceptions, typing_objects, unpickling
-from .names import can_be_imported, data_of_task, find, here, is_task, named, sentinel_name, unwrap
 
 DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""

@@ -14,9 +14,9 @@ from email.message import Message
 from typing import Any, NoReturn
 
 from .. import _core
+from .._inspect.names import class_names
 from ..errors import RemoteTaskError, StepError
 from . import exceptions
-from .names import class_names
 from .typed import hints
 
 SECRET = re.compile(r"(?i)auth(?!or$)|cookie|passw|secret|token|api.?key|credential")

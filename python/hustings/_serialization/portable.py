@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .._base.pinning import pin_module
 from .._base.seeds import ignoring_seeds
-from .names import data_of_task, find, here, is_task, main_module, unwrap
+from .._inspect.names import data_of_task, find, here, is_task, main_module, unwrap
 from .unpickling import PROCESS, call_carried, call_closure, keeping
 
 if TYPE_CHECKING:

@@ -19,10 +19,10 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from .. import _core
+from .._inspect.names import NUMBERS, here, is_task
 from .._platform.allocator import reuse_large_blocks
 from ..errors import NotSerializableError
 from . import codec, parts
-from .names import NUMBERS, here, is_task
 from .portable import load
 from .unpickling import variables_of
 

@@ -7,9 +7,9 @@ import sys
 import typing
 from typing import Any
 
+from .._inspect.names import can_be_imported
 from .._inspect.signatures import annotations_of
 from . import unpickling
-from .names import can_be_imported
 
 
 def reduce(value: Any) -> Any:

@@ -22,7 +22,7 @@ from types import CellType, CodeType, FunctionType
 from typing import Any
 
 from .._base.pinning import pin_module
-from .names import here, main_module, unwrap
+from .._inspect.names import here, main_module, unwrap
 
 VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 """Python of this process. Code runs only where it is the same."""

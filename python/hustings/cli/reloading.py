@@ -20,8 +20,8 @@ from typing import Any
 from .. import _core
 from .._client.registry import declare_schedules, import_tasks, register
 from .._inspect.modules import own_files, path_of
+from .._inspect.names import find
 from .._local.runners import package_env
-from .._serialization.names import find
 from ..errors import ConfigError, HustingsError
 
 IMPORT_TIMEOUT_S = 120.0

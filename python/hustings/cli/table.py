@@ -6,7 +6,7 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Sequence
 
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 from . import terminal
 
 LEAST = 8

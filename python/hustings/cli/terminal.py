@@ -41,7 +41,7 @@ def paint_state(word: str) -> str:
 
 def escape(text: str) -> str:
     """Return a user's text without what would move the cursor or end a line. Tabs stay."""
-    from .._serialization.names import in_one_line  # `hustings --help` does not need the module
+    from .._inspect.names import in_one_line  # `hustings --help` does not need the module
 
     return "\t".join(map(in_one_line, text.split("\t")))
 

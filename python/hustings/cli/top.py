@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 from ..cluster import Cluster
 from ..errors import ConfigError, HustingsError
 from ..history.members import Member, Snapshot, quorum_text

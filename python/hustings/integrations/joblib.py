@@ -17,9 +17,9 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
 )
 
 from .._client.current import current_cluster, has_opened_cluster
+from .._inspect import names
 from .._runner import running
 from .._runner.limits import here
-from .._serialization import names
 from .._serialization.capture.watch import begin_loop
 from ..cluster import Cluster
 from ..executor import Executor

@@ -16,6 +16,7 @@ from .._base import around
 from .._base.attempt import Attempt
 from .._client.registry import check_modules, import_tasks
 from .._inspect.modules import place_of
+from .._inspect.names import find, unwrap
 from .._inspect.signatures import signature_of
 from .._runner import execution, running
 from .._runner.interpreter import event_loop
@@ -25,7 +26,6 @@ from .._runner.workflow import attempt as workflow_attempt
 from .._runner.workflow.log import EndOfJournal, StoredLog
 from .._runner.workflow.step_timeout import call_within
 from .._serialization import typed
-from .._serialization.names import find, unwrap
 from .inline_cluster import InlineCluster, ThreadSlot
 from .report import CheckReport, Effect
 

@@ -23,12 +23,12 @@ from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, import_tasks, imported_tasks
 from .._client.stream import Stream
 from .._client.submission import BaseCluster
+from .._inspect.names import WORKFLOW_MARK, find
 from .._runner import branches, coroutine, loading, threads
 from .._runner.answers import Answer
 from .._runner.limits import here
 from .._runner.per_runner import Values
 from .._runner.workflow.fakes import Fakes
-from .._serialization.names import WORKFLOW_MARK, find
 from .._serialization.portable import PortableFunction
 from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
 from ..future import Deadline

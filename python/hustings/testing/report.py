@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Literal
 
-from .._serialization.names import in_one_line
+from .._inspect.names import in_one_line
 
 MAX_GROUPS = 100
 """Further findings are grouped only by their effect and function."""

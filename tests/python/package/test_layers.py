@@ -46,7 +46,6 @@ TYPE_ONLY_BACK_EDGES = [
     ("cluster.shutdown", "cluster"),
     ("_client.parent", "cluster"),
     ("tasks", "_client.binding"),  # a task caches its binding to a cluster
-    ("_serialization.names", "_serialization.portable"),  # the main module of the running task
     ("node.group", "node"),  # Node.start_all() returns a group of nodes
     ("node.group_access", "node"),
     ("replay", "history.events"),  # EventLog.replay() passes itself

@@ -7,8 +7,8 @@ import reprlib
 from typing import Any
 
 from ... import _core
+from ..._inspect.names import in_one_line
 from ..._serialization import attempts, future_arguments, typed
-from ..._serialization.names import in_one_line
 from ..._serialization.portable import load
 from ...errors import HustingsError
 

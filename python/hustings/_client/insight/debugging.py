@@ -10,12 +10,12 @@ from typing import Any
 
 from ... import _core
 from ..._base.attempt import Attempt
+from ..._inspect.names import find, unwrap
 from ..._runner import coroutine, execution, loading, running
 from ..._runner.interpreter import event_loop
 from ..._runner.journal.attempt import Journal
 from ..._runner.workflow import failed_step
 from ..._runner.workflow.log import StoredLog
-from ..._serialization.names import find, unwrap
 from ..._serialization.portable import entered
 from ...errors import CodecRefusedError, ConfigError
 from ...testing import InlineCluster

@@ -10,8 +10,8 @@ from typing import Any
 
 from ... import _core
 from ..._base.tracebacks import with_source
+from ..._inspect.names import in_one_line
 from ..._serialization import attempts
-from ..._serialization.names import in_one_line
 from ...history.tasks import build_history, show_time
 from ...options import task_id_bytes
 from . import arguments

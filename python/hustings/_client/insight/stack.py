@@ -10,7 +10,7 @@ from typing import Any
 
 from ... import _core
 from ..._base.tracebacks import known_source
-from ..._serialization.names import in_one_line
+from ..._inspect.names import in_one_line
 
 SAMPLE_PAUSE_S = 0.01
 _LISTED_LINES = 15

@@ -22,7 +22,11 @@ from typing import Any
 
 from ... import _core
 from ..._serialization import parts
-from ..._serialization.names import (
+from ..._serialization.pickling import Pickler
+from ..._serialization.unpickling import script_globals
+from ..code import globals_in_texts, scan, used_globals
+from ..modules import is_installed
+from ..names import (
     can_be_imported,
     data_of_task,
     is_task,
@@ -30,10 +34,6 @@ from ..._serialization.names import (
     sentinel_name,
     unwrap,
 )
-from ..._serialization.pickling import Pickler
-from ..._serialization.unpickling import script_globals
-from ..code import globals_in_texts, scan, used_globals
-from ..modules import is_installed
 from ..signatures import annotations_of
 from . import libraries
 

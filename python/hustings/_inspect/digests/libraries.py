@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ... import _core
-from ..._serialization.names import SCALARS
+from ..names import SCALARS
 from .released.layout import array_parts
 
 Parts = list[Any] | None

@@ -29,10 +29,10 @@ from typing import Any
 
 from ..._core import Future
 from ..._serialization import parts
-from ..._serialization.names import SCALARS, is_named, is_task, unwrap
 from ..._serialization.plain_errors import SECRET
 from .. import objects
 from ..code import cell_value, operands_of
+from ..names import SCALARS, is_named, is_task, unwrap
 from . import libraries
 from .released import digest as released
 from .released.digest import hash_of

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from ..._base import around
 from ..._base.attempt import Attempt
+from ..._inspect.names import unwrap
 from ..._serialization import typed
-from ..._serialization.names import unwrap
 from .. import branches, children, running
 from . import calls
 from .attempt import Journal

@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 from ..._core import Future
 from ..._inspect.code import cell_value
 from ..._inspect.digests.released import digest, layout
-from ..._serialization.names import unwrap
+from ..._inspect.names import unwrap
 
 MAX_NAME = 60
 """Characters of a function's name that count."""

@@ -9,9 +9,9 @@ import json
 import os
 import time
 
+from ..._inspect import names
 from ..._inspect.modules import is_installed_path
 from ..._platform import OS_FOLDERS
-from ..._serialization import names
 from ..._serialization.caching import record
 from ..._serialization.caching.files import (
     CLOCK_TICK_NS,

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from ... import _core
 from ..._base import around, tracing
 from ..._base.attempt import Attempt
-from ..._serialization import names
+from ..._inspect import names
 from ...errors import TooManyParentsError
 from .. import alarm, branches, execution, failures, preemption, process
 from ..answers import Answer

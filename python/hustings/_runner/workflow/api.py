@@ -17,9 +17,9 @@ from typing import Any
 
 from ..._base import around
 from ..._core import Future
+from ..._inspect.names import is_task, unwrap
 from ..._inspect.objects import name_of
 from ..._serialization import typed
-from ..._serialization.names import is_task, unwrap
 from ...errors import NotSerializableError, StepError, WaitTimeoutError
 from ...options import TaskOptions
 from .. import running

@@ -13,8 +13,8 @@ from typing import Any
 from ... import _core
 from ..._base import around
 from ..._base.attempt import Attempt
+from ..._inspect.names import WORKFLOW_MARK, reference_of
 from ..._serialization import edits
-from ..._serialization.names import WORKFLOW_MARK, reference_of
 from ...errors import ConfigError, HustingsError, StepError
 from .. import answers, coroutine, execution, failures, loading, running
 from ..answers import Answer

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from types import FunctionType
 from typing import Any
 
+from ..._inspect.names import unwrap
 from ..._inspect.objects import is_mock
-from ..._serialization.names import unwrap
 from ...errors import StepError
 from .calls import Call
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..._inspect.digests.released.digest import hash_of
-from ..._serialization.names import in_one_line
+from ..._inspect.names import in_one_line
 from ..._serialization.typed import Expected
 from ...options import MAX_KEY
 from ..children import as_task_id

@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
 
+from ..._inspect.names import SCALARS
 from ..._inspect.objects import fields_of, is_named_like_client, is_own_class, variables_of
-from ..._serialization.names import SCALARS
 from .calls import name_or_object
 
 _NUMPY_GENERATORS = ("numpy.random._generator", "numpy.random.mtrand")

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._base import around
 from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.names import classes_for_retries
 from ..._inspect.objects import is_mock
 from ..._serialization import typed
-from ..._serialization.names import classes_for_retries
 from ...errors import Retry, StepError, TaskTimeoutError
 from .. import execution, marks
 from ..children import as_task_id

@@ -21,10 +21,10 @@ from ..._inspect.digests.contents import (
     definition_digest,
 )
 from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.names import SCALARS, is_named, unwrap
 from ...errors import NotSerializableError
 from .. import initializers
 from ..capture.watch import ABSENT
-from ..names import SCALARS, is_named, unwrap
 from ..state.source import Source, source_of
 from ..state.suspects import MAX_WATCHED, Watched
 from ..state.values import Summary, look_up, spell

@@ -24,7 +24,7 @@ from types import (
 from typing import Any, NamedTuple
 
 from ..._inspect.digests.released import digest
-from ..names import data_of_task, is_task, named
+from ..._inspect.names import data_of_task, is_task, named
 
 IMMUTABLE = (int, float, complex, str, bytes, type(None))
 """Types of values for which it does not matter whether they are bound again."""

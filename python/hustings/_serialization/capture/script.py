@@ -33,9 +33,9 @@ from ..._inspect.code import used_globals
 from ..._inspect.digests.released import digest
 from ..._inspect.digests.released.layout import digest_by_value
 from ..._inspect.modules import is_installed, own_files
+from ..._inspect.names import here, is_named, main_module, reference_of
 from ...errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
 from .. import codec, parts, unpickling
-from ..names import here, is_named, main_module, reference_of
 from ..portable import PortableFunction, Script, submitter
 from ..repeated import Pickled, pickle_whole
 from . import aliases, changes, lazy

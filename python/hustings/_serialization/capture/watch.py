@@ -13,7 +13,7 @@ from typing import Any
 
 from ... import _core
 from ..._base.warning import warn
-from ..names import data_of_task, is_task
+from ..._inspect.names import data_of_task, is_task
 from . import changes
 
 SMALL_BYTES = 4 << 10

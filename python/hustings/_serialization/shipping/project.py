@@ -15,7 +15,7 @@ from types import CodeType
 
 from ..._inspect.code import imports_in
 from ..._inspect.modules import is_edited, is_installed_path, path_of, spec_of
-from ..names import can_be_imported
+from ..._inspect.names import can_be_imported
 from .packages import installed_in
 
 MAX_COMPILED = 1024

@@ -10,8 +10,8 @@ from types import FunctionType
 from typing import Any
 
 from ..._base.warning import warn
+from ..._inspect.names import unwrap
 from ..capture.script import reloads, script_code
-from ..names import unwrap
 from .project import Project
 
 

@@ -6,8 +6,8 @@ import ast
 from collections.abc import Mapping
 from typing import Any
 
+from ..._inspect.names import here
 from ..capture.changes import DIGEST_BYTES, content_of
-from ..names import here
 from .reads import Reads, entries_in
 from .source import Source
 from .values import ABSENT, step_into

@@ -27,7 +27,7 @@ from ..._inspect.code import (
     used_globals,
 )
 from ..._inspect.modules import is_own
-from ..names import is_task
+from ..._inspect.names import is_task
 from .values import ABSENT, SIMPLE, attributes_of, is_generator, step_into
 
 MAX_DEPTH = 6

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..._inspect.code import Path, name_of
 from ..._inspect.modules import checksum_of, is_edited
-from ..names import can_be_imported
+from ..._inspect.names import can_be_imported
 from .ledger import ledger
 from .reads import CACHED, Reads, is_code
 from .source import Source, source_of

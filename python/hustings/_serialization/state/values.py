@@ -21,9 +21,9 @@ from ... import _core
 from ..._inspect.code import Path, name_of
 from ..._inspect.digests.libraries import describe
 from ..._inspect.modules import is_own
+from ..._inspect.names import is_task, main_module
 from ..._inspect.signatures import signature_of
 from ..capture.changes import IMMUTABLE, PLAIN_MODULES
-from ..names import is_task, main_module
 
 MAX_OBJECTS = 500_000
 """Objects of one value that are digested. A container of numbers and texts counts as one."""

@@ -10,7 +10,7 @@ from typing import TypedDict
 
 from ..._inspect.code import Path, name_of
 from ..._inspect.modules import checksum_of
-from ..names import is_task
+from ..._inspect.names import is_task
 from .values import ABSENT, Summary, generator_state, is_generator, look_up, spell
 
 MAX_REMEMBERED = 16_384

@@ -12,8 +12,8 @@ import typing
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple, get_args, get_origin
 
+from ..._inspect.names import unwrap
 from ..._inspect.signatures import signature_of
-from ..names import unwrap
 
 _MAX_FUNCTIONS = 1024
 _MAX_DEPTH = 32

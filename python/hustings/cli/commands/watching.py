@@ -15,7 +15,7 @@ from ... import _core
 from ..._client.insight.problems import Problems, sentence
 from ..._client.insight.stack import show_seconds
 from ..._client.schedules import Schedule
-from ..._serialization.names import in_one_line
+from ..._inspect.names import in_one_line
 from ...cluster import Cluster
 from ...errors import HustingsError
 from ...history.events import KINDS, EventLog

@@ -20,8 +20,8 @@ from types import (
 from typing import Any
 
 from ...._core import Future
-from ...._serialization.names import is_task
 from ...._serialization.plain_errors import SECRET
+from ...names import is_task
 from ...objects import (
     STATEFUL,
     TREES,

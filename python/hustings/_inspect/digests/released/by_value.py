@@ -6,7 +6,7 @@ import marshal
 from typing import Any
 
 from ...._serialization import parts
-from ...._serialization.names import SCALARS
+from ...names import SCALARS
 from . import digest
 from .layout import array_parts
 

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Mapping
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from ...._serialization.names import is_task, named
 from ...code import cell_value
+from ...names import is_task, named
 
 LARGE = 64 << 10
 """Larger pickles are digested as they are, which is much faster than part by part."""

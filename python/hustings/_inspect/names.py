@@ -11,21 +11,19 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .._base.pinning import pin_module
-from .._inspect.modules import is_installed as is_installed, is_installed_path as is_installed_path
 from .._platform.references import name_in_os
-
-if TYPE_CHECKING:
-    from .portable import MainModule
+from .modules import is_installed as is_installed, is_installed_path as is_installed_path
 
 
 class _Here(threading.local):
     """State of this thread."""
 
-    main: MainModule | None = None
-    """Set while a task of a script runs. ``None``: the main module is that of this process."""
+    main: Any = None
+    """The ``portable.MainModule`` while a task of a script runs. ``None``: the main module is that
+    of this process."""
     reduce: Callable[[Any], Any] | None = None
     """Set by an integration while it submits: reduces an object, or returns ``NotImplemented``."""
     warnings: tuple[str, ...] = ()
