@@ -1,6 +1,6 @@
 """Prints each definition whose digest misses an edit, or changes without one."""
 
-from hustings._inspect.digests.contents import Code, content_digest
+from hustings._serialization.caching.contents import Code, content_digest
 
 IMPORTS = """
 import collections, contextlib, dataclasses, enum, functools, typing

@@ -7,9 +7,10 @@ import json
 import sys
 import types
 
-from hustings._inspect.digests.contents import Code, content_digest, definition_digest
+from hustings._inspect.digests.hashing import hash_of
 from hustings._inspect.digests.released import digest
 from hustings._inspect.digests.stable import Digester
+from hustings._serialization.caching.contents import Code, content_digest, definition_digest
 from hustings._serialization.caching.keys import CallKeys
 from hustings._serialization.capture import changes
 from hustings._serialization.capture.script import FunctionSnapshot
@@ -76,7 +77,7 @@ def digests_of(definition):
 
 def brief(compute):
     try:
-        return digest.hash_of("", [ascii(compute()).encode()])[:4].hex()
+        return hash_of("", [ascii(compute()).encode()])[:4].hex()
     except Exception as error:
         return type(error).__name__
 

@@ -144,7 +144,7 @@ def initializer_key(
     """Digest an initializer as it is now. If that fails, only cached calls raise the error."""
     if initializer is None:
         return None
-    from .._inspect.digests.contents import Code
+    from .._serialization.caching.contents import Code
     from .._serialization.caching.keys import keyed
 
     try:

@@ -10,6 +10,7 @@ from operator import is_
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._inspect.digests.hashing import short_hash
 from .._serialization import future_arguments, initializers
 from .._serialization.caching.dependencies import Files, check_paths
 from .._serialization.caching.keys import (
@@ -19,7 +20,6 @@ from .._serialization.caching.keys import (
     digest_after,
     is_pickled_whole,
     of_module_state,
-    short_hash,
 )
 from .._serialization.caching.loaded import HEAD_BYTES, PARTIAL
 from .._serialization.caching.parts import Description, Parts, brief

@@ -24,6 +24,8 @@ from .signatures import signature_of
 
 C = TypeVar("C", bound=type)
 
+SECRET = re.compile(r"(?i)auth(?!or$)|cookie|passw|secret|token|api.?key|credential")
+"""Values with such names are not stored."""
 _MARK = "__hustings_client__"
 _CLIENT = re.compile(
     r"(Client|Conn|Connection|Session|Pool|Engine|Gateway|Api|API|Database|Db|DB|Producer"

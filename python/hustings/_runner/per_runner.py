@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from .._base.imports import asyncio
 from .._client import current
-from .._inspect.digests.released import digest
+from .._inspect.digests.structure import digest
 from .._inspect.signatures import signature_of
 from .._serialization.capture import changes
 from .._serialization.unpickling import home
@@ -268,4 +268,4 @@ def _key_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> 
 def _key_of_argument(value: Any) -> Hashable:
     if type(value) in (str, int, bytes, type(None)):
         return (value,)
-    return digest.digest(value) if can_be_pickled(value) else id(value)
+    return digest(value) if can_be_pickled(value) else id(value)

@@ -11,7 +11,9 @@ from typing import Any
 
 from .._inspect import modules
 from .._inspect.code import cell_value, scan, used_globals
-from .._inspect.digests.released import digest
+from .._inspect.digests.hashing import whole
+from .._inspect.digests.structure import digest
+from .._inspect.kinds import IMMUTABLE
 from .._inspect.modules import is_installed
 from .._serialization.capture import changes
 from .._serialization.capture.reach import globals_behind
@@ -28,7 +30,7 @@ _REFLECTION = frozenset(["getattr", "vars", "__dict__"])
 def can_be_pickled(value: Any) -> bool:
     """Return True if the value could travel. Only then its digest says all about it."""
     try:
-        return digest.whole(value)[1] is not None or bool(dumps(value))
+        return whole(value)[1] is not None or bool(dumps(value))
     except Exception:
         return False
 
@@ -38,7 +40,7 @@ def _version(value: Any) -> bytes | int:
     if isinstance(value, ModuleType):
         return value.__name__.encode()
     if isinstance(value, FunctionType):
-        return digest.digest((value.__module__, value.__code__))  # its variables are places
+        return digest((value.__module__, value.__code__))  # its variables are places
     if isinstance(value, type):
         return id(value)  # objects of an earlier definition fail `isinstance`
     if changes.is_code(value):
@@ -84,7 +86,7 @@ class _Places(dict[str, Callable[[], Any]]):
             self._follow(place, read())
 
     def _follow(self, place: str, value: Any) -> None:
-        if id(value) in self._seen or isinstance(value, changes.IMMUTABLE):
+        if id(value) in self._seen or isinstance(value, IMMUTABLE):
             return
         self._seen.add(id(value))
         if isinstance(value, FunctionType):
@@ -141,7 +143,7 @@ class _Read:
     def of(cls, read: Callable[[], Any]) -> _Read:
         value = read()
         version = _version(value)
-        is_fixed = isinstance(value, (*changes.IMMUTABLE, CodeType)) or changes.is_code(value)
+        is_fixed = isinstance(value, (*IMMUTABLE, CodeType)) or changes.is_code(value)
         # What the script changes in place reaches a runner as a new object.
         compares = not (is_fixed or isinstance(version, int) or messages.is_runner())
         return cls(read, value, {version}, compares)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from .. import _core
+from .._inspect.digests.structure import digest
 from .._inspect.names import reference_of, unwrap
 from ..errors import ConfigError
 from .codec import MAX_SAFE
@@ -56,6 +57,4 @@ def for_calls(
 
 
 def _digest(initializer: Callable[..., object], initargs: Sequence[Any]) -> str:
-    from .._inspect.digests.released.digest import digest
-
     return digest((unwrap(initializer), tuple(initargs))).hex()

@@ -242,6 +242,9 @@ class Ref(Generic[T]):
             _of_refs[id(view)] = weakref.ref(cluster._client), part
         weakref.finalize(self, _forget_views, self._views)
 
+    def _load(self) -> Any:
+        return rebuild(self._body, list(self._views))
+
     def __reduce__(self) -> tuple[Any, ...]:
         buffers: list[Any] = [pickle.PickleBuffer(view) for view in self._views]
         # Only pickles that mention the script are searched for `needs`. A spare buffer is ignored.

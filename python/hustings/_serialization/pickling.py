@@ -20,6 +20,7 @@ import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 from .._base.pinning import pin_module
 from .._base.seeds import process_generator_name
 from .._inspect.code import globals_in_texts, scan, used_globals
+from .._inspect.kinds import CACHED
 from .._inspect.modules import is_installed
 from .._inspect.names import (
     can_be_imported,
@@ -259,7 +260,7 @@ def _own_attributes(member: enum.Enum) -> dict[str, Any]:
 
 Pickler._reducers = {
     FunctionType: Pickler._reduce_function,
-    type(functools.lru_cache(lambda: None)): _reduce_cached,
+    CACHED: _reduce_cached,
 }
 
 

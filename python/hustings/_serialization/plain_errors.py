@@ -15,12 +15,11 @@ from typing import Any, NoReturn
 
 from .. import _core
 from .._inspect.names import class_names
+from .._inspect.objects import SECRET
 from ..errors import RemoteTaskError, StepError
 from . import exceptions
 from .typed import hints
 
-SECRET = re.compile(r"(?i)auth(?!or$)|cookie|passw|secret|token|api.?key|credential")
-"""Values with such names are not stored."""
 _HEADERS = re.compile("header|hdrs")
 MAX_VALUE_BYTES = 16 << 10
 MAX_VALUES = 2_000

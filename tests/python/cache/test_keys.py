@@ -11,7 +11,7 @@ import pyarrow as pa
 import pytest
 
 from harness import SUPPORT
-from hustings._inspect.digests.contents import Code, content_digest
+from hustings._serialization.caching.contents import Code, content_digest
 
 DEFINITIONS = """
 import abc, collections, dataclasses, datetime, enum, functools, logging, pathlib, re, threading
@@ -19,7 +19,7 @@ import typing
 import numpy as np, pandas as pd, pydantic
 from sklearn.tree import DecisionTreeRegressor
 import hustings as hs
-from hustings._inspect.digests.contents import Code, content_digest
+from hustings._serialization.caching.contents import Code, content_digest
 T, MISSING, lock = typing.TypeVar("T"), object(), threading.Lock()
 class Colour(enum.Enum):
     RED = 1

@@ -17,7 +17,8 @@ LAYERS = [
     "_core _base.durations",
     "errors",
     "_base _platform",
-    "_inspect _serialization",
+    "_inspect",
+    "_serialization",
     "options config loads certs bench_tasks",
     "history",
     "_client.insight",
@@ -52,6 +53,15 @@ TYPE_ONLY_BACK_EDGES = [
     ("replay.scenes", "history.events"),
 ]
 """The only imports that may close a cycle. They must be under ``if TYPE_CHECKING``."""
+
+USERS_OF_RELEASED_DIGESTS = {
+    "_inspect.digests.libraries": "arrays and frames in stable digests, and in released cache keys",
+    "_runner.journal.calls": "the keys of the steps in the journal of a plain task",
+    "_runner.workflow.calls": "the arguments in the journal of a run from below feature level 14",
+    "_serialization.calls": "the digests in TaskSpec of children, schedules and calls with an id",
+    "_serialization.capture.script": "the part of those digests that stands for a script's globals",
+}
+"""All that import ``_inspect.digests.released``, each with the stored digests that it computes."""
 
 
 def imports_in(node: ast.AST, for_types: bool = False) -> Iterator[tuple[ast.stmt, bool]]:
@@ -120,6 +130,17 @@ def test_layers_import_in_one_direction() -> None:
 def test_an_import_of_the_runner_by_the_client_is_found(for_types: bool) -> None:
     planted = {("hustings._client.submission", "hustings._runner.children", for_types)}
     assert upward(planted) == planted
+
+
+@pytest.mark.slow
+def test_only_code_that_computes_stored_digests_imports_the_released_ones() -> None:
+    released = "hustings._inspect.digests.released"
+    found = {
+        importer.removeprefix("hustings.")
+        for importer, imported, _ in import_graph()
+        if imported.startswith(released) and not importer.startswith(released)
+    }
+    assert found == USERS_OF_RELEASED_DIGESTS.keys()
 
 
 @pytest.mark.slow

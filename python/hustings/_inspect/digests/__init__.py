@@ -1,7 +1,6 @@
-"""Digests of values. ``stable`` identifies calls, and ``contents`` makes the keys of the cache.
+"""Digests of values. ``stable`` identifies calls, and ``structure`` has the rules for code.
 
-``contents`` asks whether a task could tell two values apart, so order and shared objects count
-there. ``released`` has the digests of earlier feature levels. A journal records which kind its run
-began with; the steps of plain tasks always have the released kind. A call with an id or a cache key
-sends both, since its client does not know which is stored. ``tests/compat/`` has golden values.
+``released`` has the digests of earlier feature levels. A journal records which kind its run began
+with; the steps of plain tasks always have the released kind. A call with an id or a cache key sends
+both, since its client does not know which is stored. ``tests/compat/`` has golden values.
 """

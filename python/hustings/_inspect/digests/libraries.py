@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ... import _core
-from ..names import SCALARS
+from ..kinds import are_scalars, package_of
 from .released.layout import array_parts
 
 Parts = list[Any] | None
@@ -22,14 +22,9 @@ _ROWS = 1 << 16
 """Values of a column that are converted at once."""
 
 
-def package_of(value: Any) -> str:
-    """Return the package of a value's class."""
-    return str(type(value).__module__).partition(".")[0]
-
-
 def describe(value: Any) -> Parts:
     """Return the parts of a value; ``None`` if the table has no rule for it."""
-    package = package_of(value)
+    package = package_of(type(value))
     return TABLE[package](sys.modules[package], value) if package in TABLE else None
 
 
@@ -143,7 +138,7 @@ def _in_slices(column: Any, convert: Callable[[Any], Any]) -> list[Any]:
 
 def _condensed(values: Any) -> Any:
     """Replace a list of numbers and texts by its hash, which is much faster than one of each."""
-    is_flat = type(values) is list and SCALARS.issuperset(map(type, values))
+    is_flat = type(values) is list and are_scalars(values)
     return _core.fingerprint(marshal.dumps(values, 2)) if is_flat else values
 
 

@@ -7,9 +7,7 @@ Clusters store these digests from feature level 14 on, so a change needs another
 from __future__ import annotations
 
 import contextlib
-import copyreg
 import enum
-import functools
 import inspect
 import io
 import marshal
@@ -28,17 +26,14 @@ from types import (
 from typing import Any
 
 from ..._core import Future
-from ..._serialization import parts
-from ..._serialization.plain_errors import SECRET
 from .. import objects
 from ..code import cell_value, operands_of
+from ..kinds import CACHED, are_scalars, is_ref, package_of, reduction_of
 from ..names import SCALARS, is_named, is_task, unwrap
-from . import libraries
-from .released import digest as released
-from .released.digest import hash_of
+from . import libraries, structure
+from .hashing import hash_of, whole
+from .traversal import Traversal
 
-MAX_DEPTH = 200
-_CACHED = type(functools.lru_cache(lambda: None))
 _WITHOUT_REFERENCES = 2
 """The version of ``marshal`` in which the identity of objects does not show."""
 _KNOWN = sys.stdlib_module_names | libraries.TABLE.keys()
@@ -48,41 +43,31 @@ Described = tuple[Any, ...]
 """A word for the kind of a value, and then its parts."""
 
 
-class Digester:
-    """Digests one value part by part, each part once."""
+class Digester(Traversal):
+    """Computes the stable digest of one value."""
 
     def __init__(self, *, for_replay: bool = False, is_exact: bool = False) -> None:
         """``for_replay``: leave out what differs between two runs of a workflow, also across a
         deploy. ``is_exact``: the order within lambdas counts, which depends on the compiler."""
+        super().__init__()
         self._for_replay, self._is_exact = for_replay, is_exact
-        self._known: dict[int, tuple[bytes, bool, Any]] = {}
-        self._open: dict[int, int] = {}
-        self._resources = 0
-        """How often it has met a client, or something like a lock or a socket."""
         self.has_lambda = False
 
-    def of(self, value: Any) -> bytes:
-        """Return 16 bytes."""
-        kind, depth = type(value), len(self._open)
-        if kind in SCALARS or (kind in (list, tuple) and _are_scalars(value)):
+    def _of_leaf(self, value: Any) -> bytes | None:
+        kind = type(value)
+        if kind in SCALARS or (kind in (list, tuple) and are_scalars(value)):
             return hash_of("flat", [marshal.dumps(value, _WITHOUT_REFERENCES)])
-        if kind is dict and set(map(type, value)) <= {str} and _are_scalars(value.values()):
+        if kind is dict and set(map(type, value)) <= {str} and are_scalars(value.values()):
             return hash_of("record", [marshal.dumps(sorted(value.items()), _WITHOUT_REFERENCES)])
-        if id(value) in self._open:
-            return hash_of(f"cycle {depth - self._open[id(value)]}", [])
-        if id(value) not in self._known:
-            if depth >= MAX_DEPTH:
-                if self._for_replay:
-                    raise RecursionError("it is nested too deeply")
-                return released.whole(value)[0]
-            self._open[id(value)], before = depth, self._resources
-            try:
-                self._known[id(value)] = self._of_compound(value), self._resources > before, value
-            finally:
-                del self._open[id(value)]
-        found, has_resource, _ = self._known[id(value)]
-        self._resources += has_resource
-        return found
+        return None
+
+    def _of_cycle(self, levels: int) -> bytes:
+        return hash_of(f"cycle {levels}", [])
+
+    def _too_deep(self, value: Any) -> bytes:
+        if self._for_replay:
+            raise RecursionError("it is nested too deeply")
+        return whole(value)[0]
 
     def _of_compound(self, value: Any) -> bytes:
         kind = type(value)
@@ -90,15 +75,15 @@ class Digester:
             each = map(self.of, value)
             each = map(bytes.__add__, each, map(self.of, value.values())) if kind is dict else each
             return hash_of(kind.__name__, sorted(each))
-        if kind is parts.Ref:
-            return self.of(parts.rebuild(value._body, list(value._views)))
+        if is_ref(value):
+            return self.of(value._load())
         word, *held = _describe_data(value) or self._describe_code(value) or self._describe(value)
         return hash_of(word, list(map(self.of, held)))
 
     def _name(self, named: Any) -> str:
         if self._for_replay:
             return str(named.__name__)
-        package = str(named.__module__).partition(".")[0]
+        package = package_of(named)
         return (
             f"{package.lstrip('_') if package in _KNOWN else named.__module__}:{named.__qualname__}"
         )
@@ -115,8 +100,8 @@ class Digester:
             self.has_lambda, operands = True, operands_of(value)
             return "code", list(operands) if self._is_exact else {*map(self.of, _written(operands))}
         if kind is CodeType:
-            return "code", released.Digester().of(value)
-        if not (kind in (FunctionType, _CACHED) or is_task(value)):
+            return "code", structure.Digester().of(value)
+        if not (kind in (FunctionType, CACHED) or is_task(value)):
             return None
         if self._for_replay:
             fn = inspect.unwrap(value)
@@ -165,13 +150,12 @@ class Digester:
             before = self._resources
             found = {name: self.of(x) for name, x in objects.without_cache(kind, fields).items()}
             if self._resources > before:  # the keys for its connection may be rotated
-                found = {name: x for name, x in found.items() if not SECRET.search(name)}
+                found = {name: x for name, x in found.items() if not objects.SECRET.search(name)}
             other = Digester(for_replay=True, is_exact=self._is_exact)
             usual = {k: other.of(x) for k, x in objects.defaults_of(kind).items() if k in found}
             return "fields", kind, dict(found.items() - usual.items())
         try:
-            reducer = copyreg.dispatch_table.get(kind)
-            reduced = reducer(value) if reducer else value.__reduce_ex__(5)
+            reduced = reduction_of(value)
         except Exception:
             if hasattr(kind, "__len__") and hasattr(kind, "__getitem__"):  # such as a database row
                 with contextlib.suppress(Exception):
@@ -180,7 +164,7 @@ class Digester:
         if isinstance(reduced, str):
             return "singleton", kind, reduced
         make, arguments, state, items, pairs = (*reduced, None, None, None)[:5]
-        maker = "" if libraries.package_of(value) in _KNOWN else getattr(make, "__name__", "")
+        maker = "" if package_of(kind) in _KNOWN else getattr(make, "__name__", "")
         state = objects.without_cache(kind, state)
         return "object", kind, maker, arguments, state, list(items or ()), list(pairs or ())
 
@@ -206,10 +190,6 @@ def _describe_data(value: Any) -> Described | None:
         return "members", kind, set(value), getattr(value, "__dict__", None)
     found = libraries.describe(value)
     return None if found is None else ("library", *found)
-
-
-def _are_scalars(values: Any) -> bool:
-    return SCALARS.issuperset(map(type, values))
 
 
 def _written(operands: Iterable[Any]) -> Iterator[Any]:

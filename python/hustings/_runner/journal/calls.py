@@ -11,7 +11,9 @@ from typing import Any, Literal, NamedTuple
 
 from ..._core import Future
 from ..._inspect.code import cell_value
-from ..._inspect.digests.released import digest, layout
+from ..._inspect.digests import structure
+from ..._inspect.digests.hashing import LARGE, hash_of, whole
+from ..._inspect.digests.released import layout
 from ..._inspect.names import unwrap
 
 MAX_NAME = 60
@@ -47,7 +49,7 @@ def of_step(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Call:
     code = [digester.of(fn.__code__)] if _is_lambda(fn) else []
     try:
         parts = [digester.of(fn), *map(digester.of_argument, args)]
-        parts += (digest.hash_of(k, [digester.of_argument(kwargs[k])]) for k in sorted(kwargs))
+        parts += (hash_of(k, [digester.of_argument(kwargs[k])]) for k in sorted(kwargs))
     except (OverflowError, RuntimeError):
         # Too large, too deep, or changed by another thread: it equals no call, and has a position.
         parts = [os.urandom(16)]
@@ -67,10 +69,10 @@ def by_name(kind: Kind, name: str, *details: bytes) -> Call:
 
 
 def _call(kind: Kind, name: str, code: list[bytes], parts: list[bytes]) -> Call:
-    function = digest.hash_of(f"{kind} {name}", code)
+    function = hash_of(f"{kind} {name}", code)
     # Keys that fit into 32 bits are the numbers of steps of earlier releases.
     function = bytes([function[0] | 0x80]) + function[1:FUNCTION_BYTES]
-    return Call(kind, name, function, digest.hash_of(name, [*code, *parts])[:ARGUMENT_BYTES])
+    return Call(kind, name, function, hash_of(name, [*code, *parts])[:ARGUMENT_BYTES])
 
 
 def _is_lambda(fn: Any) -> bool:
@@ -82,7 +84,7 @@ def _is_constant(value: Any) -> bool:
     return getattr(type(value), "_is_same_in_replays", None) is True
 
 
-class _Digester(digest.Digester):
+class _Digester(structure.Digester):
     """Leaves out what differs between the attempts of a task by design."""
 
     def __init__(self) -> None:
@@ -93,8 +95,8 @@ class _Digester(digest.Digester):
         """Return the digest of an argument; that of a large one is taken from its pickle."""
         if value is None or isinstance(value, (int, float, str, bytes)) or _is_constant(value):
             return self.of(value)
-        found, size, _ = digest.whole(value)
-        return found if size is not None and size > digest.LARGE else self.of(value)
+        found, size, _ = whole(value)
+        return found if size is not None and size > LARGE else self.of(value)
 
     def _of_compound(self, value: Any) -> bytes:
         kind = type(value)
@@ -102,21 +104,21 @@ class _Digester(digest.Digester):
         if self._parts > _MAX_PARTS:
             raise OverflowError
         if _is_constant(value):
-            return digest.hash_of("context", [])
+            return hash_of("context", [])
         if kind is Future:
-            return digest.hash_of("future", [self.of(value._asked_id)])
+            return hash_of("future", [self.of(value._asked_id)])
         if kind is BuiltinFunctionType and not isinstance(value.__self__, (ModuleType, type(None))):
-            return digest.hash_of(value.__qualname__, [self.of_argument(value.__self__)])
+            return hash_of(value.__qualname__, [self.of_argument(value.__self__)])
         if kind is MethodType:
-            return digest.hash_of("method", map(self.of_argument, (value.__func__, value.__self__)))
+            return hash_of("method", map(self.of_argument, (value.__func__, value.__self__)))
         return super()._of_compound(value)
 
-    def _too_deep(self) -> bytes:
+    def _too_deep(self, value: Any) -> bytes:
         raise OverflowError
 
     def _of_function(self, fn: FunctionType) -> bytes:
         """A function with a name counts by that name, so that its code can be corrected."""
-        known_by = self.of(fn.__code__) if _is_lambda(fn) else digest.name_of(fn)
+        known_by = self.of(fn.__code__) if _is_lambda(fn) else structure.name_of(fn)
         cells = map(cell_value, fn.__closure__ or ())
         held = map(self.of_argument, (fn.__defaults__, fn.__kwdefaults__, *cells))
-        return digest.hash_of("function", [known_by, *held])
+        return hash_of("function", [known_by, *held])

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ..._core import JournalEntry
-from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.digests.hashing import hash_of
 from ...errors import HustingsWarning, StepError
 from .calls import FUNCTION_BYTES, Call
 

@@ -11,7 +11,8 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from ..._inspect.code import cell_value
-from ..._serialization.state.reads import CACHED, Reads, entries_in
+from ..._inspect.kinds import CACHED
+from ..._serialization.state.reads import Reads, entries_in
 from ..._serialization.state.values import attributes_of, look_up
 
 MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS = 1_000, 200

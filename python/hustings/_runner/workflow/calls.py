@@ -16,12 +16,11 @@ from typing import Any, NamedTuple
 
 from ... import _core
 from ..._inspect.digests import stable
+from ..._inspect.digests.hashing import hash_of
 from ..._inspect.digests.released import arguments as released
-from ..._inspect.digests.released.digest import hash_of
 from ..._inspect.names import SCALARS, in_one_line, unwrap
-from ..._inspect.objects import fields_of, is_mock, name_of, variables_of
+from ..._inspect.objects import SECRET, fields_of, is_mock, name_of, variables_of
 from ..._inspect.signatures import signature_of
-from ..._serialization.plain_errors import SECRET
 from ...errors import StepError, TaskTimeoutError
 
 MAX_TEXT = 300

@@ -7,7 +7,7 @@ from collections.abc import Container
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.digests.hashing import hash_of
 from ..._inspect.names import in_one_line
 from ..._serialization.typed import Expected
 from ...options import MAX_KEY

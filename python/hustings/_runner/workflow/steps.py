@@ -21,7 +21,7 @@ from types import CoroutineType, TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._base import around
-from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.digests.hashing import hash_of
 from ..._inspect.names import classes_for_retries
 from ..._inspect.objects import is_mock
 from ..._serialization import typed

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.digests.hashing import hash_of
 from ...errors import ConfigError
 from .files import stamp_of, version_of
 from .parts import Parts, brief

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import hashlib
 import pickle
 import re
 import sys
@@ -13,14 +12,7 @@ from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from ..._inspect.code import Path, name_of
-from ..._inspect.digests.contents import (
-    READS_ARGUMENTS,
-    Code,
-    content_digest,
-    content_digests,
-    definition_digest,
-)
-from ..._inspect.digests.released.digest import hash_of
+from ..._inspect.digests.hashing import hash_of, short_hash
 from ..._inspect.names import SCALARS, is_named, unwrap
 from ...errors import NotSerializableError
 from .. import initializers
@@ -29,6 +21,7 @@ from ..state.source import Source, source_of
 from ..state.suspects import MAX_WATCHED, Watched
 from ..state.values import Summary, look_up, spell
 from . import loaded
+from .contents import READS_ARGUMENTS, Code, content_digest, content_digests, definition_digest
 from .parts import CODE, COMMAND_LINE, GLOBAL, HELD, VERSION, Parts, brief
 
 if TYPE_CHECKING:
@@ -257,11 +250,6 @@ def _described(values: Mapping[str, Any]) -> Parts:
             found[label] = brief(digest)
             found |= {COMMAND_LINE: brief(sys.argv[1:])} if reads_arguments else {}
     return found
-
-
-def short_hash(data: bytes) -> bytes:
-    """Return 16 bytes."""
-    return hashlib.blake2b(data, digest_size=16).digest()
 
 
 def _without_executor(argument: tuple[str, Any]) -> Any:

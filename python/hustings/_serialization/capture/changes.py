@@ -3,12 +3,14 @@
 Each global has a version, which these processes compare with the one they have. It says what the
 value is, and how often the script has bound the name to another object. So a notebook cell with
 ``cache = {}`` that is run again empties the cache in tasks too.
+
+A process compares these versions also with digests of its own, and the script may be of another
+release. So the digests never change.
 """
 
 from __future__ import annotations
 
 import enum
-import functools
 import hashlib
 import os
 import pickle
@@ -23,38 +25,17 @@ from types import (
 )
 from typing import Any, NamedTuple
 
-from ..._inspect.digests.released import digest
+from ..._inspect.digests import hashing, structure
+from ..._inspect.digests.hashing import hash_of
+from ..._inspect.kinds import CACHED, CODE, IMMUTABLE, PLAIN_MODULES
 from ..._inspect.names import data_of_task, is_task, named
 
-IMMUTABLE = (int, float, complex, str, bytes, type(None))
-"""Types of values for which it does not matter whether they are bound again."""
 DIGEST_BYTES = 16
 """The first bytes of a version say what the value is, the others which object holds it."""
-PLAIN_MODULES = frozenset(
-    [
-        "array",
-        "collections",
-        "datetime",
-        "decimal",
-        "fractions",
-        "functools",
-        "ipaddress",
-        "numpy",
-        "pandas",
-        "pathlib",
-        "re",
-        "types",
-        "uuid",
-        "zoneinfo",
-    ]
-)
-"""Modules whose objects are data, also in a class. Other objects may belong to the class, as the
-columns of a table do, and copies would not."""
-_CACHED = type(functools.lru_cache(lambda: None))
 _PROCESS = os.urandom(8)
 
 
-class _Digester(digest.Digester):
+class _Digester(structure.Digester):
     """Digests everything that a task could notice."""
 
     def __init__(self) -> None:
@@ -68,14 +49,14 @@ class _Digester(digest.Digester):
         """Approximate number of bytes examined."""
         self._kinds: set[type] = set()
 
-    def _too_deep(self) -> bytes:
+    def _too_deep(self, value: Any) -> bytes:
         self.is_deep = True
-        return super()._too_deep()
+        return super()._too_deep(value)
 
     def of_definition(self, value: Any) -> bytes:
         found = super().of_definition(value)
         data = is_task(value) and data_of_task(value)
-        return digest.hash_of("task", [found, self.of(data)]) if data else found
+        return hash_of("task", [found, self.of(data)]) if data else found
 
     def _of_compound(self, value: Any) -> bytes:
         self.weight += 8 * len(value) if isinstance(value, (list, tuple, dict, set)) else 64
@@ -83,10 +64,10 @@ class _Digester(digest.Digester):
             self.weight += value.raw().nbytes
         if isinstance(value, (MappingProxyType, KeysView, ValuesView, ItemsView)):
             parts = dict(value) if isinstance(value, MappingProxyType) else list(value)
-            return digest.hash_of(type(value).__name__, [self.of(parts)])
+            return hash_of(type(value).__name__, [self.of(parts)])
         if isinstance(value, (weakref.WeakKeyDictionary, weakref.WeakValueDictionary)):
             # These are caches.
-            return digest.name_of(type(value))
+            return structure.name_of(type(value))
         is_own = getattr(value, "__module__", None) == "__main__"
         if is_own and isinstance(value, CODE) and value not in self._kinds:
             self.has_code = True
@@ -107,21 +88,21 @@ class _Digester(digest.Digester):
         """Adds which object has the name of a function or class. If that is defined again, whatever
         refers to it is sent again too."""
         mark = bindings.mark(value.__qualname__, value) if named(value) is value else b""
-        return digest.hash_of("own", [found, mark]) if mark else found
+        return hash_of("own", [found, mark]) if mark else found
 
     def _of_items(self, items: Mapping[Any, Any]) -> list[bytes]:
         return [self.of(key) + self.of(value) for key, value in items.items()]
 
     def _of_code(self, code: CodeType) -> bytes:
         handlers = getattr(code, "co_exceptiontable", b"")
-        return digest.hash_of("code", [super()._of_code(code), handlers])
+        return hash_of("code", [super()._of_code(code), handlers])
 
     def _of_function(self, fn: FunctionType) -> bytes:
-        return digest.hash_of("function", [super()._of_function(fn), self.of(vars(fn))])
+        return hash_of("function", [super()._of_function(fn), self.of(vars(fn))])
 
     def _of_class(self, cls: type) -> bytes:
         members = list(cls.__members__) if isinstance(cls, enum.EnumMeta) else []
-        return digest.hash_of("class", [super()._of_class(cls), self.of(members)])
+        return hash_of("class", [super()._of_class(cls), self.of(members)])
 
     def _of_base(self, base: type) -> bytes:
         # After `class Model(Model)` the name belongs to the new class.
@@ -132,11 +113,11 @@ class _Digester(digest.Digester):
         return data_attributes(cls)
 
     def _of_attribute(self, value: Any) -> bytes:
-        if type(value) is _CACHED:
-            return digest.hash_of("cached", [self._of_attribute(value.__wrapped__)])
+        if type(value) is CACHED:
+            return hash_of("cached", [self._of_attribute(value.__wrapped__)])
         if isinstance(value, type) and value.__module__ == "__main__" and "." in value.__qualname__:
             held = self.of(data_attributes(value))
-            return digest.hash_of("nested", [self.of_definition(value), held])
+            return hash_of("nested", [self.of_definition(value), held])
         return super()._of_attribute(value)
 
 
@@ -156,7 +137,7 @@ def content_of(value: Any) -> Content:
     digester = _Digester()
     if is_code(value):
         return Content(digester.of_definition(value), 0, True, False)
-    whole, size, is_enough = digest.whole(value)
+    whole, size, is_enough = hashing.whole(value)
     if is_enough and size is not None:
         return Content(whole, size, True, True)
     if whole in _known:
@@ -167,7 +148,7 @@ def content_of(value: Any) -> Content:
     # Of a deep value some parts were not looked at.
     is_plain = not digester.has_code
     made = Content(whole if digester.is_deep and is_plain else found, size, True, is_plain)
-    if size > digest.LARGE and is_plain and not digester.has_objects:
+    if size > hashing.LARGE and is_plain and not digester.has_objects:
         if len(_known) >= MAX_KNOWN:
             _known.clear()
         _known[whole] = made
@@ -183,9 +164,6 @@ looked at again."""
 def is_code(value: Any) -> bool:
     """Returns True for functions, classes, tasks and modules."""
     return isinstance(value, CODE) or is_task(value)
-
-
-CODE = (FunctionType, type, type(functools), _CACHED)
 
 
 def data_attributes(cls: type) -> dict[str, Any]:
@@ -252,7 +230,7 @@ def version(name: str, value: Any, found: bytes) -> bytes:
         data, items = data_attributes(value), list(vars(value).items())
         held = [(k, x) for k, x in items if k not in data and not k.startswith(("__", "_abc_"))]
         marks = b"".join(bindings.mark(f"{name}.{k}", x) for k, x in held)
-        found = digest.hash_of("class", [found, marks]) if marks else found
+        found = hash_of("class", [found, marks]) if marks else found
     return found + bindings.mark(name, value)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from ..._inspect.digests.released import digest
+from ..._inspect.digests.hashing import whole
 from ..state.ledger import ledger
 from ..state.reads import Reads, entries_in
 from ..state.values import SIMPLE
@@ -17,7 +17,7 @@ def first_value(name: str, value: Any, code: Iterable[Any]) -> tuple[Any, ...] |
     reads, place = Reads(entries_in(code)), ("__main__", name)
     is_initialized = place in ledger.initialized
     if type(value) is dict and (reads.writes(place) or is_initialized):
-        rest = {key: x for key, x in value.items() if digest.whole(x)[1] is not None}
+        rest = {key: x for key, x in value.items() if whole(x)[1] is not None}
         if SIMPLE.issuperset(map(type, [*rest, *rest.values()])):
             return (rest,)
     if place in reads.assigned or is_initialized:

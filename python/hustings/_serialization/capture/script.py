@@ -30,6 +30,7 @@ from ... import _core
 from ..._base.syntax import quiet_file
 from ..._base.warning import warn
 from ..._inspect.code import used_globals
+from ..._inspect.digests import structure
 from ..._inspect.digests.released import digest
 from ..._inspect.digests.released.layout import digest_by_value
 from ..._inspect.modules import is_installed, own_files
@@ -117,7 +118,7 @@ def _describe() -> Script:
     return Script(
         home=unpickling.home(),
         process=unpickling.PROCESS,
-        version=digest.digest((_SOURCE, sys.argv)),
+        version=structure.digest((_SOURCE, sys.argv)),
         file=os.path.abspath(file),
         module=None if spec is None else spec.name,
         package=getattr(main, "__package__", None),

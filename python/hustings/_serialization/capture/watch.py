@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from types import CellType, FunctionType
 from typing import Any
 
-from ... import _core
 from ..._base.warning import warn
+from ..._inspect.digests.hashing import Fingerprints
+from ..._inspect.kinds import IMMUTABLE
 from ..._inspect.names import data_of_task, is_task
 from . import changes
 
@@ -39,18 +40,8 @@ def begin_loop() -> None:
     _loop.compared_s = 0.0
 
 
-class _Fingerprints(list[int]):
-    """A file that keeps only hashes of the pickle written to it."""
-
-    def write(self, data: Any) -> None:
-        """Pickle calls it for each frame, and for large buffers."""
-        view = data.raw() if isinstance(data, pickle.PickleBuffer) else memoryview(data)
-        if view.nbytes:
-            self.append(_core.fingerprint(view))
-
-
-def _fingerprints_of(value: Any) -> _Fingerprints:
-    found = _Fingerprints()
+def _fingerprints_of(value: Any) -> Fingerprints:
+    found = Fingerprints()
     pickle.dump(value, found, 5)
     return found
 
@@ -62,7 +53,7 @@ class _Large:
     name: str
     value: Any
     digest: bytes
-    fingerprints: _Fingerprints | None
+    fingerprints: Fingerprints | None
     """Of its pickle, if that tells whether it has changed. They are made faster than a digest."""
 
     def is_same(self) -> bool:
@@ -136,11 +127,11 @@ class GlobalsWatch:
         return changes.version(name, value, found.digest)
 
     def _watch_data(self, name: str, value: Any, found: changes.Content) -> None:
-        if isinstance(value, changes.IMMUTABLE):
+        if isinstance(value, IMMUTABLE):
             return
         if found.size > SMALL_BYTES:
             # The first comparison makes them: made now, they might be newer than the digest.
-            fingerprints = _Fingerprints() if found.is_plain else None
+            fingerprints = Fingerprints() if found.is_plain else None
             self.large.append(_Large(name, value, found.digest, fingerprints))
         elif found.is_plain:
             self._small.append((value, pickle.dumps(value, 5)))

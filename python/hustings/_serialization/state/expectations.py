@@ -8,11 +8,12 @@ from typing import Any
 
 from ..._base.seeds import process_generator_name
 from ..._inspect.code import Path, name_of, words_in
+from ..._inspect.kinds import CACHED
 from ..._inspect.names import can_be_imported, data_of_task, is_task
 from ..capture.script import reloads
 from ..unpickling import PROCESS
 from .ledger import count_clears, ledger, seeded_by_imports, seeded_by_script, stored_by_script
-from .reads import CACHED, Entries, Reads, codeless, entries_in
+from .reads import Entries, Reads, codeless, entries_in
 from .source import source_of
 from .suspects import Watched, module_places, overridden_parts, watch
 from .values import generator_state, is_generator, look_up

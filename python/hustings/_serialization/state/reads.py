@@ -26,6 +26,7 @@ from ..._inspect.code import (
     scan,
     used_globals,
 )
+from ..._inspect.kinds import CACHED, CODE, is_ref
 from ..._inspect.modules import is_own
 from ..._inspect.names import is_task
 from .values import ABSENT, SIMPLE, attributes_of, is_generator, step_into
@@ -39,8 +40,6 @@ MAX_VISITS = 512
 MAX_GENERATOR_DEPTH = 2
 """Levels of objects in which random generators are looked for."""
 
-CACHED = type(functools.lru_cache(lambda: None))
-_CODE = (FunctionType, type, ModuleType, CACHED)
 _CONSTRUCTORS = ("__init__", "__post_init__", "__new__", "__setstate__")
 _ENVIRONMENT = frozenset(["environ", "getenv", "expandvars"])
 _REFLECTION = frozenset(["getattr", "vars", "globals", "dir", "__dict__"])
@@ -102,7 +101,7 @@ def _held_by(value: Any) -> Iterable[Any]:
         return value.func, *value.args, *value.keywords.values()
     if kind in (CACHED, staticmethod, classmethod) or is_task(value):
         return (value.__wrapped__,)
-    if kind.__name__ == "Ref" and kind.__module__ == "hustings.parts":
+    if is_ref(value):
         return (value._kind,)
     if kind is property:
         return (value.fget,)
@@ -124,7 +123,7 @@ def _held_by(value: Any) -> Iterable[Any]:
 
 def is_code(value: Any) -> bool:
     """Return True for functions, classes, tasks and modules, without asking a lazy object."""
-    return issubclass(type(value), _CODE) or is_task(value)
+    return issubclass(type(value), CODE) or is_task(value)
 
 
 def module_generator_use(

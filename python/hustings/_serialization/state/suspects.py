@@ -10,10 +10,11 @@ from types import FrameType, FunctionType
 from typing import Any
 
 from ..._inspect.code import Path, name_of
+from ..._inspect.kinds import CACHED
 from ..._inspect.modules import checksum_of, is_edited
 from ..._inspect.names import can_be_imported
 from .ledger import ledger
-from .reads import CACHED, Reads, is_code
+from .reads import Reads, is_code
 from .source import Source, source_of
 from .values import ABSENT, RESULT, SIMPLE, Summary, is_generator, look_up, step_into
 

@@ -6,7 +6,6 @@ Pickling would not do: it evaluates lazy objects, fails at a lock, and takes unb
 from __future__ import annotations
 
 import collections
-import copyreg
 import enum
 import functools
 import marshal
@@ -20,10 +19,10 @@ from typing import Any
 from ... import _core
 from ..._inspect.code import Path, name_of
 from ..._inspect.digests.libraries import describe
+from ..._inspect.kinds import IMMUTABLE, PLAIN_MODULES, package_of, reduction_of
 from ..._inspect.modules import is_own
 from ..._inspect.names import is_task, main_module
 from ..._inspect.signatures import signature_of
-from ..capture.changes import IMMUTABLE, PLAIN_MODULES
 
 MAX_OBJECTS = 500_000
 """Objects of one value that are digested. A container of numbers and texts counts as one."""
@@ -43,19 +42,15 @@ _RECORDS = frozenset(["argparse", "configparser", "queue", "scipy", "sklearn"])
 _GENERATORS = frozenset(["Random", "Generator", "RandomState"])
 
 
-def _package(kind: type) -> str:
-    return str(kind.__module__).partition(".")[0]
-
-
 def is_generator(value: Any) -> bool:
     """Return True for a random generator whose copies give the same numbers."""
     kind = type(value)
-    return kind.__name__ in _GENERATORS and _package(kind) in ("random", "numpy", "torch")
+    return kind.__name__ in _GENERATORS and package_of(kind) in ("random", "numpy", "torch")
 
 
 def generator_state(generator: Any) -> bytes:
     """Return bytes that change when a number is drawn."""
-    if _package(type(generator)) == "torch":
+    if package_of(type(generator)) == "torch":
         return bytes(generator.get_state().tolist())
     return pickle.dumps(generator, 5)
 
@@ -63,7 +58,7 @@ def generator_state(generator: Any) -> bytes:
 def attributes_of(value: Any) -> Mapping[str, Any] | None:
     """Return the attributes of a plain object; ``None`` if they are the business of a library."""
     kind = type(value)
-    is_record = _package(kind) in _RECORDS or kind.__name__ in ("SimpleNamespace", "Event")
+    is_record = package_of(kind) in _RECORDS or kind.__name__ in ("SimpleNamespace", "Event")
     if not (is_record or is_own(kind.__module__)) or issubclass(kind, (type, enum.Enum)):
         return None
     try:
@@ -167,12 +162,12 @@ class Summary:
 
     def _is_ignored(self, kind: type, name: str) -> bool:
         is_cache = type(vars(kind).get(name)) is functools.cached_property
-        is_private = name.startswith("_") and _package(kind) in ("scipy", "sklearn")
+        is_private = name.startswith("_") and package_of(kind) in ("scipy", "sklearn")
         return is_cache or is_private or name in self._ignored
 
     def _of_library_object(self, value: Any) -> Any:
         kind = type(value)
-        package = _package(kind)
+        package = package_of(kind)
         if package == "sqlite3" and kind.__name__ == "Connection":
             # Changes of a file reach all processes.
             cursor = value.cursor()
@@ -190,8 +185,7 @@ class Summary:
             return self._of_items(parts)
         if (package not in PLAIN_MODULES and kind not in (range, slice)) or is_generator(value):
             return None
-        reducer = copyreg.dispatch_table.get(kind)
-        reduced = reducer(value) if reducer else value.__reduce_ex__(5)
+        reduced = reduction_of(value)
         return reduced if isinstance(reduced, str) else self._of(reduced[1:3])
 
     def _of_items(self, container: Collection[Any]) -> Any:

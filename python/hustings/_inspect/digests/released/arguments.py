@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import copyreg
 import enum
 import functools
 import inspect
@@ -20,9 +19,10 @@ from types import (
 from typing import Any
 
 from ...._core import Future
-from ...._serialization.plain_errors import SECRET
+from ...kinds import reduction_of
 from ...names import is_task
 from ...objects import (
+    SECRET,
     STATEFUL,
     TREES,
     defaults_of,
@@ -32,17 +32,12 @@ from ...objects import (
     variables_of,
     without_cache,
 )
+from ..hashing import hash_of
 from .by_value import ValueDigester
-from .digest import hash_of
 
 
 class Digester(ValueDigester):
     """Leaves out what differs between two runs of equal calls, also across a deploy."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._resources = 0
-        """How often it has met a client, or something like a lock or a socket."""
 
     def of(self, value: Any) -> bytes:
         """Return the digest of a part."""
@@ -83,7 +78,7 @@ class Digester(ValueDigester):
     def _is_inside_object(self) -> bool:
         return len(self._open) > 2
 
-    def _too_deep(self) -> bytes:
+    def _too_deep(self, value: Any) -> bytes:
         raise RecursionError("it is nested too deeply")
 
     def _of_state(self, value: Any) -> bytes:
@@ -128,8 +123,7 @@ class Digester(ValueDigester):
             }
             return self.of((kind.__name__, own))
         try:
-            reducer = copyreg.dispatch_table.get(kind)
-            reduced = reducer(value) if reducer else value.__reduce_ex__(5)
+            reduced = reduction_of(value)
         except Exception:
             if hasattr(kind, "__len__") and hasattr(kind, "__getitem__"):  # such as a database row
                 with contextlib.suppress(Exception):

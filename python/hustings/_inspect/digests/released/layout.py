@@ -11,7 +11,8 @@ from typing import Any
 
 from .... import _core
 from ...code import cell_value
-from . import digest
+from ..hashing import hash_of
+from ..structure import Digester, digest
 
 
 def array_parts(value: Any) -> list[Any] | None:
@@ -99,14 +100,14 @@ def _of_torch(torch: Any, value: Any) -> list[Any] | None:
 _LIBRARIES = {"pandas": _of_pandas, "polars": _of_polars, "pyarrow": _of_arrow, "torch": _of_torch}
 
 
-class _Digester(digest.Digester):
+class _Digester(Digester):
     def _of_object(self, value: Any) -> bytes:
         parts = array_parts(value)
         if parts is None:
             return super()._of_object(value)
         if parts[0] != "frame" and type(parts[-1]) is list and set(map(type, parts[-1])) == {str}:
             parts[-1] = repr(parts[-1])  # much faster than a digest of each
-        return digest.hash_of("contents", map(self.of, parts))
+        return hash_of("contents", map(self.of, parts))
 
 
 class _FoundError(Exception):
@@ -147,6 +148,6 @@ def call_by_value(
     found = [digest_by_value(part) for part in call]
     if not (used_by_value or any(found)):
         return b""
-    parts = [x or digest.digest(part) for x, part in zip(found, call, strict=True)]
+    parts = [x or digest(part) for x, part in zip(found, call, strict=True)]
     names = [name.encode() + x for name, x in sorted({**used, **used_by_value}.items())]
-    return digest.hash_of("call by value", [*parts, *names])
+    return hash_of("call by value", [*parts, *names])

@@ -1,16 +1,13 @@
 """Digests all of a value that a task could notice, equally in every process.
 
-``stable`` may take different values for equal, which a cache must not. Here the digest is
-that of a pickle which is never loaded, and which has nothing that varies between processes.
+``digests.stable`` may take different values for equal, which a cache must not. So order and shared
+objects count here. The digest is that of a pickle which is never loaded, and which has nothing that
+varies between processes.
 """
 
 from __future__ import annotations
 
 import enum
-import functools
-import hashlib
-import io
-import pickle
 import re
 import sys
 import threading
@@ -20,26 +17,19 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from ... import _core
-from ..._serialization import parts
-from ..._serialization.pickling import Pickler
-from ..._serialization.unpickling import script_globals
-from ..code import globals_in_texts, scan, used_globals
-from ..modules import is_installed
-from ..names import (
-    can_be_imported,
-    data_of_task,
-    is_task,
-    named,
-    sentinel_name,
-    unwrap,
-)
-from ..signatures import annotations_of
-from . import libraries
+from ..._inspect.code import globals_in_texts, scan, used_globals
+from ..._inspect.digests import libraries
+from ..._inspect.digests.hashing import Fingerprints, short_hash
+from ..._inspect.kinds import CACHED, package_of
+from ..._inspect.modules import is_installed
+from ..._inspect.names import can_be_imported, data_of_task, is_task, named, sentinel_name, unwrap
+from ..._inspect.signatures import annotations_of
+from .. import parts
+from ..pickling import Pickler
+from ..unpickling import script_globals
 
 _AS_PICKLED = frozenset({type(None), bool, int, float, list, dict})
 _LOCKS = (type(threading.Lock()), type(threading.RLock()))
-_CACHED = type(functools.lru_cache(lambda: None))
 _DERIVED = re.compile(
     r"__(dict|weakref|slotnames|firstlineno|static_attributes|signature|doc|annotat\w+)__|_abc_impl"
     r"|_value2member_map_|__attrs_props__"
@@ -93,31 +83,18 @@ class _Pass:
         self.reads_arguments = False
 
     def digest(self, value: Any) -> bytes:
-        sink = _Sink()
+        sink = Fingerprints()
         _KeyPickler(sink, self).dump(value)
-        return sink.hash.digest()
+        return short_hash(b"".join(x.to_bytes(16, "little") for x in sink))
 
     def describe(self, value: Any) -> Any:
-        if (package := libraries.package_of(value)) not in libraries.TABLE:
+        if (package := package_of(type(value))) not in libraries.TABLE:
             return None
         if self.is_stable:
             # A task can tell the texts of pandas from an array of objects.
             return (found := libraries.describe(value)) and [package, *found]
         self.needs_stable |= type(value).__name__ not in ("ndarray", "memmap")
         return libraries.released_or_exact(value)
-
-
-class _Sink(io.BytesIO):
-    """A file that only keeps a digest."""
-
-    def __init__(self) -> None:
-        self.hash = hashlib.blake2b(digest_size=16)
-
-    def write(self, data: Any) -> int:
-        view = data.raw() if isinstance(data, pickle.PickleBuffer) else memoryview(data)
-        if view.nbytes:
-            self.hash.update(_core.fingerprint(view).to_bytes(16, "little"))
-        return view.nbytes
 
 
 def _described(*description: Any) -> tuple[Any, ...]:
@@ -130,7 +107,7 @@ _refs = weakref.WeakKeyDictionary()
 
 
 class _KeyPickler(Pickler):
-    def __init__(self, sink: _Sink, shared: _Pass) -> None:
+    def __init__(self, sink: Any, shared: _Pass) -> None:
         super().__init__(sink)
         self._pass, self._code, self._sets = shared, shared.code, shared.sets
         self._texts: dict[str | bytes, str | bytes] = {}
@@ -167,7 +144,7 @@ class _KeyPickler(Pickler):
             return NotImplemented
         if is_task(obj):
             return _described("task", unwrap(obj), *data_of_task(obj).items())
-        if kind is FunctionType or kind is _CACHED or isinstance(obj, type):
+        if kind is FunctionType or kind is CACHED or isinstance(obj, type):
             return self._of_definition(obj)
         if kind is CodeType:
             return _of_code(obj)
@@ -210,8 +187,7 @@ class _KeyPickler(Pickler):
         known, key = _refs.setdefault(ref, {}), (self._code, self._pass.is_stable)
         if key not in known or self._code is Code.WHOLE:
             inner = _Pass(self._code, is_stable=self._pass.is_stable)
-            value = parts.rebuild(ref._body, list(ref._views))
-            known[key] = inner.digest(value), inner.needs_stable
+            known[key] = inner.digest(ref._load()), inner.needs_stable
         self._pass.needs_stable |= known[key][1]
         return known[key][0]
 
@@ -227,7 +203,7 @@ class _KeyPickler(Pickler):
             return _described(name)
         if isinstance(obj, type):
             return _described(name, *_of_class(obj))
-        if type(obj) is _CACHED:
+        if type(obj) is CACHED:
             return _described(
                 name, {k: x for k, x in vars(obj).items() if not _DERIVED.fullmatch(k)}
             )
