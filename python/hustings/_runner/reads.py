@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
@@ -14,7 +14,7 @@ from .._inspect.code import cell_value, scan, used_globals
 from .._inspect.digests.hashing import whole
 from .._inspect.digests.structure import digest
 from .._inspect.kinds import IMMUTABLE
-from .._inspect.modules import is_installed
+from .._inspect.walk import Owner, Walk, place_of
 from .._serialization.capture import changes
 from .._serialization.capture.reach import globals_behind
 from .._serialization.pickling import dumps
@@ -53,7 +53,7 @@ def _is_own(module: str | None) -> bool:
     return module not in sys.modules or modules.is_own(module)  # the first was sent by value
 
 
-class _Places(dict[str, Callable[[], Any]]):
+class _Places(Walk):
     """The globals, variables and attributes that a function reaches through the user's own code,
     each with a function that reads it.
 
@@ -62,27 +62,30 @@ class _Places(dict[str, Callable[[], Any]]):
     """
 
     def __init__(self, fn: FunctionType) -> None:
+        super().__init__()
+        self.words.update(_CONSTRUCTORS)
+        self.readers: dict[str, Callable[[], Any]] = {}
         self._seen: set[int] = set()
-        self._words = set(_CONSTRUCTORS)
-        self._owners: list[tuple[str, Mapping[str, Any]]] = []
         self._add("", lambda: fn)
         if fn.__module__ == "__main__":
             self._add("sys.argv", lambda: sys.argv)  # argparse reads it for the function
-        count = 0
-        while count != len(self):
-            count = len(self)
-            for owner, attributes in list(self._owners):
-                reads_all = not self._words.isdisjoint(_REFLECTION)
-                for name in list(attributes):
-                    if name in self._words or (reads_all and not name.startswith("_")):
-                        self._add_item(owner, attributes, name)
+        self._add_members()
+
+    def _used_members(self, owner: Owner) -> Iterator[tuple[str, Any]]:
+        reads_all = not self.words.isdisjoint(_REFLECTION)
+        for name, value in list(vars(owner).items()):
+            if name in self.words or (reads_all and not name.startswith("_")):
+                yield name, value
+
+    def _add_member(self, owner: Owner, name: str, value: Any) -> None:
+        self._add_item(".".join(place_of(owner)), vars(owner), name)
 
     def _add_item(self, owner: str, items: Mapping[str, Any], name: str) -> None:
         self._add(f"{owner}.{name}", functools.partial(items.get, name))
 
     def _add(self, place: str, read: Callable[[], Any]) -> None:
-        if place not in self:
-            self[place] = read
+        if place not in self.readers:
+            self.readers[place] = read
             self._follow(place, read())
 
     def _follow(self, place: str, value: Any) -> None:
@@ -92,11 +95,10 @@ class _Places(dict[str, Callable[[], Any]]):
         if isinstance(value, FunctionType):
             self._follow_function(place, value)
         elif isinstance(value, ModuleType):
-            if not is_installed(value):
-                self._owners.append((value.__name__, vars(value)))
+            if not modules.is_installed(value):
+                self._owners.append(value)
         elif isinstance(value, type):
-            own = [cls for cls in value.__mro__ if _is_own(cls.__module__)]
-            self._owners += [(f"{x.__module__}.{x.__qualname__}", vars(x)) for x in own]
+            self._owners += [cls for cls in value.__mro__ if _is_own(cls.__module__)]
         elif isinstance(value, (staticmethod, classmethod, MethodType)):
             self._follow(place, value.__func__)
         elif isinstance(value, property):
@@ -105,7 +107,7 @@ class _Places(dict[str, Callable[[], Any]]):
             self._follow(place, value.__wrapped__)
         elif _is_own(type(value).__module__):
             if callable(value):
-                self._words.add("__call__")
+                self.words.add("__call__")
             self._follow(place, type(value))
         elif isinstance(value, (dict, list, tuple, functools.partial)):
             for name in sorted(globals_behind([value])):
@@ -126,7 +128,7 @@ class _Places(dict[str, Callable[[], Any]]):
         for name in used_globals(fn.__code__, fn.__globals__):
             self._add_item(module, fn.__globals__, name)
         for word in sorted(scan(fn.__code__).words):
-            self._words.add(word)
+            self.words.add(word)
             self._follow(word, sys.modules.get(word))  # an import inside the function
 
 
@@ -154,12 +156,12 @@ class Reads:
 
     def __init__(self, fn: FunctionType) -> None:
         self._fn = fn
-        self._reads = {place: _Read.of(read) for place, read in _Places(fn).items()}
+        self._reads = {place: _Read.of(read) for place, read in _Places(fn).readers.items()}
 
     def ignore_own_changes(self) -> None:
         """Call it when the function has run. What it changed itself, such as a counter or a log,
         must not make it run again."""
-        places = _Places(self._fn)
+        places = _Places(self._fn).readers
         imported = places.keys() - self._reads.keys()
         for place, known in list(self._reads.items()):
             if known.read() is not known.value:
@@ -174,7 +176,7 @@ class Reads:
         reads = self._reads.values()
         if fn is self._fn and all(x.read() is x.value for x in reads):
             return all(_version(x.value) in x.versions for x in reads if x.compares_content)
-        places, now = _Places(fn), {}
+        places, now = _Places(fn).readers, {}
         for place, known in self._reads.items():
             # If a place is gone, the one that led to it has changed.
             if (read := places.get(place)) is not None:

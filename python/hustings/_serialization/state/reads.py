@@ -11,7 +11,7 @@ import importlib.util
 import itertools
 import os
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType
@@ -29,6 +29,7 @@ from ..._inspect.code import (
 from ..._inspect.kinds import CACHED, CODE, is_ref
 from ..._inspect.modules import is_own
 from ..._inspect.names import is_task
+from ..._inspect.walk import Owner, Walk, place_of
 from .values import ABSENT, SIMPLE, attributes_of, is_generator, step_into
 
 MAX_DEPTH = 6
@@ -59,7 +60,7 @@ class Function(NamedTuple):
     """The function itself if a module keeps it anyway, else ``None``."""
 
 
-Entries = dict[int, Function | type | ModuleType]
+Entries = dict[int, Function | Owner]
 """Code of the script or the project, by its ``id``."""
 
 
@@ -146,11 +147,13 @@ def module_generator_use(
     return "", False
 
 
-class Reads:
-    """What some code reads and writes. It keeps no data alive."""
+class Reads(Walk):
+    """What some code reads and writes. It keeps no data alive. Its ``words`` are attributes,
+    built-in names and string constants."""
 
     def __init__(self, entries: Entries, *, is_wide: bool = False) -> None:
         """``is_wide``: code that uses ``getattr`` or the like may call any method."""
+        super().__init__()
         self._is_wide = is_wide
         self.places: set[Path] = set()
         """All that is read or written; see ``values.look_up``."""
@@ -159,8 +162,6 @@ class Reads:
         """Globals that are bound by way of a ``global`` statement."""
         self.stored: set[str] = set()
         """``Accesses.stored`` of all functions but constructors."""
-        self.words: set[str] = set()
-        """Attributes, built-in names and string constants."""
         self.modules: set[str] = set()
         """Those that the code is in."""
         self.generators: set[Path] = set()
@@ -170,13 +171,7 @@ class Reads:
         self._bindings: dict[tuple[int, str], tuple[Mapping[str, Any], str, Any]] = {}
         self._entries: Entries = {}
         self._waiting = [entries]
-        self._owners: list[type | ModuleType] = []
-        self._members: set[tuple[int, str]] = set()
-        while self._waiting:
-            while self._waiting:
-                self._add(self._waiting.pop())
-            for owner in self._owners:
-                self._add_members(owner)
+        self._add_members()
         self.uses_environment = not _ENVIRONMENT.isdisjoint(self.words)
 
     def is_current(self) -> bool:
@@ -206,6 +201,10 @@ class Reads:
         value = names.get(name, ABSENT)
         self._bindings[id(names), name] = names, name, value if is_code(value) else type(value)
         return value
+
+    def _follow_waiting(self) -> None:
+        while self._waiting:
+            self._add(self._waiting.pop())
 
     def _add(self, entries: Entries) -> None:
         for key in entries.keys() - self._entries.keys():
@@ -263,7 +262,7 @@ class Reads:
         if issubclass(type(value), type) and is_own(value.__module__):
             self.places.add(place)
             self._waiting.append(entries_in([value]))
-            place = _place_of(value)
+            place = place_of(value)
         if is_written:
             self.written.add((*place, *rest))
         for at, step in enumerate(rest):
@@ -294,8 +293,8 @@ class Reads:
                 if type(name) is str:
                     self._add_generators((*place, (name,) if is_dict else name), x, depth + 1)
 
-    def _add_members(self, owner: type | ModuleType) -> None:
-        """Add the attributes that the code may use of a class, or of a module that it passes on."""
+    def _used_members(self, owner: Owner) -> Iterator[tuple[str, Any]]:
+        """Yield the attributes that code may use of a class, or of a module that it passes on."""
         is_class = isinstance(owner, type)
         # A library may call any method of a class that is derived from one of its own.
         bases = [x.__module__ for x in owner.__mro__] if isinstance(owner, type) else []
@@ -312,24 +311,19 @@ class Reads:
                 is_used = not is_special and (
                     name in self.words or (reflects and not is_code(value))
                 )
-            is_used = is_used or (self._is_wide and reflects and not is_special)
-            if not is_used or (id(owner), name) in self._members:
-                continue
-            self._members.add((id(owner), name))
-            is_patched = type(value) is FunctionType and value.__module__ == "__main__"
-            if is_class and is_method and not (is_patched or type(value) is CACHED):
-                self._waiting.append(entries_in([value]))
-                continue
-            place = (*_place_of(owner), name)
-            self._add_value(place, self._get(vars(owner), name))
-            if name in self.stored:
-                self.written.add(place)
+            if is_used or (self._is_wide and reflects and not is_special):
+                yield name, value
 
-
-def _place_of(owner: type | ModuleType) -> Path:
-    if isinstance(owner, type):
-        return owner.__module__, *owner.__qualname__.split(".")
-    return (owner.__name__,)
+    def _add_member(self, owner: Owner, name: str, value: Any) -> None:
+        is_method = isinstance(owner, type) and hasattr(type(value), "__get__")
+        is_patched = type(value) is FunctionType and value.__module__ == "__main__"
+        if is_method and not (is_patched or type(value) is CACHED):
+            self._waiting.append(entries_in([value]))
+            return
+        place = (*place_of(owner), name)
+        self._add_value(place, self._get(vars(owner), name))
+        if name in self.stored:
+            self.written.add(place)
 
 
 def _defaults_among_globals(code: CodeType, names: dict[str, Any]) -> list[str]:
