@@ -210,10 +210,11 @@ class CachedCalls:
         return _core.fingerprint(ascii((self._name, script, is_child, detail)).encode()) >> 64
 
     def _state_digest(self, expected: object) -> tuple[bytes, Parts]:
-        written = () if self._state is None else self._state.written_places()
+        found = None if self._state is None else self._state.analysis
+        written = () if found is None else found.written
         if (state := self._of_state)[0] is not expected or state[1] is not written:
-            changed = [] if self._state is None else self._state.changed_values()
-            defaults = [] if self._state is None else self._state.defaults()
+            changed = [] if found is None else found.changed_values()
+            defaults = [] if found is None else found.reads.defaults()
             state = self._of_state = expected, written, of_module_state(changed, written, defaults)
         return state[2]
 

@@ -9,7 +9,7 @@ import math
 import pickle
 from collections.abc import Callable, Mapping
 from concurrent import futures
-from types import CellType, FunctionType, MethodType
+from types import FunctionType, MethodType
 from typing import Any
 
 from .. import _core
@@ -186,23 +186,15 @@ def _parts_of(path: str, value: Any) -> list[tuple[str, Any]]:
 
 def _parts_of_function(path: str, fn: FunctionType) -> list[tuple[str, Any]]:
     """Return a function's closure variables, globals, defaults and attributes."""
-    from .._inspect.code import scan
+    from .._inspect.code import cell_value, scan
 
     cells = zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=False)
-    parts = [(f"{path}: its variable {n!r}", c.cell_contents) for n, c in cells if _is_set(c)]
+    parts = [(f"{path}: its variable {n!r}", cell_value(c)) for n, c in cells]
     found = [n for n in scan(fn.__code__).globals if n in fn.__globals__]
     parts += [(f"{path}: the global {n!r}", fn.__globals__[n]) for n in found]
     parts += [(f"{path}: default {i}", d) for i, d in enumerate(fn.__defaults__ or ())]
     parts += [(f"{path}: default of {k!r}", d) for k, d in (fn.__kwdefaults__ or {}).items()]
     return parts + [(f"{path}.{k}", v) for k, v in vars(fn).items()]
-
-
-def _is_set(cell: CellType) -> bool:
-    try:
-        cell.cell_contents  # noqa: B018
-    except ValueError:
-        return False
-    return True
 
 
 def _picklable(value: Any) -> bool:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from types import GetSetDescriptorType, MemberDescriptorType
 from typing import Any
 
+from .. import _core
 from .._base.pinning import pin_module
 from ..errors import RemoteTaskError
 
@@ -114,8 +115,6 @@ _TABLE_BYTES, _NUMBER_BYTES = 100, 5
 def as_data(error: Exception) -> bytes:
     """Encodes an exception where pickle is refused. It keeps the attributes that are data, and as
     many members and causes as fit into ``MAX_DATA``."""
-    from .. import _core
-
     rows = _table(error)
     _, _, args, attributes = rows[0][:4]
     if len(rows) > 1:
@@ -130,8 +129,6 @@ def from_data(type_name: str, body: bytes) -> Exception | None:
     Returns ``None`` if this process has not imported the class. Members and causes of classes that
     it has not imported become a ``RemoteTaskError``.
     """
-    from .. import _core
-
     if known_class(type_name) is None or not body.startswith(DATA):
         return None
     args, attributes = _core.safe_loads(body[len(DATA) :])
@@ -229,8 +226,6 @@ def _in_words(row: list[Any]) -> Exception:
 
 def _size(value: Any) -> float:
     """Returns the bytes of a value as data; infinite if it is not data or too large."""
-    from .. import _core
-
     try:
         return len(_core.safe_dumps(value, "", MAX_DATA))
     except Exception:

@@ -170,10 +170,11 @@ def test_changed_state_of_modules_is_named(monkeypatch):
     monkeypatch.setitem(settings.CONFIG, "verbose", True)
     watch = StateWatch(lambda: settings.rate(), is_remote=False, is_wide=True)
     watch.expected((), {}, (), None)
-    assert watch.changed_values() == []
+    assert watch.analysis.changed_values() == []
     monkeypatch.setitem(settings.CONFIG, "rate", 2)
     watch.expected((), {}, (), None)
-    assert [spell(x.place) for x in watch.changed_values()] == ["state_settings.CONFIG['rate']"]
+    changed = watch.analysis.changed_values()
+    assert [spell(x.place) for x in changed] == ["state_settings.CONFIG['rate']"]
 
 
 @pytest.mark.slow

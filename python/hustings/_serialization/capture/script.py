@@ -516,15 +516,10 @@ class CallPacker:
         return _Way(("call", None), {})
 
     def _without_variables(self, fn: FunctionType) -> _Way:
-        from ..pickling import dumps
-
         cells = tuple(CellType() for _ in fn.__code__.co_freevars)
         bare = FunctionType(fn.__code__, fn.__globals__, fn.__name__, None, cells)
         bare.__qualname__, bare.__module__ = fn.__qualname__, fn.__module__
-        try:
-            body, needs = dumps(bare)
-        except Exception as error:
-            raise self._refusal(error) from error
+        body, needs = self._dumps(bare)
         if fn.__globals__ is unpickling.script_globals():
             return _Way(("closure", body), needs)
         outer = GlobalsWatch(fn.__globals__)
@@ -594,19 +589,19 @@ class CallPacker:
 
     def pack_function(self) -> FunctionSnapshot:
         """Returns the fully serialized function, for calls whose payload can only hold data."""
-        from ..pickling import dumps
-
         way = self._find()
         if way.target[0] in ("import", "name"):
             return take_snapshot(self._what, way.target, way.roots, MAX_INLINE_BYTES)
-        try:
-            body, needs = dumps(self._fn)
-        except Exception as error:
-            raise self._refusal(error) from error
+        body, needs = self._dumps(self._fn)
         return take_snapshot(self._what, ("pickled", body), needs, MAX_INLINE_BYTES)
 
-    def _refusal(self, error: Exception) -> NotSerializableError:
-        return NotSerializableError(codec.explain(self._what, self._fn, error))
+    def _dumps(self, fn: Callable[..., Any]) -> Pickled:
+        from ..pickling import dumps
+
+        try:
+            return dumps(fn)
+        except Exception as error:
+            raise NotSerializableError(codec.explain(self._what, self._fn, error)) from error
 
 
 # --- modules that the script reloads --------------------------------------------------------------

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from typing import Any
 
 from ..._base.seeds import process_generator_name
@@ -33,7 +33,7 @@ class StateWatch:
         """``is_wide``: see ``Reads``."""
         self._how = is_remote, is_wide
         self._entries = entries_in([fn], 1, MAX_VISITS)
-        self._last: tuple[tuple[object, ...], _Analysis | None] = (), None
+        self._last: tuple[tuple[object, ...], Analysis | None] = (), None
         """Of the last call: what its arguments and globals add to the entries, and its analysis."""
 
     def expected(
@@ -60,31 +60,19 @@ class StateWatch:
             self._last = added, found
         return found.expected(given, series) if found.has_state else None
 
-    def changed_values(self) -> list[Watched]:
-        """Return the globals of modules that the last call reads, and that the script may have
-        changed or an import may have loaded. Mere timers and random values are left out."""
-        found = self._last[1]
-        return [] if found is None else found.changed_values()
-
-    def defaults(self) -> list[str]:
-        """Return ``Reads.defaults`` of the last call."""
-        found = self._last[1]
-        return [] if found is None else found.defaults()
-
-    def written_places(self) -> Sequence[Path]:
-        """Like ``changed_values``, for the globals that the call also writes. It is the same object
-        for as long as the calls run the same code."""
-        found = self._last[1]
-        return () if found is None else found.written
+    @property
+    def analysis(self) -> Analysis | None:
+        """That of the last call."""
+        return self._last[1]
 
 
-class _Analysis:
+class Analysis:
     """The state that some code reads."""
 
     def __init__(
         self, entries: Entries, missing: Collection[str], is_remote: bool, is_wide: bool
     ) -> None:
-        self._reads = reads = Reads(entries, is_wide=is_wide)
+        self.reads = reads = Reads(entries, is_wide=is_wide)
         ledger.note_task(reads)
         self._version = ledger.version + reloads.count + reloads.cell
         self._is_remote, self._stored = is_remote, stored_by_script()
@@ -96,6 +84,8 @@ class _Analysis:
         self._lazy = sorted({*filter(self._is_lazy, places), *self._overridden}, key=repr)
         written = (x for x in places if reads.writes(x) and x not in self._lazy)
         self.written = sorted(filter(self._is_repeatable, written), key=repr)
+        """Like ``changed_values``, for the globals that the code also writes. It is the same object
+        for as long as the calls run the same code."""
         places += [x for x in reads.places if _is_unsent(x, missing)]
         # What a task writes itself, such as a cache, belongs to its runner.
         places = sorted((x for x in places if not reads.writes(x)), key=repr) + self._lazy
@@ -121,16 +111,13 @@ class _Analysis:
     def is_current(self) -> bool:
         """Return False if the code must be analysed again."""
         version = ledger.version + reloads.count + reloads.cell
-        return self._version == version and self._reads.is_current()
+        return self._version == version and self.reads.is_current()
 
     def changed_values(self) -> list[Watched]:
-        """See ``StateWatch``."""
+        """Return the globals of modules that the code reads, and that the script may have changed
+        or an import may have loaded. Mere timers and random values are left out."""
         of_modules = (x for x in self._values if x.place[0] != "__main__")
         return [x for x in of_modules if self._is_suspect(x, False) or self._may_be_set(x)]
-
-    def defaults(self) -> list[str]:
-        """See ``StateWatch``."""
-        return self._reads.defaults()
 
     def _is_suspect(self, value: Watched, is_remote: bool) -> bool:
         return value.place in self._overridden or value.is_suspect(
@@ -147,8 +134,8 @@ class _Analysis:
 
     def _is_lazy(self, place: Path) -> bool:
         """Return True if the code writes this global only to load it at its first use."""
-        if place not in self._reads.assigned or any(
-            x[:2] == place and x[2:] for x in self._reads.written
+        if place not in self.reads.assigned or any(
+            x[:2] == place and x[2:] for x in self.reads.written
         ):
             return False
         module, name = map(name_of, place)
@@ -163,7 +150,7 @@ class _Analysis:
     def _is_copied(self, place: Path) -> bool:
         """Return True if all runners draw from this generator in the same state."""
         module, name = map(name_of, place[:2])
-        is_set = self._reads.writes(place) or name_of(place[-1]) in self._reads.stored
+        is_set = self.reads.writes(place) or name_of(place[-1]) in self.reads.stored
         if is_set or place[:2] in ledger.initialized or process_generator_name(look_up(place)):
             return False
         if module == "__main__" or not can_be_imported(module):
@@ -173,7 +160,7 @@ class _Analysis:
     def expected(self, arguments: tuple[Any, ...], series: object) -> Expected | None:
         """Return what a call that is submitted now must find."""
         if series is None or series is not self._series:
-            if self._reads.uses_environment:
+            if self.reads.uses_environment:
                 self._look_at_environment()
             self._series, self._digests = series, [x.refresh(reloads.cell) for x in self._values]
         for name in arguments if self._unnamed else ():
@@ -189,7 +176,7 @@ class _Analysis:
                 process="",
                 values=[(x.place, x.digest, x.checksum) for x in values],
                 varying=[(x.place, x.digest, x.checksum) for x in varying],
-                ignored=sorted(self._reads.stored) if values or varying else [],
+                ignored=sorted(self.reads.stored) if values or varying else [],
                 lazy=self._lazy if values else [],
                 variables=self._variables,
                 generators=generators,
@@ -205,7 +192,7 @@ class _Analysis:
         # Reading `os.environ` itself decodes all variables, which takes longer than a submit.
         raw = getattr(os.environ, "_data", os.environ)
         if raw != self._environment:
-            words = {word for text in self._reads.words for word in words_in(text)}
+            words = {word for text in self.reads.words for word in words_in(text)}
             prefixes = tuple(x for x in words if x.endswith("_") and x.isupper())
             changed = sorted(ledger.changed_variables())
             read = (x for x in changed if x in words or x.startswith(prefixes))
@@ -214,18 +201,18 @@ class _Analysis:
             self._environment = dict(raw)
 
 
-_analyses: dict[tuple[object, ...], _Analysis] = {}
+_analyses: dict[tuple[object, ...], Analysis] = {}
 
 
 def _analyse(
     entries: Entries, missing: Collection[str], is_remote: bool, is_wide: bool
-) -> _Analysis:
+) -> Analysis:
     key = is_remote, is_wide, *entries, *missing
     found = _analyses.get(key)
     if found is None or not found.is_current():
         if len(_analyses) >= MAX_ANALYSED:
             _analyses.clear()
-        found = _Analysis(entries, missing, is_remote, is_wide)
+        found = Analysis(entries, missing, is_remote, is_wide)
         # The methods of a local class are closures, whose variables must not be kept alive.
         if not any(isinstance(x, type) and "<locals>" in x.__qualname__ for x in entries.values()):
             _analyses[key] = found
