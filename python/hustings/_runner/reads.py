@@ -78,7 +78,7 @@ class _Places(Walk):
                 yield name, value
 
     def _add_member(self, owner: Owner, name: str, value: Any) -> None:
-        self._add_item(".".join(place_of(owner)), vars(owner), name)
+        self._add_item(".".join(map(str, place_of(owner))), vars(owner), name)
 
     def _add_item(self, owner: str, items: Mapping[str, Any], name: str) -> None:
         self._add(f"{owner}.{name}", functools.partial(items.get, name))

@@ -216,3 +216,11 @@ def test_what_cannot_give_a_value_is_refused():
         hs.per_runner(3)
     with pytest.raises(RuntimeError, match="did not yield"):
         hs.per_runner(empty)()
+
+
+def test_a_class_without_a_module_is_followed():
+    made = type("Made", (), {"__module__": None, "size": 1})
+    load = hs.per_runner(lambda: made.size)
+    assert load() == 1
+    made.size = 2
+    assert load() == 2
