@@ -79,9 +79,7 @@ impl Scheduler {
             Change::Narrowed { spec, from, token, attempt, reason } => {
                 // One of two attempts ended without an outcome. The other one may get a new copy.
                 self.end_attempt(spec.id, (from, token), reason);
-                if let Some(live) = step.task(spec.id) {
-                    self.watch_attempt(step.now, live);
-                }
+                self.watch_attempt(step, spec.id);
                 if reason == RequeueReason::Requeued {
                     step.out.tell_worker(from, ToWorker::Abandon(vec![(spec.id, token)]));
                 }
@@ -179,8 +177,8 @@ impl Scheduler {
         if worker.open {
             self.to_workers.assign(to, Assignment { end_by_ms: self.end_by(live), ..assignment });
         }
-        if let Some(live) = live.filter(|live| live.token() == token) {
-            self.watch_attempt(now, live);
+        if live.is_some_and(|live| live.token() == token) {
+            self.watch_attempt(step, task);
         }
     }
 

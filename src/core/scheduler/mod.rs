@@ -46,9 +46,9 @@ use crate::state::notes::Note;
 use assign::{Durations, Kind, Pools, Reach};
 use explain::Diagnoses;
 use extensions::{Extensions, Schedules, TimeZones};
-use nodes::{FailingNodes, LastStarts, Leases, LoadRecords, Voters, WorkerOutbox, Workers};
+use nodes::{FailingNodes, Leases, LoadRecords, Voters, WorkerOutbox, Workers};
 use proposals::Proposals;
-use queue::{Cancellations, ClientFunctions, Followers, PendingTasks, Scan, TimeLimits};
+use queue::{Cancellations, ClientFunctions, Deadlines, Followers, PendingTasks, Scan, TimeLimits};
 use rules::FittedLimits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +91,8 @@ pub struct Scheduler {
     to_workers: WorkerOutbox,
     leases: Leases,
     failing_nodes: FailingNodes,
-    last_starts: LastStarts,
+    /// For tasks on nodes that will stop, the last moment at which they may start there.
+    last_starts: Deadlines,
     load_records: LoadRecords,
 
     // assign/

@@ -188,7 +188,7 @@ impl Scheduler {
         if is_copy {
             self.extensions.copies.note(spec.id, node);
         } else {
-            self.last_starts.watch((now, &self.log_clock), &self.workers, spec, node);
+            self.watch_last_start(now, spec, node);
         }
         let cost = self.cost_of(spec);
         if let Some(worker) = self.workers.get_mut(&node) {

@@ -99,9 +99,7 @@ impl Scheduler {
                 }
                 Command::Assign { task, to, cause: AssignCause::Copied, .. } => {
                     self.release_reservation(step, task, to);
-                    if let Some(live) = step.task(task) {
-                        self.watch_attempt(step.now, live);
-                    }
+                    self.watch_attempt(step, task);
                 }
                 // An upload is repeated with a new stamp, and the other commands are proposed again if still due.
                 Command::Value(_) => {}

@@ -49,7 +49,7 @@ impl Scheduler {
                     self.take_from_stranger(live.spec.id, holder.token, step.out);
                 }
             }
-            self.watch_attempt(now, live);
+            self.watch_attempt(step, live.spec.id);
         }
         if let Some(recovery) = state.open_recovery() {
             self.give_up_former_members(step, recovery);

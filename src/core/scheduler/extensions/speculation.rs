@@ -78,11 +78,15 @@ enum Verdict {
 
 impl Scheduler {
     /// Plans a check for the time when a new or running attempt should have ended.
-    pub(crate) fn watch_attempt(&mut self, now: MonotonicTime, live: &ActiveTask) {
-        if self.config.speculate && live.spec.idempotent && live.copy.is_none() {
+    pub(crate) fn watch_attempt(&mut self, step: &Step, task: TaskId) {
+        if self.config.speculate
+            && let Some(live) = step.task(task)
+            && live.spec.idempotent
+            && live.copy.is_none()
+        {
             let kind = self.durations.known_kind(&live.spec);
             let limit = self.durations.straggles(kind).map_or(LOOK_AGAIN, |limit| limit.max(FLOOR));
-            self.extensions.copies.due.watch(live.spec.id, now.after(limit));
+            self.extensions.copies.due.watch(task, step.now.after(limit));
         }
     }
 

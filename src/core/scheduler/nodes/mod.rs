@@ -16,7 +16,7 @@ pub(super) use failing_nodes::{Ban, FailingNodes};
 pub(super) use holdings::{Footprint, Held, TaskCost};
 pub(super) use leases::Leases;
 pub(super) use load_records::LoadRecords;
-pub(super) use time_left::{LastStarts, check_timeout, needed_until};
+pub(super) use time_left::{check_timeout, needed_until};
 pub(super) use voters::Voters;
 pub(super) use worker_outbox::WorkerOutbox;
 pub(super) use workers::{IDLE_STATUSES_PER_LEASE, WorkerState, Workers};

@@ -113,9 +113,7 @@ impl Scheduler {
             self.extensions.values.throttle(step.state, &self.workers, limit, &mut self.pending);
         }
         for task in begun {
-            if let Some(live) = step.task(task) {
-                self.watch_attempt(step.now, live);
-            }
+            self.watch_attempt(step, task);
         }
         self.check_stall(step, node);
     }
@@ -208,9 +206,8 @@ impl Scheduler {
     /// shares the log entry that says how the attempt ended.
     fn note_end(&mut self, step: &Step, node: NodeId, (task, token): (TaskId, FencingToken)) {
         let worker = self.workers.get_mut(&node);
-        let next = worker.and_then(|worker| worker.note_end(step.now, task, token));
-        if let Some(live) = next.and_then(|task| step.task(task)) {
-            self.watch_attempt(step.now, live);
+        if let Some(next) = worker.and_then(|worker| worker.note_end(step.now, task, token)) {
+            self.watch_attempt(step, next);
         }
     }
 

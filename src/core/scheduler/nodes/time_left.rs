@@ -3,13 +3,12 @@
 //! A node announces its end by its wall clock, and the leader compares that with its own. Clocks that differ can make
 //! an attempt run again elsewhere, but lose none.
 
-use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::config::Limits;
-use crate::ids::{NodeId, TaskId};
+use crate::ids::NodeId;
 use crate::messages::Refusal;
-use crate::scheduler::queue::{Deadlines, LOOK_AGAIN};
-use crate::scheduler::{LogClock, Scheduler, Step};
+use crate::scheduler::queue::LOOK_AGAIN;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::command::TaskSpec;
 use std::time::Duration;
 
@@ -27,49 +26,29 @@ pub(crate) fn check_timeout(limits: &Limits, spec: &TaskSpec) -> Result<(), Refu
     }
 }
 
-/// For tasks on nodes that will stop, the last moment at which they may start there.
-#[derive(Debug, Default)]
-pub(crate) struct LastStarts(Deadlines);
-
-impl LastStarts {
-    pub(crate) fn next(&self) -> Option<MonotonicTime> {
-        self.0.next()
-    }
-
-    pub(crate) fn forget(&mut self, task: TaskId) {
-        self.0.forget(task);
-    }
-
-    /// Plans a check for the last moment at which the task may start on `node`. It may have to wait there.
-    pub(crate) fn watch(
-        &mut self,
-        (now, log_clock): (MonotonicTime, &LogClock),
-        workers: &Workers,
-        spec: &TaskSpec,
-        node: NodeId,
-    ) {
-        if spec.timeout_ms == 0 {
-            return;
-        }
-        let ends_ms = workers.get(&node).map_or(0, |worker| worker.member.ends_ms);
-        if ends_ms > 0 {
-            let left_ms = (ends_ms + 1).saturating_sub(needed_until(log_clock.wall_ms(now), spec));
-            self.0.watch(spec.id, now.after(Duration::from_millis(left_ms)));
-        }
-    }
-}
-
 impl Scheduler {
     /// [`needed_until`] for an attempt that starts now.
     pub(crate) fn needed_until(&self, now: MonotonicTime, spec: &TaskSpec) -> u64 {
         needed_until(self.log_clock.wall_ms(now), spec)
     }
 
+    /// Plans a check for the last moment at which the task may start on `node`. It may have to wait there.
+    pub(crate) fn watch_last_start(&mut self, now: MonotonicTime, spec: &TaskSpec, node: NodeId) {
+        if spec.timeout_ms == 0 {
+            return;
+        }
+        let ends_ms = self.workers.get(&node).map_or(0, |worker| worker.member.ends_ms);
+        if ends_ms > 0 {
+            let left_ms = (ends_ms + 1).saturating_sub(self.needed_until(now, spec));
+            self.last_starts.watch(spec.id, now.after(Duration::from_millis(left_ms)));
+        }
+    }
+
     /// Asks for the tasks back that have waited on their nodes until too little time is left.
     pub(crate) fn check_last_starts(&mut self, step: &Step) {
         let Scheduler { last_starts, log_clock, workers, to_workers, .. } = self;
         let (now, state) = (step.now, step.state);
-        while let Some(task) = last_starts.0.pop(now) {
+        while let Some(task) = last_starts.pop(now) {
             let Some(live) = state.live().get(&task) else { continue };
             let Some(worker) = live.holder.and_then(|holder| workers.get(&holder.node)) else {
                 continue;
@@ -78,7 +57,7 @@ impl Scheduler {
                 worker.member.lasts_until(needed_until(log_clock.wall_ms(now), &live.spec));
             if !has_time && !worker.status.running.contains(&task) {
                 to_workers.ask_back(workers, state, task);
-                last_starts.0.watch(task, now.after(LOOK_AGAIN));
+                last_starts.watch(task, now.after(LOOK_AGAIN));
             }
         }
     }
