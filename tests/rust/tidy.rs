@@ -51,6 +51,26 @@ fn the_house_is_in_order() {
     assert!(breaches.is_empty(), "{} breaches:\n{}", lines.len(), lines.join("\n"));
 }
 
+#[test]
+fn the_map_of_the_base_names_files_and_tests_that_exist() {
+    let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")), repository());
+    collect(root, &root.join("tests/rust"), &["rs"], 0, &mut files);
+    let page = fs::read_to_string(root.join("ARCHITECTURE.md")).unwrap();
+    let base = page.split("\n## ").find(|part| part.starts_with("The base")).unwrap();
+    let rows = base.lines().filter(|line| line.starts_with('|'));
+    let names: Vec<&str> = rows.flat_map(|row| row.split('`').skip(1).step_by(2)).collect();
+    assert!(names.len() > 50, "{names:?}");
+    for name in names {
+        let is_function = name.chars().all(|c| c.is_ascii_lowercase() || c == '_');
+        let exists = if name.contains(['/', '.']) {
+            files.iter().any(|(path, _)| path.contains(&format!("/{name}")))
+        } else {
+            !is_function || files.iter().any(|(_, text)| text.contains(&format!("fn {name}(")))
+        };
+        assert!(exists, "ARCHITECTURE.md names `{name}`");
+    }
+}
+
 /// All files to scan, by path from the root of the repository.
 fn repository() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
