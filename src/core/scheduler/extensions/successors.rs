@@ -37,7 +37,7 @@ impl Scheduler {
         // A task that this end wakes may be the first in the order of the limit.
         let competes = |other: &ActiveTask| key_of(other) == key_of(live);
         let parent = live.spec.parent.as_ref().and_then(|parent| step.task(parent.task));
-        let mut keeps_place = parent.is_some_and(|parent| competes(parent));
+        let mut keeps_place = parent.is_some_and(competes);
         for successor in successors.iter().filter_map(|task| step.state.live().get(task)) {
             if self.is_about_to_be_ready(step.now, successor) {
                 self.enqueue(successor, Turn::Last);
