@@ -188,20 +188,20 @@ impl Pool {
 
     /// Runs attempts, each as soon as a slot and a runner are free. Never blocks.
     pub fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
-        self.inner.update(|roster, now, acts| roster.accept(now, attempts, acts));
+        self.inner.update(|roster, now| roster.accept(now, attempts));
     }
 
     /// Keeps `count` idle runners ready, as far as there are slots for them. Returns when they have started or failed
     /// to start.
     pub async fn keep_ready(&self, count: usize) {
         let count = if runners::are_available() { count } else { 0 };
-        self.inner.update(|roster, now, acts| roster.keep_ready(now, count, acts));
+        self.inner.update(|roster, now| roster.keep_ready(now, count));
         self.inner.wait_until(|roster| !roster.is_starting()).await;
     }
 
     /// Replaces all runners, each after its present attempt. Returns how many there were.
     pub(crate) fn renew(&self) -> usize {
-        self.inner.update(|roster, now, acts| roster.renew(now, acts))
+        self.inner.update(|roster, now| roster.renew(now))
     }
 
     /// Number of started runners, busy or idle.
@@ -212,33 +212,33 @@ impl Pool {
     /// Asks a runner to end an attempt, and kills the runner one second later. The attempt ends as
     /// `Crashed("cancelled")`, or with its own result if that comes first. Unknown attempts are ignored.
     pub fn kill(&self, task: TaskId, token: FencingToken) {
-        self.inner.update(|roster, now, acts| roster.kill(now, task, token, acts));
+        self.inner.update(|roster, now| roster.kill(now, task, token));
     }
 
     /// Kills all attempts, which end as [`hustings_core::task::Report::Stopped`], and accepts no more.
     pub(crate) fn hand_back(&self) {
-        self.inner.update(|roster, now, acts| roster.hand_back(now, acts));
+        self.inner.update(|roster, now| roster.hand_back(now));
     }
 
     /// Takes back an attempt that waits for a runner; it causes no message. Returns false if the attempt has begun.
     pub fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
-        self.inner.update(|roster, now, acts| roster.take_back(now, task, token, acts))
+        self.inner.update(|roster, now| roster.take_back(now, task, token))
     }
 
     /// The attempt in this runner process waits for tasks that it submitted. Its slot becomes free. The error is the
     /// maximum number of waiting attempts.
     pub fn pause(&self, process: u32) -> Result<(), usize> {
-        self.inner.update(|roster, now, acts| match roster.runner_of(process) {
-            Some(id) => roster.pause(now, id, acts),
+        self.inner.update(|roster, now| match roster.runner_of(process) {
+            Some(id) => roster.pause(now, id),
             None => Ok(()),
         })
     }
 
     /// The attempt wants to continue. `resume` is called once there is a slot; new attempts start after it.
     pub fn resume(&self, process: u32, resume: Resume) {
-        self.inner.update(|roster, _, acts| match roster.runner_of(process) {
-            Some(id) => roster.resume(id, resume, acts),
-            None => acts.push(Act::Resume(resume)),
+        self.inner.update(|roster, _| match roster.runner_of(process) {
+            Some(id) => roster.resume(id, resume),
+            None => roster.acts.push(Act::Resume(resume)),
         });
     }
 
@@ -284,7 +284,7 @@ impl Pool {
         let drained = self.inner.wait_until(|roster| !roster.has_work());
         // Attempts that are not finished after `grace` are interrupted.
         let _ = tokio::time::timeout(grace, drained).await;
-        let cut = self.inner.update(|roster, now, acts| roster.close(now, false, acts));
+        let cut = self.inner.update(|roster, now| roster.close(now, false));
         let gone = self.inner.wait_until(|roster| !roster.has_runners());
         if tokio::time::timeout(EXIT_LIMIT, gone).await.is_err() {
             self.abort();
@@ -298,7 +298,7 @@ impl Pool {
     /// Kills all runners at once and reports none of their running attempts, like the death of the node.
     pub fn abort(&self) {
         if self.inner.owner == std::process::id() {
-            self.inner.update(|roster, now, acts| roster.close(now, true, acts));
+            self.inner.update(|roster, now| roster.close(now, true));
         }
     }
 }
@@ -315,12 +315,11 @@ impl Inner {
     }
 
     /// Lets the roster decide under the lock, then performs the actions without it.
-    fn update<R>(
-        self: &Arc<Self>,
-        decide: impl FnOnce(&mut PoolState, MonotonicTime, &mut Vec<Act>) -> R,
-    ) -> R {
-        let mut acts = Vec::new();
-        let result = decide(&mut self.lock(), self.clock.now(), &mut acts);
+    fn update<R>(self: &Arc<Self>, decide: impl FnOnce(&mut PoolState, MonotonicTime) -> R) -> R {
+        let mut roster = self.lock();
+        let result = decide(&mut roster, self.clock.now());
+        let acts = std::mem::take(&mut roster.acts);
+        drop(roster);
         for act in acts {
             self.perform(act);
         }
@@ -345,7 +344,7 @@ impl Inner {
             Act::Kill(Host::Thread(seat)) => {
                 seat.close();
                 let words = ("its thread was given up".to_owned(), Bytes::new());
-                self.update(|roster, now, acts| roster.on_dead(now, seat.id(), words, acts));
+                self.update(|roster, now| roster.on_dead(now, seat.id(), words));
             }
             Act::Close(Host::Process(runner)) => runner.close(),
             Act::Close(Host::Thread(seat)) => seat.close(),
@@ -354,7 +353,7 @@ impl Inner {
             Act::Weigh(processes) => {
                 let weigh = |(id, process)| Some((id, process_tree::own_memory(process)?));
                 let weights: Vec<_> = processes.into_iter().filter_map(weigh).collect();
-                self.update(|roster, now, acts| roster.on_weighed(now, &weights, acts));
+                self.update(|roster, now| roster.on_weighed(now, &weights));
             }
             Act::Rearm => self.rearm(),
             Act::Announce => {
@@ -370,7 +369,7 @@ impl Inner {
         let name = format!("hustings-run{id}");
         if let Err(error) = thread::Builder::new().name(name).stack_size(STACK).spawn(serve) {
             let words = (format!("cannot start a thread for a runner: {error}"), Bytes::new());
-            self.update(|roster, now, acts| roster.on_dead(now, id, words, acts));
+            self.update(|roster, now| roster.on_dead(now, id, words));
         }
     }
 
@@ -392,7 +391,7 @@ impl Inner {
 
     fn lose(self: &Arc<Self>, id: RunnerId, why: String) {
         let words = (format!("no thread could be started: {why}"), Bytes::new());
-        self.update(|roster, now, acts| roster.on_dead(now, id, words, acts));
+        self.update(|roster, now| roster.on_dead(now, id, words));
     }
 
     fn interrupt(&self, seat: Arc<ThreadSlot>, seq: u64, why: Interrupt) {
@@ -410,7 +409,7 @@ impl Inner {
         let words = match Runner::spawn(&self.options, &self.variables, ahead) {
             Ok((runner, child, pipes)) => {
                 let spawned = (Arc::clone(&runner), turn);
-                self.update(|roster, now, acts| roster.on_spawned(now, id, spawned, acts));
+                self.update(|roster, now| roster.on_spawned(now, id, spawned));
                 let (inner, source) = (Arc::clone(self), Arc::clone(&runner));
                 let read = move || {
                     let output = inner.read(id, &source, pipes);
@@ -429,7 +428,7 @@ impl Inner {
                     Ok(reader) => reader.join().unwrap_or_default(),
                     Err(error) => {
                         let words = format!("cannot start a thread for a runner: {error}");
-                        self.update(|roster, _, acts| roster.on_broken(id, words, acts));
+                        self.update(|roster, _| roster.on_broken(id, words));
                         Bytes::new()
                     }
                 };
@@ -444,7 +443,7 @@ impl Inner {
                 (format!("cannot start runner {program:?}: {error}"), Bytes::new())
             }
         };
-        self.update(|roster, now, acts| roster.on_dead(now, id, words, acts));
+        self.update(|roster, now| roster.on_dead(now, id, words));
     }
 
     fn rearm(self: &Arc<Self>) {
@@ -463,7 +462,7 @@ impl Inner {
     /// Fires timers until the pool is closed.
     fn keep_time(self: &Arc<Self>) {
         loop {
-            self.update(|roster, now, acts| roster.expire(now, acts));
+            self.update(|roster, now| roster.expire(now));
             let roster = self.lock();
             if roster.is_closed() {
                 return;

@@ -1,6 +1,6 @@
 //! Decides which runner runs which attempt, when runners start, and what the end of a runner means.
 //!
-//! This module touches no process. Its methods return [`Act`]s, which the pool performs after it has released the lock.
+//! This module touches no process. Its methods queue [`Act`]s, which the pool performs after it has released the lock.
 //! A slot is first marked as *doomed* and then killed, so that a late kill never hits the next attempt in the same
 //! runner.
 
@@ -97,6 +97,8 @@ pub(super) struct PoolState {
     /// True once an attempt had a bundle.
     has_bundles: bool,
     pub(super) timeline: Timeline,
+    /// Decided, but not yet performed. Whoever causes one takes them all before it releases the lock.
+    pub(super) acts: Vec<Act>,
 }
 
 impl PoolState {
@@ -121,6 +123,7 @@ impl PoolState {
             spare: false,
             has_bundles: false,
             timeline: Timeline::default(),
+            acts: Vec::new(),
         }
     }
 
@@ -128,7 +131,6 @@ impl PoolState {
         &mut self,
         now: MonotonicTime,
         attempts: Vec<(Assignment, Arc<Function>)>,
-        acts: &mut Vec<Act>,
     ) {
         for (assignment, function) in attempts {
             let in_thread = self.threads.takes(&assignment);
@@ -136,23 +138,23 @@ impl PoolState {
             let job = Job { assignment, function, in_thread, gpus: Default::default() };
             if self.phase != Phase::Open {
                 // No crash: the task may come here again and again until the leader misses this node.
-                acts.push(job.end_unbegun(Report::Stopped));
+                self.acts.push(job.end_unbegun(Report::Stopped));
             } else if let Some(share) = job.assignment.spec.share().filter(|_| !in_thread) {
                 self.sharing.push(share, job);
             } else if self.waiting.len() >= MAX_WAITING {
                 let words = format!("{MAX_WAITING} attempts wait for a runner already");
-                acts.push(job.end_unbegun(Report::Crashed(words)));
+                self.acts.push(job.end_unbegun(Report::Crashed(words)));
             } else {
                 self.waiting.push_back(job);
             }
         }
-        self.dispatch(now, acts);
+        self.dispatch(now);
     }
 
     /// Keeps `count` idle runners ready from now on, as far as there are slots for them.
-    pub(super) fn keep_ready(&mut self, now: MonotonicTime, count: usize, acts: &mut Vec<Act>) {
+    pub(super) fn keep_ready(&mut self, now: MonotonicTime, count: usize) {
         self.ready = count;
-        self.dispatch(now, acts);
+        self.dispatch(now);
     }
 
     /// The process of `id` exists.
@@ -161,42 +163,35 @@ impl PoolState {
         now: MonotonicTime,
         id: RunnerId,
         (runner, turn): (Arc<Runner>, Turn),
-        acts: &mut Vec<Act>,
     ) {
         match self.runners.get_mut(&id) {
             Some(slot) if slot.doom.is_none() => {
                 (slot.host, slot.turn) = (Some(Host::Process(runner)), Some(turn));
-                self.arm(now.after(self.start_limit), id, Timer::Start(id), acts);
+                self.arm(now.after(self.start_limit), id, Timer::Start(id));
             }
-            _ => acts.push(Act::Kill(Host::Process(runner))),
+            _ => self.acts.push(Act::Kill(Host::Process(runner))),
         }
     }
 
-    pub(super) fn on_ready(
-        &mut self,
-        now: MonotonicTime,
-        id: RunnerId,
-        protocol: u16,
-        acts: &mut Vec<Act>,
-    ) {
+    pub(super) fn on_ready(&mut self, now: MonotonicTime, id: RunnerId, protocol: u16) {
         if protocol != PROTOCOL {
             let words = format!(
                 "runner speaks protocol {protocol}, this node {PROTOCOL}; use the same hustings version for both"
             );
-            return self.on_broken(id, words, acts);
+            return self.on_broken(id, words);
         }
         match self.runners.get_mut(&id) {
-            Some(slot) if slot.ready => self.on_broken(id, "runner was ready twice".into(), acts),
+            Some(slot) if slot.ready => self.on_broken(id, "runner was ready twice".into()),
             Some(slot) => {
                 (slot.ready, slot.turn) = (true, None);
                 if slot.doom.is_none() {
                     // It has loaded no functions yet, so runners that have are taken first.
                     self.idle.insert(0, id);
                     if slot.is_old {
-                        self.retire(now, id, acts);
+                        self.retire(now, id);
                     }
-                    self.dispatch(now, acts);
-                    acts.push(Act::Announce);
+                    self.dispatch(now);
+                    self.acts.push(Act::Announce);
                 }
             }
             None => {}
@@ -209,15 +204,14 @@ impl PoolState {
         id: RunnerId,
         seq: u64,
         (report, output): (Report, Bytes),
-        acts: &mut Vec<Act>,
     ) {
         if self.sharing.has(id) {
-            return self.end_call(now, (id, seq), report, acts);
+            return self.end_call(now, (id, seq), report);
         }
-        self.close_batch(now, id, acts);
+        self.close_batch(now, id);
         let Some(slot) = self.runners.get_mut(&id) else { return };
         let Some(busy) = slot.busy.take_if(|busy| busy.seq == seq) else {
-            return self.on_broken(id, "runner answered what it was not asked".into(), acts);
+            return self.on_broken(id, "runner answered what it was not asked".into());
         };
         (slot.served, slot.took) = (true, now.since(busy.started));
         let is_thread = slot.is_thread();
@@ -225,25 +219,25 @@ impl PoolState {
         match (&slot.doom, &slot.host) {
             (None, _) if is_thread => self.threads.idle.push(id),
             (None, _) => self.idle.push(id),
-            (Some(_), Some(host)) => acts.push(Act::Kill(host.clone())),
+            (Some(_), Some(host)) => self.acts.push(Act::Kill(host.clone())),
             (Some(_), None) => {}
         }
         if is_spent {
-            self.retire(now, id, acts);
+            self.retire(now, id);
         }
         if !is_thread {
             self.backoff.reset();
         }
         self.release(&busy);
-        self.dispatch(now, acts);
+        self.dispatch(now);
         self.timeline.add(id, &busy.job, &report, (busy.started, now));
-        acts.push(busy.job.end(report, output, now.since(busy.started)));
-        self.announce_idle(acts);
+        self.acts.push(busy.job.end(report, output, now.since(busy.started)));
+        self.announce_idle();
     }
 
     /// `id` violated the protocol.
-    pub(super) fn on_broken(&mut self, id: RunnerId, words: String, acts: &mut Vec<Act>) {
-        self.doom(id, KillReason::Broken(words), acts);
+    pub(super) fn on_broken(&mut self, id: RunnerId, words: String) {
+        self.doom(id, KillReason::Broken(words));
     }
 
     /// The process of `id` was reaped, or could not be started.
@@ -252,9 +246,8 @@ impl PoolState {
         now: MonotonicTime,
         id: RunnerId,
         (words, output): (String, Bytes),
-        acts: &mut Vec<Act>,
     ) {
-        self.close_batch(now, id, acts);
+        self.close_batch(now, id);
         let Some(slot) = self.runners.remove(&id) else { return };
         self.idle.retain(|other| *other != id);
         let is_thread = slot.is_thread();
@@ -277,43 +270,37 @@ impl PoolState {
                 }
                 if let Some(report) = report {
                     self.timeline.add(id, &busy.job, &report, (busy.started, now));
-                    acts.push(busy.job.end(report, output, now.since(busy.started)));
+                    self.acts.push(busy.job.end(report, output, now.since(busy.started)));
                 }
             }
-            None if self.sharing.has(id) => self.end_group(now, id, (report, output), acts),
-            None if !slot.served => self.start_failed(now, report, last_line(&output), acts),
+            None if self.sharing.has(id) => self.end_group(now, id, (report, output)),
+            None if !slot.served => self.start_failed(now, report, last_line(&output)),
             None => {}
         }
-        self.dispatch(now, acts);
-        self.announce_idle(acts);
+        self.dispatch(now);
+        self.announce_idle();
     }
 
     /// Kills an attempt, waiting or running.
-    pub(super) fn kill(
-        &mut self,
-        now: MonotonicTime,
-        task: TaskId,
-        token: FencingToken,
-        acts: &mut Vec<Act>,
-    ) {
-        let was_in_batch = self.close_batch_of(now, (task, token), acts);
-        self.kill_call(task, token, acts);
+    pub(super) fn kill(&mut self, now: MonotonicTime, task: TaskId, token: FencingToken) {
+        let was_in_batch = self.close_batch_of(now, (task, token));
+        self.kill_call(task, token);
         let is_meant = |job: &Job| job.is(task, token);
         if let Some(at) = self.waiting.iter().position(is_meant) {
             if let Some(job) = self.waiting.remove(at) {
-                acts.push(job.end_unbegun(Report::Crashed("cancelled".into())));
+                self.acts.push(job.end_unbegun(Report::Crashed("cancelled".into())));
             }
-            self.announce_idle(acts);
+            self.announce_idle();
         }
         let found = self
             .runners
             .iter()
             .find(|(_, slot)| slot.busy.as_ref().is_some_and(|busy| is_meant(&busy.job)));
         if let Some((&id, _)) = found {
-            self.ask_to_end(now, id, acts);
+            self.ask_to_end(now, id);
         }
         if was_in_batch {
-            self.dispatch(now, acts);
+            self.dispatch(now);
         }
     }
 
@@ -323,48 +310,47 @@ impl PoolState {
         now: MonotonicTime,
         task: TaskId,
         token: FencingToken,
-        acts: &mut Vec<Act>,
     ) -> bool {
-        let was_in_batch = self.close_batch_of(now, (task, token), acts);
+        let was_in_batch = self.close_batch_of(now, (task, token));
         let at = self.waiting.iter().position(|job| job.is(task, token));
         let is_back = at.and_then(|at| self.waiting.remove(at)).is_some();
         if was_in_batch {
-            self.dispatch(now, acts);
+            self.dispatch(now);
         }
         is_back
     }
 
     /// Fires all timers that are due.
-    pub(super) fn expire(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn expire(&mut self, now: MonotonicTime) {
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             match entry.remove() {
                 Timer::Start(id) => {
                     if self.runners.get(&id).is_some_and(|slot| !slot.ready) {
                         let words =
                             format!("runner was not ready after {} s", self.start_limit.as_secs());
-                        self.doom(id, KillReason::Broken(words), acts);
+                        self.doom(id, KillReason::Broken(words));
                     }
                 }
-                Timer::Interrupt { id, seq } => self.on_timeout(id, seq, acts),
+                Timer::Interrupt { id, seq } => self.on_timeout(id, seq),
                 Timer::Attempt { id, seq } => {
-                    self.end_batch(now, id, acts);
+                    self.end_batch(now, id);
                     let busy = self.runners.get(&id).and_then(|slot| slot.busy.as_ref());
                     if let Some(busy) = busy.filter(|busy| busy.seq == seq) {
                         let ms = busy.job.assignment.spec.timeout_ms;
-                        self.doom(id, KillReason::TimedOut(ms), acts);
+                        self.doom(id, KillReason::TimedOut(ms));
                     }
                 }
                 Timer::Doomed(id) => {
                     let host = self.runners.get(&id).and_then(|slot| slot.host.clone());
-                    acts.extend(host.map(Act::Kill));
+                    self.acts.extend(host.map(Act::Kill));
                 }
-                Timer::Watch => self.watch_loops(now, acts),
-                Timer::Trim => self.trim(now, acts),
+                Timer::Watch => self.watch_loops(now),
+                Timer::Trim => self.trim(now),
                 Timer::Restart => {
                     self.backoff.cool();
-                    self.dispatch(now, acts);
+                    self.dispatch(now);
                 }
-                Timer::Weigh => self.weigh(acts),
+                Timer::Weigh => self.weigh(),
             }
         }
     }
@@ -377,29 +363,24 @@ impl PoolState {
     }
 
     /// Accepts no more attempts and kills the present ones, which end as [`Report::Stopped`].
-    pub(super) fn hand_back(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn hand_back(&mut self, now: MonotonicTime) {
         self.drain();
-        self.close_batches(now, acts);
+        self.close_batches(now);
         let waiting = self.waiting.drain(..).chain(self.sharing.take_waiting());
-        acts.extend(waiting.map(|job| job.end_unbegun(Report::Stopped)));
+        self.acts.extend(waiting.map(|job| job.end_unbegun(Report::Stopped)));
         let at_work =
             self.runners.iter().filter(|(id, slot)| slot.busy.is_some() || self.sharing.has(**id));
         let at_work: Vec<RunnerId> = at_work.map(|(id, _)| *id).collect();
         for id in at_work {
-            self.doom(id, KillReason::Stopped, acts);
+            self.doom(id, KillReason::Stopped);
         }
-        self.announce_idle(acts);
+        self.announce_idle();
     }
 
     /// Ends all runners: idle ones exit by themselves unless `abort` is set, busy ones are killed. Returns the
     /// interrupted attempts, which are not reported.
-    pub(super) fn close(
-        &mut self,
-        now: MonotonicTime,
-        abort: bool,
-        acts: &mut Vec<Act>,
-    ) -> Vec<TaskId> {
-        self.close_batches(now, acts);
+    pub(super) fn close(&mut self, now: MonotonicTime, abort: bool) -> Vec<TaskId> {
+        self.close_batches(now);
         self.phase = Phase::Closed;
         let waiting = self
             .waiting
@@ -415,32 +396,32 @@ impl PoolState {
             slot.doom = Some(KillReason::Closed);
             let Some(host) = slot.host.clone() else { continue };
             let gentle = !abort && slot.ready && slot.busy.is_none() && !self.sharing.has(*id);
-            acts.push(if gentle { Act::Close(host) } else { Act::Kill(host) });
+            self.acts.push(if gentle { Act::Close(host) } else { Act::Kill(host) });
         }
-        acts.push(Act::Announce);
+        self.acts.push(Act::Announce);
         cut
     }
 
     /// Passes waiting attempts to idle runners, then starts runners for the rest.
-    fn dispatch(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
-        self.let_resume(acts);
+    fn dispatch(&mut self, now: MonotonicTime) {
+        self.let_resume();
         if self.threads.are_used {
-            self.seat_threads(acts);
+            self.seat_threads();
         }
         while self.busy < self.slots
             && let Some((id, job)) = self.match_waiting()
         {
-            self.begin(now, id, job, acts);
+            self.begin(now, id, job);
         }
         if self.phase == Phase::Closed {
             return;
         }
-        self.dispatch_calls(now, acts);
-        self.make_way(now, acts);
+        self.dispatch_calls(now);
+        self.make_way(now);
         let (shared, to_share) = self.sharing.runners();
         // Runners that are idle while calls wait have other code.
         let unsuited = if to_share > 0 { self.idle.len() } else { 0 };
-        let extra = self.extra_for_code(now, acts).max(unsuited) + to_share;
+        let extra = self.extra_for_code(now).max(unsuited) + to_share;
         // Runners are started in advance only if the last start worked.
         let ahead = self.phase == Phase::Open && self.backoff.is_clear();
         let (ready, spare) = if ahead { (self.ready, usize::from(self.spare)) } else { (0, 0) };
@@ -457,13 +438,13 @@ impl PoolState {
             live += usize::from(slot.doom.is_none());
         });
         while live < wanted && all <= self.slots + extra && self.backoff.allows() {
-            self.start(now, acts);
+            self.start(now);
             (all, live) = (all + 1, live + 1);
         }
-        self.watch_idle(now, acts);
+        self.watch_idle(now);
     }
 
-    fn begin(&mut self, now: MonotonicTime, id: RunnerId, job: Job, acts: &mut Vec<Act>) {
+    fn begin(&mut self, now: MonotonicTime, id: RunnerId, job: Job) {
         let seq = self.number();
         let slot = self.runners.get_mut(&id);
         let Some((slot, host)) = slot.and_then(|slot| slot.host.clone().map(|host| (slot, host)))
@@ -478,7 +459,7 @@ impl PoolState {
                 Err(error) => {
                     self.idle.push(id);
                     self.gpus.give_back(&job.gpus);
-                    return acts.push(job.end_unbegun(job.too_large(&error)));
+                    return self.acts.push(job.end_unbegun(job.too_large(&error)));
                 }
             },
         };
@@ -503,11 +484,11 @@ impl PoolState {
         });
         self.busy += 1;
         self.threads.busy += usize::from(in_thread);
-        self.time(now, (id, seq), acts);
+        self.time(now, (id, seq));
         if is_weighed {
-            self.weigh_soon(now, acts);
+            self.weigh_soon(now);
         }
-        acts.push(send);
+        self.acts.push(send);
     }
 
     /// An attempt loads its function first; its timeout starts afterwards.
@@ -516,7 +497,6 @@ impl PoolState {
         now: MonotonicTime,
         (id, seq): (RunnerId, u64),
         is_over: bool,
-        acts: &mut Vec<Act>,
     ) {
         self.sharing.on_loading(now, (id, seq), is_over);
         let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
@@ -524,11 +504,11 @@ impl PoolState {
             busy.is_loading = !is_over;
         }
         let since = if is_over { now } else { now.after(LOAD_LIMIT) };
-        self.time(since, (id, seq), acts);
+        self.time(since, (id, seq));
     }
 
     /// Sets the timers of an attempt whose time starts at `since`.
-    fn time(&mut self, since: MonotonicTime, (id, seq): (RunnerId, u64), acts: &mut Vec<Act>) {
+    fn time(&mut self, since: MonotonicTime, (id, seq): (RunnerId, u64)) {
         let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
         let Some(busy) = busy.filter(|busy| busy.seq == seq) else { return };
         let timeout = Duration::from_millis(busy.job.assignment.spec.timeout_ms);
@@ -541,36 +521,36 @@ impl PoolState {
             self.timers.remove(timer);
         }
         if let Some((at, _)) = interrupt {
-            self.arm(at, seq, Timer::Interrupt { id, seq }, acts);
+            self.arm(at, seq, Timer::Interrupt { id, seq });
         }
         if let Some((at, _)) = end {
-            self.arm(at, seq, Timer::Attempt { id, seq }, acts);
+            self.arm(at, seq, Timer::Attempt { id, seq });
         }
     }
 
     /// Asks a runner to end its attempt, and kills it if that takes too long.
-    fn ask_to_end(&mut self, now: MonotonicTime, id: RunnerId, acts: &mut Vec<Act>) {
+    fn ask_to_end(&mut self, now: MonotonicTime, id: RunnerId) {
         let Some(slot) = self.runners.get_mut(&id).filter(|slot| slot.doom.is_none()) else {
             return;
         };
         slot.doom = Some(KillReason::Cancelled);
         let seq = slot.busy.as_ref().map_or(0, |busy| busy.seq);
-        acts.extend(slot.host.clone().map(|host| match host {
+        self.acts.extend(slot.host.clone().map(|host| match host {
             Host::Process(runner) => Act::Ask(runner),
             Host::Thread(seat) => Act::Interrupt(seat, seq, Interrupt::Cancelled),
         }));
         let number = self.number();
-        self.arm(now.after(CANCEL_AFTER + KILL_AFTER), number, Timer::Doomed(id), acts);
+        self.arm(now.after(CANCEL_AFTER + KILL_AFTER), number, Timer::Doomed(id));
     }
 
-    fn doom(&mut self, id: RunnerId, doom: KillReason, acts: &mut Vec<Act>) {
+    fn doom(&mut self, id: RunnerId, doom: KillReason) {
         let Some(slot) = self.runners.get_mut(&id) else { return };
         if slot.doom.is_some() {
             return;
         }
         slot.doom = Some(doom);
         self.idle.retain(|other| *other != id);
-        acts.extend(slot.host.clone().map(|host| match (host, &slot.doom) {
+        self.acts.extend(slot.host.clone().map(|host| match (host, &slot.doom) {
             (Host::Process(runner), Some(KillReason::TimedOut(_))) => Act::KillAfterStack(runner),
             (host, _) => Act::Kill(host),
         }));
@@ -589,16 +569,16 @@ impl PoolState {
         }
     }
 
-    fn arm(&mut self, at: MonotonicTime, number: u64, timer: Timer, acts: &mut Vec<Act>) {
+    fn arm(&mut self, at: MonotonicTime, number: u64, timer: Timer) {
         if self.next_timer().is_none_or(|first| at < first) {
-            acts.push(Act::Rearm);
+            self.acts.push(Act::Rearm);
         }
         self.timers.insert((at, number), timer);
     }
 
-    fn announce_idle(&self, acts: &mut Vec<Act>) {
+    fn announce_idle(&mut self) {
         if self.phase != Phase::Open && (!self.has_work() || !self.has_runners()) {
-            acts.push(Act::Announce);
+            self.acts.push(Act::Announce);
         }
     }
 

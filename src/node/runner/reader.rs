@@ -55,11 +55,10 @@ impl Inner {
         heard: (Report, Bytes),
         held: &mut Vec<Ended>,
     ) -> Option<u16> {
-        let mut acts = Vec::new();
-        let has_batch = {
+        let (has_batch, acts) = {
             let mut roster = self.lock();
-            roster.on_done(self.clock.now(), id, seq, heard, &mut acts);
-            roster.open_batch(id)
+            roster.on_done(self.clock.now(), id, seq, heard);
+            (roster.open_batch(id), std::mem::take(&mut roster.acts))
         };
         let mut goes_on = false;
         for act in acts {
@@ -76,7 +75,7 @@ impl Inner {
     }
 
     fn end_batch(self: &Arc<Self>, id: RunnerId) {
-        self.update(|roster, now, acts| roster.end_batch(now, id, acts));
+        self.update(|roster, now| roster.end_batch(now, id));
     }
 
     fn hear(
@@ -131,7 +130,7 @@ impl Inner {
                     None
                 }
                 Ok(Frame::Ready { protocol }) => {
-                    self.update(|roster, now, acts| roster.on_ready(now, id, protocol, acts));
+                    self.update(|roster, now| roster.on_ready(now, id, protocol));
                     if let Some(AtWork { task, attempt, .. }) = self.lock().at_work(id) {
                         drop(self.options.pauses.send(Event::RunnerReady { task, attempt }));
                     }
@@ -150,9 +149,7 @@ impl Inner {
                     None
                 }
                 Ok(Frame::Loading { seq, is_over }) => {
-                    self.update(|roster, now, acts| {
-                        roster.on_loading(now, (id, seq), is_over, acts)
-                    });
+                    self.update(|roster, now| roster.on_loading(now, (id, seq), is_over));
                     None
                 }
                 Ok(Frame::Started { token }) => {
@@ -165,11 +162,11 @@ impl Inner {
                     None
                 }
                 Ok(Frame::Paused { seq, paused }) => {
-                    self.update(|roster, _, acts| roster.pause_call((id, seq), paused, acts));
+                    self.update(|roster, _| roster.pause_call((id, seq), paused));
                     None
                 }
                 Ok(Frame::Spent { must_die }) => {
-                    self.update(|roster, now, acts| roster.on_spent(now, id, must_die, acts));
+                    self.update(|roster, now| roster.on_spent(now, id, must_die));
                     None
                 }
                 Ok(Frame::Item { seq, index, body }) => {
@@ -210,7 +207,7 @@ impl Inner {
             }
         };
         let words = format!("runner broke its protocol: {problem}");
-        self.update(|roster, _, acts| roster.on_broken(id, words, acts));
+        self.update(|roster, _| roster.on_broken(id, words));
         frames.into_source().finish()
     }
 }

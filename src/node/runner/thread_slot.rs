@@ -148,16 +148,14 @@ impl ThreadSlot {
         if let Some(inner) = self.inner.upgrade() {
             let heard =
                 (report(result).marked(marks).with_reads(Reads::copy_of(reads)), Bytes::new());
-            inner.update(|roster, now, acts| roster.on_done(now, self.id, seq, heard, acts));
+            inner.update(|roster, now| roster.on_done(now, self.id, seq, heard));
         }
     }
 
     /// Reports that attempt `seq` loads its function, or has loaded it; see [`super::frame::Frame::Loading`].
     pub fn loading(&self, seq: u64, is_over: bool) {
         if let Some(inner) = self.inner.upgrade() {
-            inner.update(|roster, now, acts| {
-                roster.on_loading(now, (self.id, seq), is_over, acts);
-            });
+            inner.update(|roster, now| roster.on_loading(now, (self.id, seq), is_over));
         }
     }
 
@@ -172,13 +170,13 @@ impl ThreadSlot {
     /// attempts.
     pub fn pause(&self) -> Result<(), usize> {
         let Some(inner) = self.inner.upgrade() else { return Ok(()) };
-        inner.update(|roster, now, acts| roster.pause(now, self.id, acts))
+        inner.update(|roster, now| roster.pause(now, self.id))
     }
 
     /// The attempt wants to continue. `resume` is called once there is a slot.
     pub fn resume(&self, resume: Box<dyn FnOnce() + Send>) {
         match self.inner.upgrade() {
-            Some(inner) => inner.update(|roster, _, acts| roster.resume(self.id, resume, acts)),
+            Some(inner) => inner.update(|roster, _| roster.resume(self.id, resume)),
             None => resume(),
         }
     }
@@ -198,7 +196,7 @@ impl ThreadSlot {
     /// Reports that the thread ends.
     pub fn leave(&self) {
         if let Some(inner) = self.inner.upgrade() {
-            inner.update(|roster, now, acts| roster.on_left(now, self.id, acts));
+            inner.update(|roster, now| roster.on_left(now, self.id));
         }
     }
 

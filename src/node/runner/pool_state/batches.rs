@@ -4,7 +4,6 @@
 //! closes the batch first. Afterwards the runner has one attempt, as always, and the unstarted ones wait again.
 
 use super::{PoolState, RunnerId};
-use crate::runner::Act;
 use crate::runner::batch::{CAPACITY, NodeEnd};
 use crate::runner::slot::{Job, Slot};
 use bytes::Bytes;
@@ -65,14 +64,9 @@ impl PoolState {
     }
 
     /// Closes the batch of a runner, if it has one, and passes the unstarted attempts to free runners.
-    pub(in crate::runner) fn end_batch(
-        &mut self,
-        now: MonotonicTime,
-        id: RunnerId,
-        acts: &mut Vec<Act>,
-    ) {
-        if self.close_batch(now, id, acts) {
-            self.dispatch(now, acts);
+    pub(in crate::runner) fn end_batch(&mut self, now: MonotonicTime, id: RunnerId) {
+        if self.close_batch(now, id) {
+            self.dispatch(now);
         }
     }
 
@@ -81,29 +75,23 @@ impl PoolState {
         &mut self,
         now: MonotonicTime,
         (task, token): (TaskId, FencingToken),
-        acts: &mut Vec<Act>,
     ) -> bool {
         let has_it = |slot: &Slot| {
             let following = slot.following.iter().map(|(_, job)| job);
             slot.busy.iter().map(|busy| &busy.job).chain(following).any(|job| job.is(task, token))
         };
         let found = self.runners.iter().find(|(_, slot)| has_it(slot)).map(|(id, _)| *id);
-        found.is_some_and(|id| self.close_batch(now, id, acts))
+        found.is_some_and(|id| self.close_batch(now, id))
     }
 
-    pub(super) fn close_batches(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn close_batches(&mut self, now: MonotonicTime) {
         for id in self.runners.keys().copied().collect::<Vec<_>>() {
-            self.close_batch(now, id, acts);
+            self.close_batch(now, id);
         }
     }
 
     /// Reports the attempts that have ended, and lets the unstarted ones wait again. Returns false without a batch.
-    pub(super) fn close_batch(
-        &mut self,
-        now: MonotonicTime,
-        id: RunnerId,
-        acts: &mut Vec<Act>,
-    ) -> bool {
+    pub(super) fn close_batch(&mut self, now: MonotonicTime, id: RunnerId) -> bool {
         let slot = self.runners.get_mut(&id).filter(|slot| !slot.following.is_empty());
         let Some(Slot { batch_memory: Some(memory), busy: Some(busy), following, begun, .. }) =
             slot
@@ -119,7 +107,7 @@ impl PoolState {
             let Some(report) = memory.result(busy.seq, &mut offset, &mut body) else { break };
             let Some(next) = following.pop_front() else { break };
             self.timeline.add(id, &busy.job, &report, (busy.started, now));
-            acts.push(busy.job.end(report, Bytes::new(), took));
+            self.acts.push(busy.job.end(report, Bytes::new(), took));
             (busy.seq, busy.job) = next;
             busy.started = now.before(took);
             *begun += 1;
@@ -129,13 +117,9 @@ impl PoolState {
         }
         let (seq, started) = (busy.seq, busy.started);
         if seq != present {
-            self.on_broken(
-                id,
-                "runner damaged the memory that it shares with its node".into(),
-                acts,
-            );
+            self.on_broken(id, "runner damaged the memory that it shares with its node".into());
         } else if ended > 0 {
-            self.time(started, (id, seq), acts);
+            self.time(started, (id, seq));
         }
         true
     }

@@ -1,12 +1,12 @@
 //! Checks batches step by step: the test plays the runner on real shared memory, and sets the time.
 
 use super::*;
-use crate::runner::PoolOptions;
 use crate::runner::batch::RunnerEnd;
 use crate::runner::frame::{self, Frame, PROTOCOL, RunResult};
 use crate::runner::streams::StreamLimits;
 use crate::runner::subprocess::Runner;
 use crate::runner::turns::Turn;
+use crate::runner::{Act, PoolOptions};
 use hustings_core::ids::SessionId;
 use hustings_core::messages::Assignment;
 use hustings_core::state::command::{Function, FunctionSource};
@@ -42,7 +42,6 @@ pub(super) fn options(slots: usize, max_tasks: u64) -> PoolOptions {
 /// A roster with one slot. Task 0 has ended at once, and task 1 begins a batch.
 struct Bench {
     roster: PoolState,
-    acts: Vec<Act>,
     runner: RunnerEnd,
     output: (PipeReader, PipeWriter),
     /// The run that the runner works on.
@@ -57,7 +56,7 @@ impl Bench {
     /// Tasks 0 to 5, of which `change` changes task 3.
     fn with(max_tasks: u64, change: impl Fn(&mut TaskSpec)) -> Self {
         let options = options(1, max_tasks);
-        let (mut roster, mut acts) = (PoolState::new(&options, Weak::new()), Vec::new());
+        let mut roster = PoolState::new(&options, Weak::new());
         let function = Arc::new(Function::new("f".into(), FunctionSource::Reference("m:f".into())));
         let attempts = (0..6).map(|id| {
             let mut spec = TaskSpec::new(TaskId(id), SessionId(1), function.to_ref());
@@ -74,26 +73,26 @@ impl Bench {
                 function.clone(),
             )
         });
-        roster.accept(NOW, attempts.collect(), &mut acts);
+        roster.accept(NOW, attempts.collect());
         let process = Runner::without_process(UnixStream::pair().unwrap().0);
-        roster.on_spawned(NOW, ID, (process, Turn::take()), &mut acts);
-        roster.on_ready(NOW, ID, PROTOCOL, &mut acts);
+        roster.on_spawned(NOW, ID, (process, Turn::take()));
+        roster.on_ready(NOW, ID, PROTOCOL);
         let output = std::io::pipe().unwrap();
         let copy = || OwnedFd::from(output.1.try_clone().unwrap()).into();
         let runner = RunnerEnd::new([copy(), copy()]).unwrap();
         let Frame::CanBatch { descriptor } = runner.announcement() else { panic!() };
         roster.on_can_batch(ID, NodeEnd::map(std::process::id(), descriptor));
         let seq = roster.last_number;
-        let mut bench = Bench { roster, acts, runner, output, seq };
+        let mut bench = Bench { roster, runner, output, seq };
         assert!(bench.send_result(NOW));
-        bench.acts.clear();
+        bench.roster.acts.clear();
         bench
     }
 
     /// The result comes over the socket. Returns true if another batch follows.
     fn send_result(&mut self, now: MonotonicTime) -> bool {
         let heard = (Report::Value(Payload::inline(Codec::Json, "sent".into())), Bytes::new());
-        self.roster.on_done(now, ID, self.seq, heard, &mut self.acts);
+        self.roster.on_done(now, ID, self.seq, heard);
         self.seq = self.roster.runners[&ID].busy.as_ref().map_or(0, |busy| busy.seq);
         self.roster.open_batch(ID)
     }
@@ -118,7 +117,7 @@ impl Bench {
 
     /// The ends that were reported.
     fn ended(&self) -> Vec<String> {
-        let ended = self.acts.iter().filter_map(|act| match act {
+        let ended = self.roster.acts.iter().filter_map(|act| match act {
             Act::End(ended) => Some((ended.task.0, &ended.report)),
             _ => None,
         });
@@ -142,7 +141,7 @@ fn a_result_keeps_its_own_marks_and_record_while_there_is_room_for_them() {
     assert_eq!(bench.advance("two"), Some(3));
     assert_eq!(bench.advance_marked(Some(&marked(bench.seq)), "three"), None);
     bench.send_result(NOW);
-    let found = bench.acts.iter().filter_map(|act| {
+    let found = bench.roster.acts.iter().filter_map(|act| {
         let Act::End(ended) = act else { return None };
         let Report::Value(value) = &ended.report else { return None };
         Some((value.marks, value.reads.as_ref().map(|reads| &reads.encoded[..])))
@@ -163,7 +162,7 @@ fn each_attempt_of_a_batch_ends_once_with_its_own_result() {
 #[test]
 fn a_death_costs_only_the_attempt_that_ran() {
     let mut bench = Bench::new().advance_to_3();
-    bench.roster.on_dead(NOW, ID, ("died".into(), Bytes::new()), &mut bench.acts);
+    bench.roster.on_dead(NOW, ID, ("died".into(), Bytes::new()));
     assert_eq!(bench.ended(), ["1: one", "2: two", r#"3: Crashed("died")"#]);
     assert_eq!(bench.waiting(), [4, 5]);
 }
@@ -172,10 +171,7 @@ fn a_death_costs_only_the_attempt_that_ran() {
 fn only_what_has_not_started_is_taken_back_and_it_never_starts() {
     for task in 1..=5 {
         let mut bench = Bench::new().advance_to_3();
-        assert_eq!(
-            bench.roster.take_back(NOW, TaskId(task), FencingToken(7), &mut bench.acts),
-            task > 3
-        );
+        assert_eq!(bench.roster.take_back(NOW, TaskId(task), FencingToken(7)), task > 3);
         assert_eq!((bench.advance("three"), bench.roster.running()), (None, vec![TaskId(3)]));
         assert!(!bench.waiting().contains(&task));
     }
@@ -185,8 +181,8 @@ fn only_what_has_not_started_is_taken_back_and_it_never_starts() {
 fn a_kill_hits_no_other_attempt_of_the_batch() {
     for task in 1..=5 {
         let mut bench = Bench::new().advance_to_3();
-        bench.roster.kill(NOW, TaskId(task), FencingToken(7), &mut bench.acts);
-        assert_eq!(bench.acts.iter().any(|act| matches!(act, Act::Ask(_))), task == 3);
+        bench.roster.kill(NOW, TaskId(task), FencingToken(7));
+        assert_eq!(bench.roster.acts.iter().any(|act| matches!(act, Act::Ask(_))), task == 3);
         assert_eq!(bench.ended().contains(&format!(r#"{task}: Crashed("cancelled")"#)), task > 3);
         assert_eq!(bench.advance("three"), None);
     }
@@ -205,23 +201,23 @@ fn output_and_large_results_end_a_batch() {
 #[test]
 fn the_attempt_that_runs_is_the_one_that_times_out_or_pauses() {
     let mut bench = Bench::with(0, |spec| spec.timeout_ms = 10).advance_to_3();
-    assert_eq!(bench.roster.pause(NOW, ID, &mut bench.acts), Ok(()));
-    assert!(bench.acts.iter().any(|act| matches!(act, Act::Pause { task: TaskId(3), .. })));
+    assert_eq!(bench.roster.pause(NOW, ID), Ok(()));
+    assert!(bench.roster.acts.iter().any(|act| matches!(act, Act::Pause { task: TaskId(3), .. })));
     let later = NOW.after(Duration::from_secs(2));
-    bench.roster.expire(later, &mut bench.acts);
-    bench.roster.on_dead(later, ID, ("killed".into(), Bytes::new()), &mut bench.acts);
+    bench.roster.expire(later);
+    bench.roster.on_dead(later, ID, ("killed".into(), Bytes::new()));
     assert_eq!(bench.ended(), ["1: one", "2: two", "3: TimedOut(10)"]);
 }
 
 #[test]
 fn a_node_that_stops_or_renews_its_runners_starts_no_more_of_a_batch() {
     let mut bench = Bench::new().advance_to_3();
-    bench.roster.hand_back(NOW, &mut bench.acts);
+    bench.roster.hand_back(NOW);
     assert_eq!(bench.ended(), ["1: one", "2: two", "4: Stopped", "5: Stopped"]);
     let mut bench = Bench::new().advance_to_3();
-    assert_eq!(bench.roster.close(NOW, false, &mut bench.acts), [4, 5, 3].map(TaskId));
+    assert_eq!(bench.roster.close(NOW, false), [4, 5, 3].map(TaskId));
     let mut bench = Bench::new().advance_to_3();
-    bench.roster.renew(NOW, &mut bench.acts);
+    bench.roster.renew(NOW);
     assert_eq!((bench.advance("three"), bench.waiting()), (None, vec![4, 5]));
 }
 

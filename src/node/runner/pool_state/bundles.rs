@@ -4,7 +4,6 @@
 //! runner keeps its bundle for life, it fetches it once, and short tasks can still go in batches.
 
 use super::PoolState;
-use crate::runner::Act;
 use crate::runner::slot::Job;
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
@@ -31,7 +30,7 @@ impl PoolState {
 
     /// Returns how many runners must be started besides the usual number, because the idle ones have other code than
     /// the next attempts. Replaces the least recently used ones if there would be too many.
-    pub(super) fn extra_for_code(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) -> usize {
+    pub(super) fn extra_for_code(&mut self, now: MonotonicTime) -> usize {
         if !self.has_bundles {
             return 0;
         }
@@ -43,7 +42,7 @@ impl PoolState {
         let room = (self.slots + KEPT_FOR_OTHER_CODE).saturating_sub(self.busy + needed);
         let excess = self.idle.len().saturating_sub(room);
         for id in self.idle.drain(..excess).collect::<Vec<_>>() {
-            self.retire(now, id, acts);
+            self.retire(now, id);
         }
         self.idle.len()
     }

@@ -54,33 +54,32 @@ impl PoolState {
         &mut self,
         now: MonotonicTime,
         id: RunnerId,
-        acts: &mut Vec<Act>,
     ) -> Result<(), usize> {
-        self.end_batch(now, id, acts);
+        self.end_batch(now, id);
         let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
         let Some(busy) = busy.filter(|busy| !busy.paused) else { return Ok(()) };
         if self.pauses.count >= self.pauses.most {
             return Err(self.pauses.most);
         }
         busy.paused = true;
-        acts.push(paused(busy.job.assignment.spec.id, busy.job.assignment.token, true));
+        self.acts.push(paused(busy.job.assignment.spec.id, busy.job.assignment.token, true));
         let in_thread = busy.job.in_thread;
         self.pauses.count += 1;
         self.busy -= 1;
         self.threads.busy -= usize::from(in_thread);
-        self.dispatch(now, acts);
+        self.dispatch(now);
         Ok(())
     }
 
     /// The attempt wants to continue. `resume` is called once there is a slot.
-    pub(in crate::runner) fn resume(&mut self, id: RunnerId, resume: Resume, acts: &mut Vec<Act>) {
+    pub(in crate::runner) fn resume(&mut self, id: RunnerId, resume: Resume) {
         let busy = self.runners.get(&id).and_then(|slot| slot.busy.as_ref());
         self.pauses.resuming.push_back((id, busy.map_or(0, |busy| busy.seq), resume));
-        self.let_resume(acts);
+        self.let_resume();
     }
 
     /// Gives free slots to attempts that want to continue.
-    pub(super) fn let_resume(&mut self, acts: &mut Vec<Act>) {
+    pub(super) fn let_resume(&mut self) {
         while let Some((id, seq, _)) = self.pauses.resuming.front() {
             let busy = self.runners.get_mut(id).and_then(|slot| slot.busy.as_mut());
             // An attempt that has ended meanwhile needs no slot.
@@ -90,38 +89,43 @@ impl PoolState {
             }
             if let Some(busy) = busy {
                 busy.paused = false;
-                acts.push(paused(busy.job.assignment.spec.id, busy.job.assignment.token, false));
+                self.acts.push(paused(
+                    busy.job.assignment.spec.id,
+                    busy.job.assignment.token,
+                    false,
+                ));
                 self.pauses.count -= 1;
                 self.busy += 1;
                 self.threads.busy += usize::from(busy.job.in_thread);
             }
-            acts.extend(self.pauses.resuming.pop_front().map(|(.., resume)| Act::Resume(resume)));
+            self.acts
+                .extend(self.pauses.resuming.pop_front().map(|(.., resume)| Act::Resume(resume)));
         }
     }
 
     /// Notes how many idle processes are unused.
-    pub(super) fn watch_idle(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn watch_idle(&mut self, now: MonotonicTime) {
         let idle = self.idle.len();
         if let Some(least) = &mut self.pauses.least_idle {
             *least = idle.min(*least);
         } else if idle > self.slots + 1 {
             self.pauses.least_idle = Some(idle);
             let number = self.number();
-            self.arm(now.after(TRIM_AFTER), number, Timer::Trim, acts);
+            self.arm(now.after(TRIM_AFTER), number, Timer::Trim);
         }
     }
 
     /// Ends idle processes that were unused lately, but keeps one for each slot and a spare.
-    pub(super) fn trim(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn trim(&mut self, now: MonotonicTime) {
         let unused = self.pauses.least_idle.take().unwrap_or_default();
         let excess = self.idle.len().saturating_sub(self.slots + 1).min(unused);
         // The most recently used ones are at the end.
         for id in self.idle.drain(..excess) {
             let Some(slot) = self.runners.get_mut(&id) else { continue };
             slot.doom = Some(KillReason::Closed);
-            acts.extend(slot.host.clone().map(Act::Close));
+            self.acts.extend(slot.host.clone().map(Act::Close));
         }
-        self.watch_idle(now, acts);
+        self.watch_idle(now);
     }
 }
 

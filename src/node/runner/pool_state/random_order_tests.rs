@@ -76,39 +76,39 @@ impl Scenario {
 
     /// One random event. Without `faults`, only runners and time go on.
     fn step(&mut self, faults: bool) {
-        let (now, acts) = (self.now, &mut Vec::new());
+        let now = self.now;
         let id = self.processes.keys().nth(self.rng.below(self.processes.len())).copied();
         let task = self.open.iter().nth(self.rng.below(self.open.len())).copied();
         match (self.rng.below(if faults { 24 } else { 14 }), id, task) {
             (0, ..) => {
                 self.now = now.after(Duration::from_millis(self.rng.below(2_000) as u64));
-                self.pool.expire(self.now, acts);
+                self.pool.expire(self.now);
             }
-            (1..14, Some(id), _) => self.advance(id, acts),
-            (14..16, ..) => self.give(acts),
+            (1..14, Some(id), _) => self.advance(id),
+            (14..16, ..) => self.give(),
             (16..18, _, Some(task)) => {
                 self.cancelled.insert(task);
-                self.pool.kill(now, task, TOKEN, acts);
+                self.pool.kill(now, task, TOKEN);
             }
-            (18, _, Some(task)) if self.pool.take_back(now, task, TOKEN, acts) => {
+            (18, _, Some(task)) if self.pool.take_back(now, task, TOKEN) => {
                 assert!(!self.begun.contains(&task), "seed {}: {task} has begun", self.seed);
                 self.open.remove(&task);
                 self.seen.insert("taken back");
             }
-            (19, Some(id), _) => self.die(id, acts),
-            (20, Some(id), _) => self.pool.end_batch(now, id, acts),
-            (21, Some(id), _) => drop(self.pool.pause(now, id, acts)),
-            (22, Some(id), _) => self.pool.resume(id, Box::new(|| {}), acts),
-            (23, ..) if self.rng.below(4) == 0 => drop(self.pool.renew(now, acts)),
+            (19, Some(id), _) => self.die(id),
+            (20, Some(id), _) => self.pool.end_batch(now, id),
+            (21, Some(id), _) => drop(self.pool.pause(now, id)),
+            (22, Some(id), _) => self.pool.resume(id, Box::new(|| {})),
+            (23, ..) if self.rng.below(4) == 0 => drop(self.pool.renew(now)),
             _ => {}
         }
-        acts.drain(..).for_each(|act| self.perform(act));
+        std::mem::take(&mut self.pool.acts).into_iter().for_each(|act| self.perform(act));
         let running = self.processes.values().filter(|process| process.run.is_some()).count();
         assert_eq!(self.pool.busy + self.pool.pauses.count, running, "seed {}", self.seed);
         assert!(self.pool.busy <= self.pool.slots, "seed {}", self.seed);
     }
 
-    fn give(&mut self, acts: &mut Vec<Act>) {
+    fn give(&mut self) {
         let function = Arc::new(Function::new("f".into(), FunctionSource::Reference("m:f".into())));
         let attempts = (0..=self.rng.below(8)).map(|_| {
             self.given += 1;
@@ -119,26 +119,26 @@ impl Scenario {
                 Assignment { spec: spec.into(), token: TOKEN, attempt: 1, end_by_ms: 0 };
             (assignment, function.clone())
         });
-        self.pool.accept(self.now, attempts.collect(), acts);
+        self.pool.accept(self.now, attempts.collect());
     }
 
     /// The process takes its next step.
-    fn advance(&mut self, id: RunnerId, acts: &mut Vec<Act>) {
+    fn advance(&mut self, id: RunnerId) {
         let process = self.processes.get_mut(&id).unwrap();
         if process.runner.is_none() {
             let runner = Runner::without_process(UnixStream::pair().unwrap().0);
             process.runner = Some(runner.clone());
-            return self.pool.on_spawned(self.now, id, (runner, Turn::at_once()), acts);
+            return self.pool.on_spawned(self.now, id, (runner, Turn::at_once()));
         }
         if process.is_ending && self.rng.below(2) == 0 {
-            return self.die(id, acts);
+            return self.die(id);
         }
         let Some(memory) = &mut process.memory else {
             let copy = || OwnedFd::from(self.output.1.try_clone().unwrap()).into();
             let memory = process.memory.insert(RunnerEnd::new([copy(), copy()]).unwrap());
             let Frame::CanBatch { descriptor } = memory.announcement() else { panic!() };
             self.pool.on_can_batch(id, NodeEnd::map(std::process::id(), descriptor));
-            return self.pool.on_ready(self.now, id, PROTOCOL, acts);
+            return self.pool.on_ready(self.now, id, PROTOCOL);
         };
         let Some((seq, task)) = process.run.take() else { return };
         let body = task.to_bytes();
@@ -147,13 +147,13 @@ impl Scenario {
             self.seen.insert("batch");
             return self.receive(id, &next);
         }
-        self.pool.on_done(self.now, id, seq, (report(&result()), Bytes::new()), acts);
+        self.pool.on_done(self.now, id, seq, (report(&result()), Bytes::new()));
         self.pool.open_batch(id);
     }
 
-    fn die(&mut self, id: RunnerId, acts: &mut Vec<Act>) {
+    fn die(&mut self, id: RunnerId) {
         self.processes.remove(&id);
-        self.pool.on_dead(self.now, id, ("died".into(), Bytes::new()), acts);
+        self.pool.on_dead(self.now, id, ("died".into(), Bytes::new()));
     }
 
     fn receive(&mut self, id: RunnerId, body: &[u8]) {

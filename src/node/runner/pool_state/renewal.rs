@@ -67,27 +67,21 @@ pub(super) fn too_large(bytes: u64, limit: u64) -> Report {
 
 impl PoolState {
     /// Lets an idle runner exit; another one replaces it.
-    pub(super) fn retire(&mut self, now: MonotonicTime, id: RunnerId, acts: &mut Vec<Act>) {
+    pub(super) fn retire(&mut self, now: MonotonicTime, id: RunnerId) {
         let Some(slot) = self.runners.get_mut(&id).filter(|slot| slot.doom.is_none()) else {
             return;
         };
         slot.doom = Some(KillReason::Retired);
-        acts.extend(slot.host.clone().map(Act::Close));
+        self.acts.extend(slot.host.clone().map(Act::Close));
         self.idle.retain(|other| *other != id);
         // If runners are replaced regularly, a spare one is kept ready.
         self.spare |= self.renewal.tasks > 0;
         let number = self.number();
-        self.arm(now.after(EXIT_LIMIT), number, Timer::Doomed(id), acts);
+        self.arm(now.after(EXIT_LIMIT), number, Timer::Doomed(id));
     }
 
     /// An attempt that is over goes on in the runner. With `must_die`, it is killed before that attempt is reported.
-    pub(in crate::runner) fn on_spent(
-        &mut self,
-        now: MonotonicTime,
-        id: RunnerId,
-        must_die: bool,
-        acts: &mut Vec<Act>,
-    ) {
+    pub(in crate::runner) fn on_spent(&mut self, now: MonotonicTime, id: RunnerId, must_die: bool) {
         let Some(slot) = self.runners.get_mut(&id) else { return };
         slot.is_old = true;
         if must_die && slot.doom.is_none() {
@@ -95,13 +89,13 @@ impl PoolState {
                 "a call in it did not end after its timeout, failure or cancellation".into(),
             ));
             let number = self.number();
-            self.arm(now.after(KILL_AFTER), number, Timer::Doomed(id), acts);
+            self.arm(now.after(KILL_AFTER), number, Timer::Doomed(id));
         }
     }
 
     /// Replaces all present runners, each after its attempt. Returns how many there are.
-    pub(in crate::runner) fn renew(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) -> usize {
-        self.close_batches(now, acts);
+    pub(in crate::runner) fn renew(&mut self, now: MonotonicTime) -> usize {
+        self.close_batches(now);
         let mut count = 0;
         for slot in self.runners.values_mut() {
             if slot.doom.is_none() && !slot.is_thread() {
@@ -110,14 +104,14 @@ impl PoolState {
             }
         }
         for id in self.idle.clone() {
-            self.retire(now, id, acts);
+            self.retire(now, id);
         }
-        self.dispatch(now, acts);
+        self.dispatch(now);
         count
     }
 
     /// If a waiting attempt needs GPUs that no idle runner's environment has, replaces one of the runners.
-    pub(super) fn make_way(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn make_way(&mut self, now: MonotonicTime) {
         let Some(&id) = self.idle.first().filter(|_| self.busy < self.slots) else { return };
         let waits = self.waiting.iter().any(|job| {
             let wanted = job.wanted_gpus();
@@ -125,26 +119,26 @@ impl PoolState {
         });
         let is_coming = |slot: &Slot| !slot.ready && slot.doom.is_none();
         if waits && !self.runners.values().any(is_coming) {
-            self.retire(now, id, acts);
+            self.retire(now, id);
         }
     }
 
     /// Starts the memory checks when an attempt with a memory limit begins.
-    pub(super) fn weigh_soon(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn weigh_soon(&mut self, now: MonotonicTime) {
         if !std::mem::replace(&mut self.renewal.is_weighing, true) {
             let number = self.number();
-            self.arm(now.after(WEIGH_EVERY), number, Timer::Weigh, acts);
+            self.arm(now.after(WEIGH_EVERY), number, Timer::Weigh);
         }
     }
 
     /// Requests the memory of all runners.
-    pub(super) fn weigh(&mut self, acts: &mut Vec<Act>) {
+    pub(super) fn weigh(&mut self) {
         self.renewal.is_weighing = false;
         let processes = self.runners.iter().filter_map(|(id, slot)| match &slot.host {
             Some(Host::Process(runner)) if slot.doom.is_none() => Some((*id, runner.process())),
             _ => None,
         });
-        acts.push(Act::Weigh(processes.collect()));
+        self.acts.push(Act::Weigh(processes.collect()));
     }
 
     /// Handles the measured memory of runners, in bytes.
@@ -152,7 +146,6 @@ impl PoolState {
         &mut self,
         now: MonotonicTime,
         weights: &[(RunnerId, u64)],
-        acts: &mut Vec<Act>,
     ) {
         let mut goes_on = false;
         for (id, bytes) in weights {
@@ -173,14 +166,14 @@ impl PoolState {
             slot.was_light |= !is_heavy && slot.served;
             let (is_busy, is_old) = (busy.is_some(), slot.is_old);
             if is_busy && *bytes > limit {
-                self.doom(*id, KillReason::TooLarge { bytes: *bytes, limit }, acts);
+                self.doom(*id, KillReason::TooLarge { bytes: *bytes, limit });
             } else if is_old && self.idle.contains(id) {
-                self.retire(now, *id, acts);
+                self.retire(now, *id);
             }
         }
         if goes_on {
-            self.weigh_soon(now, acts);
+            self.weigh_soon(now);
         }
-        self.dispatch(now, acts);
+        self.dispatch(now);
     }
 }

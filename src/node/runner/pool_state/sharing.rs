@@ -132,7 +132,7 @@ impl Sharing {
 
 impl PoolState {
     /// Passes waiting calls to runners of their groups, or else to idle ones.
-    pub(super) fn dispatch_calls(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn dispatch_calls(&mut self, now: MonotonicTime) {
         if self.sharing.waiting.is_empty() {
             return;
         }
@@ -141,11 +141,11 @@ impl PoolState {
                 && let Some((share, job)) = calls.pop_front()
             {
                 self.sharing.wanted.remove(share);
-                self.begin_call(now, id, share, job, acts);
+                self.begin_call(now, id, share, job);
             }
             self.sharing.waiting.extend((!calls.is_empty()).then_some((group, calls)));
         }
-        self.watch_soon(now, acts);
+        self.watch_soon(now);
     }
 
     fn runner_for(&self, share: Share, job: &Job) -> Option<RunnerId> {
@@ -165,19 +165,12 @@ impl PoolState {
         slot.is_old || self.renewal.is_spent(slot.begun)
     }
 
-    fn begin_call(
-        &mut self,
-        now: MonotonicTime,
-        id: RunnerId,
-        share: Share,
-        job: Job,
-        acts: &mut Vec<Act>,
-    ) {
+    fn begin_call(&mut self, now: MonotonicTime, id: RunnerId, share: Share, job: Job) {
         let seq = self.number();
         let Some(slot) = self.runners.get_mut(&id) else { return };
         match slot.encode(&job, seq, frame::TO_RUNNER_LIMIT) {
-            Ok(frames) => queue(slot, &frames, acts),
-            Err(error) => return acts.push(job.end_unbegun(job.too_large(&error))),
+            Ok(frames) => queue(slot, &frames, &mut self.acts),
+            Err(error) => return self.acts.push(job.end_unbegun(job.too_large(&error))),
         }
         if slot.begun == 0 {
             slot.bundle.clone_from(&job.assignment.spec.bundle);
@@ -185,7 +178,7 @@ impl PoolState {
         slot.begun += 1;
         self.idle.retain(|other| *other != id);
         if job.most_memory(self.renewal.memory) > 0 {
-            self.weigh_soon(now, acts);
+            self.weigh_soon(now);
         }
         let (weight, output) = (share.weight, Tail::new(self.sharing.output_limit));
         let group = self.sharing.groups.entry(id).or_default();
@@ -209,7 +202,6 @@ impl PoolState {
         now: MonotonicTime,
         (id, seq): (RunnerId, u64),
         report: Report,
-        acts: &mut Vec<Act>,
     ) {
         let (Some(slot), Some(group)) =
             (self.runners.get_mut(&id), self.sharing.groups.get_mut(&id))
@@ -221,7 +213,7 @@ impl PoolState {
             return;
         }
         let Some(mut call) = group.calls.remove(&seq) else {
-            return self.on_broken(id, "runner answered what it was not asked".into(), acts);
+            return self.on_broken(id, "runner answered what it was not asked".into());
         };
         (group.weight, group.silence, group.is_loading) =
             (group.weight - call.weight, Duration::ZERO, false);
@@ -230,14 +222,14 @@ impl PoolState {
             self.sharing.groups.remove(&id);
             self.idle.push(id);
             if self.runners.get(&id).is_some_and(|slot| self.is_spent(slot)) {
-                self.retire(now, id, acts);
+                self.retire(now, id);
             }
         }
         self.backoff.reset();
-        self.dispatch(now, acts);
+        self.dispatch(now);
         self.timeline.add(id, &call.job, &report, (call.started, now));
-        acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
-        self.announce_idle(acts);
+        self.acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
+        self.announce_idle();
     }
 
     /// Reports the calls of a runner that has died. `report` holds for a call that was alone.
@@ -246,7 +238,6 @@ impl PoolState {
         now: MonotonicTime,
         id: RunnerId,
         (report, output): (Option<Report>, Bytes),
-        acts: &mut Vec<Act>,
     ) {
         let (Some(group), Some(report)) = (self.sharing.groups.remove(&id), report) else { return };
         let report = match (report, group.calls.len() as u32) {
@@ -266,19 +257,19 @@ impl PoolState {
         for mut call in group.calls.into_values() {
             String::from_utf8_lossy(&last_words).lines().for_each(|line| call.output.add(line));
             let report = call.report.unwrap_or_else(|| report.clone());
-            acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
+            self.acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
         }
         self.backoff.reset();
         self.spare = true;
     }
 
-    pub(super) fn kill_call(&mut self, task: TaskId, token: FencingToken, acts: &mut Vec<Act>) {
+    pub(super) fn kill_call(&mut self, task: TaskId, token: FencingToken) {
         for calls in self.sharing.waiting.values_mut() {
             let at = calls.iter().position(|(_, job)| job.is(task, token));
             if let Some((share, job)) = at.and_then(|at| calls.remove(at)) {
                 self.sharing.wanted.remove(share);
-                acts.push(job.end_unbegun(Report::Crashed("cancelled".into())));
-                return self.announce_idle(acts);
+                self.acts.push(job.end_unbegun(Report::Crashed("cancelled".into())));
+                return self.announce_idle();
             }
         }
         for (id, group) in &mut self.sharing.groups {
@@ -286,23 +277,22 @@ impl PoolState {
                 group.calls.iter_mut().find(|(_, call)| call.job.is(task, token))
             {
                 call.is_cancelled = true;
-                return interrupt(self.runners.get(id), *seq, false, acts);
+                return interrupt(self.runners.get(id), *seq, false, &mut self.acts);
             }
         }
     }
 
     /// A call that waits for other tasks frees its part of a slot, but not of its runner.
-    pub(in crate::runner) fn pause_call(
-        &mut self,
-        (id, seq): (RunnerId, u64),
-        paused: bool,
-        acts: &mut Vec<Act>,
-    ) {
+    pub(in crate::runner) fn pause_call(&mut self, (id, seq): (RunnerId, u64), paused: bool) {
         let Some(job) = self.sharing.job(id, seq) else { return };
         if paused && self.sharing.groups.len() > self.slots + self.pauses.most {
-            return interrupt(self.runners.get(&id), seq, true, acts);
+            return interrupt(self.runners.get(&id), seq, true, &mut self.acts);
         }
-        acts.push(Act::Pause { task: job.assignment.spec.id, token: job.assignment.token, paused });
+        self.acts.push(Act::Pause {
+            task: job.assignment.spec.id,
+            token: job.assignment.token,
+            paused,
+        });
     }
 
     pub(in crate::runner) fn on_beat(&mut self, id: RunnerId) {
@@ -334,26 +324,26 @@ impl PoolState {
         }
     }
 
-    fn watch_soon(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    fn watch_soon(&mut self, now: MonotonicTime) {
         if !self.sharing.groups.is_empty()
             && !std::mem::replace(&mut self.sharing.is_watching, true)
         {
             let number = self.number();
-            self.arm(now.after(WATCH_EVERY), number, Timer::Watch, acts);
+            self.arm(now.after(WATCH_EVERY), number, Timer::Watch);
         }
     }
 
     /// Kills the runners whose event loops stay blocked.
-    pub(super) fn watch_loops(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn watch_loops(&mut self, now: MonotonicTime) {
         let Sharing { groups, blocked_loop, is_watching, .. } = &mut self.sharing;
         *is_watching = false;
         let blocked = groups
             .iter_mut()
             .filter_map(|(id, group)| Some((*id, group.watch(now, *blocked_loop)?)));
         for (id, reason) in blocked.collect::<Vec<_>>() {
-            self.doom(id, reason, acts);
+            self.doom(id, reason);
         }
-        self.watch_soon(now, acts);
+        self.watch_soon(now);
     }
 }
 

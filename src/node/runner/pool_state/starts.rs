@@ -7,10 +7,10 @@ use hustings_core::MonotonicTime;
 use hustings_core::task::{Failure, Retry};
 
 impl PoolState {
-    pub(super) fn start(&mut self, now: MonotonicTime, acts: &mut Vec<Act>) {
+    pub(super) fn start(&mut self, now: MonotonicTime) {
         let id = self.number();
         self.runners.entry(id).or_default().created = now;
-        acts.push(Act::Start(id));
+        self.acts.push(Act::Start(id));
     }
 
     /// Sets the pause before the next start, or returns the waiting attempts after too many failures.
@@ -19,13 +19,12 @@ impl PoolState {
         now: MonotonicTime,
         report: Option<Report>,
         said: Option<String>,
-        acts: &mut Vec<Act>,
     ) {
         let Some(report) = report else { return };
-        acts.push(Act::Announce);
+        self.acts.push(Act::Announce);
         if let Some(wait) = self.backoff.fail() {
             let number = self.number();
-            self.arm(now.after(wait), number, Timer::Restart, acts);
+            self.arm(now.after(wait), number, Timer::Restart);
         }
         let mut processes = self.runners.values().filter(|slot| !slot.is_thread());
         let hopeless = processes.all(|slot| slot.doom.is_some());
@@ -39,8 +38,9 @@ impl PoolState {
             // The tasks are not the cause, so the leader tries other nodes. Programs catch this class if all fail.
             let failure = Failure::final_error("TaskLostError", words);
             let report = Report::NotLoaded(Failure { retry: Retry::AfterBackoff, ..failure });
-            self.refuse_waiting(false, &report, acts);
-            acts.extend(self.sharing.take_waiting().map(|job| job.end_unbegun(report.clone())));
+            self.refuse_waiting(false, &report);
+            self.acts
+                .extend(self.sharing.take_waiting().map(|job| job.end_unbegun(report.clone())));
         }
     }
 }

@@ -55,7 +55,7 @@ impl ThreadSlots {
 
 impl PoolState {
     /// Creates seats for waiting attempts, as far as there are slots.
-    pub(super) fn seat_threads(&mut self, acts: &mut Vec<Act>) {
+    pub(super) fn seat_threads(&mut self) {
         let Some(pool) = self.threads.pool.clone().filter(|_| self.phase != Phase::Closed) else {
             return;
         };
@@ -64,18 +64,18 @@ impl PoolState {
         let mut live = self.threads.busy + self.threads.idle.len();
         while live < wanted {
             if self.threads.given_up.len() >= MAX_GIVEN_UP {
-                return self.refuse_threads(acts);
+                return self.refuse_threads();
             }
             let id = self.number();
             let seat = ThreadSlot::new(id, pool.clone());
             self.runners.insert(id, Slot::of_thread(seat.clone()));
             self.threads.idle.push(id);
-            acts.push(Act::ThreadSlot(seat));
+            self.acts.push(Act::ThreadSlot(seat));
             live += 1;
         }
     }
 
-    fn refuse_threads(&mut self, acts: &mut Vec<Act>) {
+    fn refuse_threads(&mut self) {
         if self.threads.busy + self.threads.idle.len() > 0 {
             return; // The remaining threads continue.
         }
@@ -95,15 +95,15 @@ impl PoolState {
                 retry: Default::default(),
             })
         };
-        self.refuse_waiting(true, &report, acts);
+        self.refuse_waiting(true, &report);
     }
 
     /// Ends all waiting attempts that need a thread, or those that need a process.
-    pub(super) fn refuse_waiting(&mut self, in_thread: bool, report: &Report, acts: &mut Vec<Act>) {
+    pub(super) fn refuse_waiting(&mut self, in_thread: bool, report: &Report) {
         let all = std::mem::take(&mut self.waiting).into_iter();
         let (refused, rest): (Vec<Job>, Vec<Job>) = all.partition(|job| job.in_thread == in_thread);
         self.waiting = rest.into();
-        acts.extend(refused.iter().map(|job| job.end_unbegun(report.clone())));
+        self.acts.extend(refused.iter().map(|job| job.end_unbegun(report.clone())));
     }
 
     /// The first waiting attempt that a free runner or thread can run, and that runner's id.
@@ -147,24 +147,19 @@ impl PoolState {
     }
 
     /// An attempt in a thread reached its timeout and is interrupted.
-    pub(super) fn on_timeout(&mut self, id: RunnerId, seq: u64, acts: &mut Vec<Act>) {
+    pub(super) fn on_timeout(&mut self, id: RunnerId, seq: u64) {
         let slot = self.runners.get(&id).filter(|slot| slot.doom.is_none());
         if let Some(slot) = slot.filter(|slot| slot.busy.as_ref().is_some_and(|b| b.seq == seq))
             && let Some(Host::Thread(seat)) = &slot.host
         {
-            acts.push(Act::Interrupt(seat.clone(), seq, Interrupt::TimedOut));
+            self.acts.push(Act::Interrupt(seat.clone(), seq, Interrupt::TimedOut));
         }
     }
 
     /// The thread of `id` has ended.
-    pub(in crate::runner) fn on_left(
-        &mut self,
-        now: MonotonicTime,
-        id: RunnerId,
-        acts: &mut Vec<Act>,
-    ) {
+    pub(in crate::runner) fn on_left(&mut self, now: MonotonicTime, id: RunnerId) {
         if !self.threads.given_up.remove(&id) {
-            self.on_dead(now, id, ("its thread ended".into(), Bytes::new()), acts);
+            self.on_dead(now, id, ("its thread ended".into(), Bytes::new()));
         }
     }
 }
