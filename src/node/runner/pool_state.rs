@@ -539,8 +539,7 @@ impl PoolState {
             Host::Process(runner) => Act::Ask(runner),
             Host::Thread(seat) => Act::Interrupt(seat, seq, Interrupt::Cancelled),
         }));
-        let number = self.number();
-        self.arm(now.after(CANCEL_AFTER + KILL_AFTER), number, Timer::Doomed(id));
+        self.set_timer(now.after(CANCEL_AFTER + KILL_AFTER), Timer::Doomed(id));
     }
 
     fn doom(&mut self, id: RunnerId, doom: KillReason) {
@@ -567,6 +566,12 @@ impl PoolState {
         for timer in busy.timers.iter().flatten() {
             self.timers.remove(timer);
         }
+    }
+
+    /// Sets a timer that is never cancelled.
+    fn set_timer(&mut self, at: MonotonicTime, timer: Timer) {
+        let number = self.number();
+        self.arm(at, number, timer);
     }
 
     fn arm(&mut self, at: MonotonicTime, number: u64, timer: Timer) {

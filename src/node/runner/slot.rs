@@ -168,6 +168,11 @@ impl Job {
         Act::End(Ended { task: spec.id, token: *token, report, output, took })
     }
 
+    /// The action that reports that this attempt waits for other tasks, or continues.
+    pub(super) fn pause(&self, paused: bool) -> Act {
+        Act::Pause { task: self.assignment.spec.id, token: self.assignment.token, paused }
+    }
+
     /// Reports the end of this attempt, which never began.
     pub(super) fn end_unbegun(&self, report: Report) -> Act {
         self.end(report, Bytes::new(), Duration::ZERO)
@@ -192,6 +197,17 @@ impl Slot {
     /// The slot of a thread.
     pub(super) fn of_thread(seat: Arc<ThreadSlot>) -> Self {
         Slot { host: Some(Host::Thread(seat)), ready: true, served: true, ..Slot::default() }
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        !self.ready && self.doom.is_none()
+    }
+
+    pub(super) fn process(&self) -> Option<u32> {
+        match &self.host {
+            Some(Host::Process(runner)) => Some(runner.process()),
+            _ => None,
+        }
     }
 
     pub(super) fn is_thread(&self) -> bool {

@@ -5,7 +5,6 @@ use super::{PoolState, RunnerId, Timer};
 use crate::runner::Act;
 use crate::runner::slot::{KillReason, Slot};
 use hustings_core::MonotonicTime;
-use hustings_core::ids::{FencingToken, TaskId};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -42,11 +41,7 @@ impl Slot {
 impl PoolState {
     /// The runner with this process id.
     pub(in crate::runner) fn runner_of(&self, process: u32) -> Option<RunnerId> {
-        let is_it = |slot: &Slot| match &slot.host {
-            Some(super::Host::Process(runner)) => runner.process() == process,
-            _ => false,
-        };
-        self.runners.iter().find(|(_, slot)| is_it(slot)).map(|(id, _)| *id)
+        self.runners.iter().find(|(_, slot)| slot.process() == Some(process)).map(|(id, _)| *id)
     }
 
     /// The attempt in a runner starts to wait. The error is the maximum number of waiting attempts.
@@ -62,7 +57,7 @@ impl PoolState {
             return Err(self.pauses.most);
         }
         busy.paused = true;
-        self.acts.push(paused(busy.job.assignment.spec.id, busy.job.assignment.token, true));
+        self.acts.push(busy.job.pause(true));
         let in_thread = busy.job.in_thread;
         self.pauses.count += 1;
         self.busy -= 1;
@@ -89,11 +84,7 @@ impl PoolState {
             }
             if let Some(busy) = busy {
                 busy.paused = false;
-                self.acts.push(paused(
-                    busy.job.assignment.spec.id,
-                    busy.job.assignment.token,
-                    false,
-                ));
+                self.acts.push(busy.job.pause(false));
                 self.pauses.count -= 1;
                 self.busy += 1;
                 self.threads.busy += usize::from(busy.job.in_thread);
@@ -110,8 +101,7 @@ impl PoolState {
             *least = idle.min(*least);
         } else if idle > self.slots + 1 {
             self.pauses.least_idle = Some(idle);
-            let number = self.number();
-            self.arm(now.after(TRIM_AFTER), number, Timer::Trim);
+            self.set_timer(now.after(TRIM_AFTER), Timer::Trim);
         }
     }
 
@@ -127,8 +117,4 @@ impl PoolState {
         }
         self.watch_idle(now);
     }
-}
-
-fn paused(task: TaskId, token: FencingToken, paused: bool) -> Act {
-    Act::Pause { task, token, paused }
 }

@@ -2,7 +2,7 @@
 //! has other GPUs than a task needs.
 
 use super::{KILL_AFTER, PoolState, RunnerId, Timer};
-use crate::runner::slot::{Host, KillReason, Slot};
+use crate::runner::slot::{KillReason, Slot};
 use crate::runner::{Act, EXIT_LIMIT, PoolOptions};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
@@ -76,8 +76,7 @@ impl PoolState {
         self.idle.retain(|other| *other != id);
         // If runners are replaced regularly, a spare one is kept ready.
         self.spare |= self.renewal.tasks > 0;
-        let number = self.number();
-        self.arm(now.after(EXIT_LIMIT), number, Timer::Doomed(id));
+        self.set_timer(now.after(EXIT_LIMIT), Timer::Doomed(id));
     }
 
     /// An attempt that is over goes on in the runner. With `must_die`, it is killed before that attempt is reported.
@@ -88,8 +87,7 @@ impl PoolState {
             slot.doom = Some(KillReason::Broken(
                 "a call in it did not end after its timeout, failure or cancellation".into(),
             ));
-            let number = self.number();
-            self.arm(now.after(KILL_AFTER), number, Timer::Doomed(id));
+            self.set_timer(now.after(KILL_AFTER), Timer::Doomed(id));
         }
     }
 
@@ -117,8 +115,7 @@ impl PoolState {
             let wanted = job.wanted_gpus();
             wanted > 0 && !job.in_thread && self.gpus.find(wanted).is_some()
         });
-        let is_coming = |slot: &Slot| !slot.ready && slot.doom.is_none();
-        if waits && !self.runners.values().any(is_coming) {
+        if waits && !self.runners.values().any(Slot::is_starting) {
             self.retire(now, id);
         }
     }
@@ -126,18 +123,15 @@ impl PoolState {
     /// Starts the memory checks when an attempt with a memory limit begins.
     pub(super) fn weigh_soon(&mut self, now: MonotonicTime) {
         if !std::mem::replace(&mut self.renewal.is_weighing, true) {
-            let number = self.number();
-            self.arm(now.after(WEIGH_EVERY), number, Timer::Weigh);
+            self.set_timer(now.after(WEIGH_EVERY), Timer::Weigh);
         }
     }
 
     /// Requests the memory of all runners.
     pub(super) fn weigh(&mut self) {
         self.renewal.is_weighing = false;
-        let processes = self.runners.iter().filter_map(|(id, slot)| match &slot.host {
-            Some(Host::Process(runner)) if slot.doom.is_none() => Some((*id, runner.process())),
-            _ => None,
-        });
+        let live = self.runners.iter().filter(|(_, slot)| slot.doom.is_none());
+        let processes = live.filter_map(|(id, slot)| Some((*id, slot.process()?)));
         self.acts.push(Act::Weigh(processes.collect()));
     }
 

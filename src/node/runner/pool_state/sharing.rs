@@ -288,11 +288,7 @@ impl PoolState {
         if paused && self.sharing.groups.len() > self.slots + self.pauses.most {
             return interrupt(self.runners.get(&id), seq, true, &mut self.acts);
         }
-        self.acts.push(Act::Pause {
-            task: job.assignment.spec.id,
-            token: job.assignment.token,
-            paused,
-        });
+        self.acts.push(job.pause(paused));
     }
 
     pub(in crate::runner) fn on_beat(&mut self, id: RunnerId) {
@@ -328,8 +324,7 @@ impl PoolState {
         if !self.sharing.groups.is_empty()
             && !std::mem::replace(&mut self.sharing.is_watching, true)
         {
-            let number = self.number();
-            self.arm(now.after(WATCH_EVERY), number, Timer::Watch);
+            self.set_timer(now.after(WATCH_EVERY), Timer::Watch);
         }
     }
 

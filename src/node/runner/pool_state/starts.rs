@@ -23,8 +23,7 @@ impl PoolState {
         let Some(report) = report else { return };
         self.acts.push(Act::Announce);
         if let Some(wait) = self.backoff.fail() {
-            let number = self.number();
-            self.arm(now.after(wait), number, Timer::Restart);
+            self.set_timer(now.after(wait), Timer::Restart);
         }
         let mut processes = self.runners.values().filter(|slot| !slot.is_thread());
         let hopeless = processes.all(|slot| slot.doom.is_some());

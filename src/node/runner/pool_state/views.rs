@@ -129,17 +129,11 @@ impl PoolState {
 
     /// True if runners are being started or will be.
     pub(in crate::runner) fn is_starting(&self) -> bool {
-        let starting = |slot: &Slot| !slot.ready && slot.doom.is_none();
-        self.phase == Phase::Open && self.runners.values().any(starting)
+        self.phase == Phase::Open && self.runners.values().any(Slot::is_starting)
     }
 
     pub(in crate::runner) fn processes(&self) -> Vec<u32> {
-        let hosts = self.runners.values().filter_map(|slot| slot.host.as_ref());
-        let process = |host: &Host| match host {
-            Host::Process(runner) => Some(runner.process()),
-            Host::Thread(_) => None,
-        };
-        hosts.filter_map(process).collect()
+        self.runners.values().filter_map(Slot::process).collect()
     }
 
     pub(in crate::runner) fn threads(&self) -> Vec<u32> {
