@@ -2,7 +2,6 @@
 
 use crate::registry::OwnFunctions;
 use crate::runner::executor::TaskExecutor;
-use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
 use hustings_core::messages::{Assignment, Ended};
@@ -66,9 +65,7 @@ impl Attempts {
         let report = Report::NotLoaded(Failure {
             type_name: format!("hustings.errors.{type_name}"),
             message,
-            traceback: String::new(),
-            pickled: Bytes::new(),
-            retry: Default::default(),
+            ..Failure::default()
         });
         Err(Box::new(Ended::without_start(spec.id, assignment.token, report)))
     }

@@ -187,8 +187,7 @@ impl Job {
             message: format!(
                 "the arguments or the body of {name:?} do not fit to its runner: {error}; pass fewer inputs"
             ),
-            traceback: String::new(),
-            pickled: Bytes::new(),
+            ..Failure::default()
         })
     }
 }

@@ -101,12 +101,8 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             members: members.collect(),
             departed: state.departed().cloned().collect(),
             applied_index: state.applied(),
-            counters: Some(counters(&state, task_loop.engine.scheduler().postponed())),
-            steals: task_loop
-                .engine
-                .scheduler()
-                .leads()
-                .then(|| steals(task_loop.engine.scheduler().steals())),
+            counters: Some(counters(&state, scheduler.postponed())),
+            steals: scheduler.leads().then(|| steals(scheduler.steals())),
             limits: state.limited_keys().busiest().take(MAX_LIMITS).map(limit_out).collect(),
             limited_keys: state.limited_keys().len() as u64,
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),

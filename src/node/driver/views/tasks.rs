@@ -97,8 +97,6 @@ fn live_out(
         running: live.holder.and_then(begun).is_some(),
         node_name: holder.map(|member| member.name.clone()).unwrap_or_default(),
         submitted_ms: leader.on_the_wall(live.story.submitted_ms),
-        finished_ms: 0,
-        error: String::new(),
         waits_for: suspension(state, live, log_ms).map(|why| why.sentence).unwrap_or_default(),
         is_cleanup: live.spec.is_cleanup(),
         cached_code: live.spec.cached_code(),
@@ -115,15 +113,10 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         attempt: done.finished.attempts,
         token: done.token.0,
         key: done_key(state, done).to_owned(),
-        node_address: String::new(),
-        running: false,
         node_name: node.map(|member| member.name.clone()).unwrap_or_default(),
         submitted_ms: leader.on_the_wall(done.story.submitted_ms),
         finished_ms: leader.on_the_wall(done.finished_ms),
         error: done.finished.outcome.error().unwrap_or_default(),
-        waits_for: String::new(),
-        is_cleanup: false,
-        cached_code: 0,
         ..Default::default()
     }
 }

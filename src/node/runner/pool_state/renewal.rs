@@ -4,7 +4,6 @@
 use super::{KILL_AFTER, PoolState, RunnerId, Timer};
 use crate::runner::slot::{KillReason, Slot};
 use crate::runner::{Act, EXIT_LIMIT, PoolOptions};
-use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::state::command::{Failure, Report};
 use std::time::Duration;
@@ -59,9 +58,7 @@ pub(super) fn too_large(bytes: u64, limit: u64) -> Report {
             mib(bytes),
             mib(limit)
         ),
-        traceback: String::new(),
-        pickled: Bytes::new(),
-        retry: Default::default(),
+        ..Failure::default()
     })
 }
 

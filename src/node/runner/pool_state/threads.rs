@@ -90,9 +90,7 @@ impl PoolState {
             Report::NotLoaded(Failure {
                 type_name: "hustings.errors.PlatformError".into(),
                 message: format!("{words} in WSL"),
-                traceback: String::new(),
-                pickled: Bytes::new(),
-                retry: Default::default(),
+                ..Failure::default()
             })
         };
         self.refuse_waiting(true, &report);
