@@ -10,6 +10,7 @@ use hustings_node::content::naming::name;
 use hustings_node::content::region::{LEAST, Region};
 use hustings_node::platform::runners;
 use hustings_node::runner::batch::RunnerEnd;
+use hustings_node::runner::executor::TaskExecutor;
 use hustings_node::runner::frame::{self, Frame, PROTOCOL, RunResult};
 use hustings_node::runner::stream::FrameReader;
 use hustings_node::runner::streams::StreamLimits;

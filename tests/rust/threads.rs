@@ -3,6 +3,7 @@
 use crate::execution::Bench;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::Codec;
+use hustings_node::runner::executor::TaskExecutor;
 use hustings_node::runner::frame::RunResult;
 use hustings_node::runner::thread_slot::{Interrupt, ThreadSlot, Threads, Work};
 use rand::rngs::StdRng;

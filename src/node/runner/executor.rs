@@ -54,32 +54,38 @@ pub trait TaskExecutor: Send + Sync {
 }
 
 impl TaskExecutor for Pool {
+    /// Runs attempts, each as soon as a slot and a runner are free. Never blocks.
     fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
-        Pool::run(self, attempts);
+        self.inner.update(|roster, now| roster.accept(now, attempts));
     }
 
+    /// Asks a runner to end an attempt, and kills the runner one second later. The attempt ends as
+    /// `Crashed("cancelled")`, or with its own result if that comes first. Unknown attempts are ignored.
     fn kill(&self, task: TaskId, token: FencingToken) {
-        Pool::kill(self, task, token);
+        self.inner.update(|roster, now| roster.kill(now, task, token));
     }
 
+    /// Takes back an attempt that waits for a runner; it causes no message. Returns false if the attempt has begun.
     fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
-        Pool::take_back(self, task, token)
+        self.inner.update(|roster, now| roster.take_back(now, task, token))
     }
 
     fn bundle(&self, blob: BlobRef) -> Option<Bytes> {
         self.inner.lock().bundle(blob)
     }
 
+    /// Like [`Pool::running`], with the tokens.
     fn begun(&self) -> Vec<(TaskId, FencingToken)> {
-        Pool::begun(self)
+        self.inner.lock().begun()
     }
 
     fn loading(&self) -> Vec<TaskId> {
         self.inner.lock().loading()
     }
 
+    /// Kills all attempts, which end as [`hustings_core::task::Report::Stopped`], and accepts no more.
     fn hand_back(&self) {
-        Pool::hand_back(self);
+        self.inner.update(|roster, now| roster.hand_back(now));
     }
 
     fn runners(&self) -> usize {
@@ -91,6 +97,6 @@ impl TaskExecutor for Pool {
     }
 
     fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
-        Pool::take_progress(self)
+        self.inner.lock().take_progress()
     }
 }

@@ -38,8 +38,7 @@ use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Limits;
 use hustings_core::ids::{FencingToken, TaskId};
-use hustings_core::messages::{Assignment, Ended, Event, Progress};
-use hustings_core::state::command::Function;
+use hustings_core::messages::{Ended, Event};
 use pool_state::{PoolState, Resume, RunnerId};
 pub use reader::report;
 use slot::Host;
@@ -169,7 +168,7 @@ enum Act {
 
 impl Pool {
     /// Creates a pool without runners. They start with the first attempts or with [`Pool::keep_ready`]. Every attempt
-    /// given to [`Pool::run`] causes exactly one message to `ended`, unless the pool is stopped or aborted before.
+    /// that it is given causes exactly one message to `ended`, unless the pool is stopped or aborted before.
     pub fn start(options: PoolOptions, ended: UnboundedSender<Ended>) -> Arc<Pool> {
         let inner = Arc::new_cyclic(|pool| Inner {
             roster: Mutex::new(PoolState::new(&options, pool.clone())),
@@ -184,11 +183,6 @@ impl Pool {
             changed: Notify::new(),
         });
         Arc::new(Pool { inner })
-    }
-
-    /// Runs attempts, each as soon as a slot and a runner are free. Never blocks.
-    pub fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
-        self.inner.update(|roster, now| roster.accept(now, attempts));
     }
 
     /// Keeps `count` idle runners ready, as far as there are slots for them. Returns when they have started or failed
@@ -207,22 +201,6 @@ impl Pool {
     /// Number of started runners, busy or idle.
     pub fn started(&self) -> usize {
         self.inner.lock().started()
-    }
-
-    /// Asks a runner to end an attempt, and kills the runner one second later. The attempt ends as
-    /// `Crashed("cancelled")`, or with its own result if that comes first. Unknown attempts are ignored.
-    pub fn kill(&self, task: TaskId, token: FencingToken) {
-        self.inner.update(|roster, now| roster.kill(now, task, token));
-    }
-
-    /// Kills all attempts, which end as [`hustings_core::task::Report::Stopped`], and accepts no more.
-    pub(crate) fn hand_back(&self) {
-        self.inner.update(|roster, now| roster.hand_back(now));
-    }
-
-    /// Takes back an attempt that waits for a runner; it causes no message. Returns false if the attempt has begun.
-    pub fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
-        self.inner.update(|roster, now| roster.take_back(now, task, token))
     }
 
     /// The attempt in this runner process waits for tasks that it submitted. Its slot becomes free. The error is the
@@ -245,16 +223,6 @@ impl Pool {
     /// Tasks that are in a runner now.
     pub fn running(&self) -> Vec<TaskId> {
         self.inner.lock().running()
-    }
-
-    /// Like [`Pool::running`], with the tokens.
-    pub fn begun(&self) -> Vec<(TaskId, FencingToken)> {
-        self.inner.lock().begun()
-    }
-
-    /// Progress that attempts reported since the last call.
-    pub(crate) fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {
-        self.inner.lock().take_progress()
     }
 
     /// The items that attempts yield.
