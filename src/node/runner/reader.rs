@@ -36,8 +36,18 @@ impl Inner {
         runner: &Arc<Runner>,
         pipes: Option<Pipes>,
     ) -> Bytes {
-        let mut held = Vec::new();
-        let output = self.hear(id, runner, pipes, &mut held);
+        let limit = frame::to_node_limit(self.options.payload_limit);
+        let (node, tail) = (self.options.node.clone(), runner.output.clone());
+        let ear = Ear { inner: Arc::clone(self), id };
+        let hearing = RunnerOutput::new(&runner.socket, pipes, tail, node, ear);
+        let (mut frames, mut held) = (FrameReader::new(hearing, limit), Vec::new());
+        let mut outflow = Outflow::new(&self.streams, runner);
+        if let Err(problem) = self.hear((id, runner), &mut frames, &mut outflow, &mut held) {
+            let words = format!("runner broke its protocol: {problem}");
+            self.update(|roster, _| roster.on_broken(id, words));
+        }
+        let output = frames.into_source().finish();
+        drop(outflow);
         self.tell(&mut held);
         output
     }
@@ -78,25 +88,20 @@ impl Inner {
         self.update(|roster, now| roster.end_batch(now, id));
     }
 
+    /// Handles frames until the stream ends. The error says how the runner broke its protocol.
     fn hear(
         self: &Arc<Self>,
-        id: RunnerId,
-        runner: &Arc<Runner>,
-        pipes: Option<Pipes>,
+        (id, runner): (RunnerId, &Runner),
+        frames: &mut FrameReader<RunnerOutput<'_, Ear>>,
+        outflow: &mut Outflow<'_>,
         held: &mut Vec<Ended>,
-    ) -> Bytes {
-        let limit = frame::to_node_limit(self.options.payload_limit);
-        let (node, tail) = (self.options.node.clone(), runner.output.clone());
-        let ear = Ear { inner: Arc::clone(self), id };
-        let hearing = RunnerOutput::new(&runner.socket, pipes, tail, node, ear);
-        let mut frames = FrameReader::new(hearing, limit);
-        let mut outflow = Outflow::new(&self.streams, runner);
+    ) -> Result<(), String> {
         let mut values = Handover::new(runner, self.options.payload_limit);
         let mut marked = None;
-        let problem = loop {
+        loop {
             let body = match frames.read_body() {
                 Ok(Some(body)) => body,
-                Ok(None) => return frames.into_source().finish(),
+                Ok(None) => return Ok(()),
                 Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
                     self.tell(held);
                     self.end_batch(id);
@@ -104,96 +109,63 @@ impl Inner {
                     continue;
                 }
                 // After an error of the socket, the process has ended too, and its exit status explains more.
-                Err(error) if error.kind() != std::io::ErrorKind::InvalidData => {
-                    return frames.into_source().finish();
-                }
-                Err(error) => break error.to_string(),
+                Err(error) if error.kind() != std::io::ErrorKind::InvalidData => return Ok(()),
+                Err(error) => return Err(error.to_string()),
             };
             let frame = frame::decode(body);
             if !matches!(frame, Ok(Frame::Done { .. })) {
                 self.end_batch(id);
             }
-            let ended = match frame {
-                Ok(Frame::Done { seq, result }) => Some((seq, report(&result))),
-                Ok(Frame::Placed { seq, codec, blob, place }) => {
-                    match values.take(seq, codec, blob, place) {
-                        Ok(ended) => ended,
-                        Err(problem) => break problem,
-                    }
+            let mut ended = None;
+            match frame.map_err(|error| error.to_string())? {
+                Frame::Done { seq, result } => ended = Some((seq, report(&result))),
+                Frame::Placed { seq, codec, blob, place } => {
+                    ended = values.take(seq, codec, blob, place)?;
                 }
-                Ok(Frame::Piece { body }) => match values.take_piece(body) {
-                    Ok(ended) => ended,
-                    Err(problem) => break problem,
-                },
-                Ok(Frame::Marked { seq, marks, reads }) => {
+                Frame::Piece { body } => ended = values.take_piece(body)?,
+                Frame::Marked { seq, marks, reads } => {
                     marked = Some((seq, marks, Reads::copy_of(reads)));
-                    None
                 }
-                Ok(Frame::Ready { protocol }) => {
+                Frame::Ready { protocol } => {
                     self.update(|roster, now| roster.on_ready(now, id, protocol));
                     if let Some(AtWork { task, attempt, .. }) = self.lock().at_work(id) {
                         drop(self.options.pauses.send(Event::RunnerReady { task, attempt }));
                     }
-                    None
                 }
-                Ok(Frame::Want { seq, index, in_pieces }) => {
+                Frame::Want { seq, index, in_pieces } => {
                     let spec = self.lock().spec_in(id, seq);
-                    if let Err(problem) = values.give(spec.as_deref(), index, in_pieces) {
-                        break problem;
-                    }
-                    None
+                    values.give(spec.as_deref(), index, in_pieces)?;
                 }
-                Ok(Frame::CanBatch { descriptor }) => {
+                Frame::CanBatch { descriptor } => {
                     let memory = NodeEnd::map(runner.process(), descriptor);
                     self.lock().on_can_batch(id, memory);
-                    None
                 }
-                Ok(Frame::Loading { seq, is_over }) => {
+                Frame::Loading { seq, is_over } => {
                     self.update(|roster, now| roster.on_loading(now, (id, seq), is_over));
-                    None
                 }
-                Ok(Frame::Started { token }) => {
-                    self.note_started(token);
-                    None
-                }
-                Ok(Frame::Beat) => {
+                Frame::Started { token } => self.note_started(token),
+                Frame::Beat => {
                     self.lock().on_beat(id);
                     frames.source_mut().expect_calls();
-                    None
                 }
-                Ok(Frame::Paused { seq, paused }) => {
+                Frame::Paused { seq, paused } => {
                     self.update(|roster, _| roster.pause_call((id, seq), paused));
-                    None
                 }
-                Ok(Frame::Spent { must_die }) => {
+                Frame::Spent { must_die } => {
                     self.update(|roster, now| roster.on_spent(now, id, must_die));
-                    None
                 }
-                Ok(Frame::Item { seq, index, body }) => {
-                    if let Err(problem) = outflow.add(seq, index, body) {
-                        break problem;
-                    }
-                    None
-                }
-                Ok(Frame::Waiting { seq, next }) => {
+                Frame::Item { seq, index, body } => outflow.add(seq, index, body)?,
+                Frame::Waiting { seq, next } => {
                     let attempt = self.lock().attempt_in(id, seq);
-                    if let Err(problem) = outflow.wait(seq, next, attempt) {
-                        break problem;
-                    }
-                    None
+                    outflow.wait(seq, next, attempt)?;
                 }
-                Ok(
-                    Frame::Load(_)
-                    | Frame::Run(_)
-                    | Frame::Interrupt { .. }
-                    | Frame::Taken { .. }
-                    | Frame::Fetched { .. }
-                    | Frame::Place { .. },
-                ) => {
-                    break "it sent a request".to_owned();
-                }
-                Err(error) => break error.to_string(),
-            };
+                Frame::Load(_)
+                | Frame::Run(_)
+                | Frame::Interrupt { .. }
+                | Frame::Taken { .. }
+                | Frame::Fetched { .. }
+                | Frame::Place { .. } => return Err("it sent a request".to_owned()),
+            }
             if let Some((seq, report)) = ended {
                 outflow.close();
                 values.end_run();
@@ -205,10 +177,7 @@ impl Inner {
                 let patience = self.finish((id, seq), heard, held);
                 frames.source_mut().set_patience(patience);
             }
-        };
-        let words = format!("runner broke its protocol: {problem}");
-        self.update(|roster, _| roster.on_broken(id, words));
-        frames.into_source().finish()
+        }
     }
 }
 
