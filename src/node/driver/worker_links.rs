@@ -75,9 +75,10 @@ impl Links {
         let (node, link, driver) = (member.id, self.driver.number_stream(), self.driver.clone());
         let (queue, instructions) = mpsc::unbounded_channel();
         self.open.insert(node, (link, queue));
-        let speaker = Speaker { term, ..self.speaker.clone() };
+        let (speaker, transport) =
+            (Speaker { term, ..self.speaker.clone() }, self.transport.clone());
         let report = Box::new(move |event| driver.tell(Input::FromLink { node, link, event }));
-        spawn(run(speaker, self.transport.clone(), member, instructions, report));
+        spawn(run(Link { speaker, transport, member, report }, instructions));
     }
 
     pub(super) fn close(&mut self, node: NodeId) {
@@ -129,9 +130,15 @@ pub(crate) struct Speaker {
     pub clock: Clock,
 }
 
-/// Passes an event of a link to the task loop. The link's number is part of the closure, so events of a replaced link
-/// are recognised.
-type Report = Box<dyn Fn(Event) + Send + Sync>;
+/// The leader's link to one member.
+struct Link {
+    speaker: Speaker,
+    transport: Arc<dyn WorkerTransport>,
+    member: Member,
+    /// Passes an event of a link to the task loop. The link's number is part of the closure, so events of a replaced
+    /// link are recognised.
+    report: Box<dyn Fn(Event) + Send + Sync>,
+}
 
 /// The messages for one member.
 struct Queue {
@@ -152,41 +159,28 @@ impl Queue {
 
 /// Serves one member until `instructions` is closed. Reports each broken connection. If the node's process is gone, the
 /// link ends.
-async fn run(
-    speaker: Speaker,
-    transport: Arc<dyn WorkerTransport>,
-    member: Member,
-    instructions: mpsc::UnboundedReceiver<Instruction>,
-    report: Report,
-) {
+async fn run(link: Link, instructions: mpsc::UnboundedReceiver<Instruction>) {
+    let Link { speaker, transport, member, report } = &link;
     let (mut refusals, mut instructions) = (0, Queue { instructions, members: None });
     let (mut patience, mut told) = (OPEN, Duration::ZERO);
     loop {
-        let exchange = transport.quickest_exchange(&member);
+        let exchange = transport.quickest_exchange(member);
         if exchange.abs_diff(told) >= NOTICEABLE {
             report(Event::SessionMeasured { node: member.id, exchange });
             told = exchange;
         }
         patience = patience.max(Limit::CALL.of(exchange));
-        match serve(
-            &speaker,
-            transport.as_ref(),
-            (&member, &mut patience),
-            &mut instructions,
-            &report,
-        )
-        .await
-        {
+        match serve(&link, &mut patience, &mut instructions).await {
             End::Closed => return,
             End::Gone => refusals = REFUSALS,
             End::Refused => refusals += 1,
             End::Broken => refusals = 0,
         }
-        if refusals >= REFUSALS {
-            report(Event::SessionBroken { node: member.id, refused: true });
+        let refused = refusals >= REFUSALS;
+        report(Event::SessionBroken { node: member.id, refused });
+        if refused {
             return;
         }
-        report(Event::SessionBroken { node: member.id, refused: false });
         let wait = if refusals > 0 { REFUSED_WAIT } else { REDIAL_WAIT };
         tokio::select! {
             biased;
@@ -202,13 +196,8 @@ async fn closed(instructions: &mut Queue) {
 }
 
 /// `patience` is the time to open the stream. It doubles while that is too short.
-async fn serve(
-    speaker: &Speaker,
-    transport: &dyn WorkerTransport,
-    (member, patience): (&Member, &mut Duration),
-    instructions: &mut Queue,
-    report: &Report,
-) -> End {
+async fn serve(link: &Link, patience: &mut Duration, instructions: &mut Queue) -> End {
+    let Link { speaker, transport, member, .. } = link;
     let (outbox, requests) = mpsc::unbounded_channel();
     if outbox.send(hello(speaker, member)).is_err() {
         return End::Broken;
@@ -242,7 +231,7 @@ async fn serve(
             }
             answer = answers.next() => match answer {
                 Some(Ok(answer)) => {
-                    if hear(member, answer, transport, report).is_err() {
+                    if hear(link, answer).is_err() {
                         return End::Broken;
                     }
                     continue;
@@ -266,7 +255,7 @@ async fn serve(
             first.settled = wire::task_ids_out(&std::mem::take(&mut settled));
             settled_due = None;
         }
-        for request in requests.into_iter().flat_map(|request| split(request, speaker, member)) {
+        for request in requests.into_iter().flat_map(|request| split(request, link)) {
             if outbox.send(request).is_err() {
                 return End::Broken;
             }
@@ -275,17 +264,14 @@ async fn serve(
 }
 
 /// Splits a message that is too long, as that of a task with many inputs may be.
-fn split(
-    request: pb::AssignTaskRequest,
-    speaker: &Speaker,
-    to: &Member,
-) -> Vec<pb::AssignTaskRequest> {
+fn split(request: pb::AssignTaskRequest, link: &Link) -> Vec<pb::AssignTaskRequest> {
+    let Link { speaker, member, .. } = link;
     let is_long = request
         .assignments
         .iter()
         .any(|one| one.task.as_ref().is_some_and(|t| !t.inputs.is_empty()))
         && request.encoded_len() > speaker.message_bytes;
-    if !is_long || !Feature::ListedValues.exists_at(to.knows()) {
+    if !is_long || !Feature::ListedValues.exists_at(member.knows()) {
         return vec![request];
     }
     let (mut rest, mut pieces) = (Bytes::from(request.encode_to_vec()), Vec::new());
@@ -343,44 +329,34 @@ fn encode(
             if forget_functions {
                 sent.clear();
             }
-            let mut requests = vec![pb::AssignTaskRequest { forget_functions, ..blank() }];
-            let mut bytes = 0;
+            let (mut requests, mut bytes) = (Vec::with_capacity(1), 0);
+            let mut last = pb::AssignTaskRequest { forget_functions, ..blank() };
             // Half of the maximum size; the envelope and the framing need room too.
             let full = speaker.message_bytes / 2;
-            for function in functions.iter().filter(|f| sent.insert(f.hash)) {
-                let size = function.source.size();
+            let mut make_room = |last: &mut pb::AssignTaskRequest, size: usize, overhead: usize| {
                 if bytes > 0 && bytes + size > full {
-                    requests.push(blank());
+                    requests.push(std::mem::replace(last, blank()));
                     bytes = 0;
                 }
-                bytes += size + 64;
-                if let Some(request) = requests.last_mut() {
-                    request.functions.push(function.to_proto());
-                }
+                bytes += size + overhead;
+            };
+            for function in functions.iter().filter(|f| sent.insert(f.hash)) {
+                make_room(&mut last, function.source.size(), 64);
+                last.functions.push(function.to_proto());
             }
             for assignment in &assignments {
-                let size = spec_bytes(&assignment.spec) as usize;
-                if bytes > 0 && bytes + size > full {
-                    requests.push(blank());
-                    bytes = 0;
-                }
-                bytes += size + 160;
-                if let Some(request) = requests.last_mut() {
-                    request.assignments.push(assignment.to_proto());
-                }
+                make_room(&mut last, spec_bytes(&assignment.spec) as usize, 160);
+                last.assignments.push(assignment.to_proto());
             }
+            requests.push(last);
             requests
         }
     }
 }
 
 /// Passes the parts of a node's answer to the task loop in the required order.
-fn hear(
-    member: &Member,
-    answer: pb::AssignTaskResponse,
-    transport: &dyn WorkerTransport,
-    report: &Report,
-) -> Result<(), Status> {
+fn hear(link: &Link, answer: pb::AssignTaskResponse) -> Result<(), Status> {
+    let Link { transport, member, report, .. } = link;
     let tell = |message| report(Event::FromWorker { node: member.id, message });
     // The status comes first: a draining node must get no tasks, even if its inventory has free slots.
     if let Some(status) = answer.status {
@@ -451,7 +427,8 @@ mod tests {
             clock: clock.clone(),
         };
         let transport = Arc::new(Listener(listener));
-        spawn(run(speaker, transport, Member::default(), instructions, Box::new(|_| {})));
+        let link = Link { speaker, transport, member: Member::default(), report: Box::new(|_| {}) };
+        spawn(run(link, instructions));
         assert!(heard.recv().await.is_some(), "no greeting");
         let settle = |tasks: std::ops::Range<u128>| ToWorker::Settle(tasks.map(TaskId).collect());
         let steps = [
