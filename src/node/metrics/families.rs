@@ -1,31 +1,31 @@
 //! Defines all metrics: name, type, description and value.
 
-use super::elections::{self, ElectionTally, NonVoterMetrics};
+use super::elections;
 use super::exposition::{Exposition, Kind};
-use super::gather::Gathered;
 use super::tasks::{PLACES, REASONS, TaskTally};
-use crate::driver::views::LeaderMetrics;
+use super::{Counted, Sources};
+use crate::clock::Clock;
+use crate::driver::views::{Figures, LeaderMetrics};
+use crate::log::lines::LOGBOOK;
 use crate::outcome_kinds::OUTCOMES;
+use crate::platform::lock;
 use hustings_core::election::slowness::Delay;
 use hustings_core::scheduler::extensions::schedules::ScheduleRow;
 
-/// The text of one scrape. `non_voter` is given on nodes without Raft.
-pub(super) fn write(
-    gathered: &Gathered,
-    elections: &ElectionTally,
-    non_voter: Option<&NonVoterMetrics>,
-    now_us: u64,
-) -> String {
+/// The text of one scrape.
+pub(super) fn write(sources: &Sources, seen: &Figures, counted: &Counted) -> String {
     let mut text = Exposition::default();
-    node(&mut text, gathered);
-    leadership(&mut text, gathered, elections, non_voter, now_us);
-    fitness(&mut text, gathered);
-    tasks(&mut text, &gathered.tally);
-    runners(&mut text, gathered);
-    values(&mut text, gathered);
-    disk(&mut text, gathered);
-    leader_metrics(&mut text, gathered.seen.leader_metrics.as_ref());
-    if let Some(counts) = &gathered.spans {
+    // A copy, so that the task loop does not wait while the text is written.
+    let tally = lock(&sources.tally).clone();
+    node(&mut text, sources);
+    leadership(&mut text, sources, counted);
+    fitness(&mut text, seen);
+    tasks(&mut text, &tally);
+    runners(&mut text, seen);
+    values(&mut text, seen);
+    disk(&mut text, sources);
+    leader_metrics(&mut text, seen.leader_metrics.as_ref());
+    if let Some(counts) = sources.spans.as_ref().map(|queue| queue.counts()) {
         let help = "Spans of traced tasks: sent to a collector, without room, not taken by it.";
         text.family("spans_total", Kind::Counter, help);
         text.counts(
@@ -35,7 +35,7 @@ pub(super) fn write(
         );
     }
     let help = "Lines of the log that found no room since this process started.";
-    text.single("log_dropped_total", Kind::Counter, help, gathered.log_dropped as f64);
+    text.single("log_dropped_total", Kind::Counter, help, LOGBOOK.dropped_in_all() as f64);
     text.into_text()
 }
 
@@ -43,44 +43,43 @@ fn flag(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
 
-fn node(text: &mut Exposition, gathered: &Gathered) {
+fn node(text: &mut Exposition, Sources { view, tls, .. }: &Sources) {
+    let cluster = view.cluster().map(|id| id.to_string()).unwrap_or_default();
+    let certificate = tls.as_ref().map(|tls| tls.current());
     let labels = [
-        ("node", gathered.node.as_str()),
-        ("id", &gathered.id),
-        ("cluster", &gathered.cluster),
+        ("node", view.me.name.as_str()),
+        ("id", &view.me.id.to_string()),
+        ("cluster", &cluster),
         ("version", env!("CARGO_PKG_VERSION")),
-        ("seat", if gathered.votes { "voter" } else { "worker" }),
+        ("seat", if view.member().voter { "voter" } else { "worker" }),
     ];
     text.family("node_info", Kind::Gauge, "Who this node is; always 1.").sample(&labels, 1.0);
     let help = "When this node's certificate expires, in seconds since 1970; with TLS only.";
-    let value = gathered.certificate.as_ref().map(|certificate| certificate.expires_s as f64);
+    let value = certificate.as_ref().map(|certificate| certificate.expires_s as f64);
     text.single("certificate_expiry_timestamp_seconds", Kind::Gauge, help, value);
     let help = "The time for which this node's certificate was issued; with TLS only.";
-    let value = gathered
-        .certificate
-        .as_ref()
-        .map(|certificate| certificate.me.terms.lifetime().as_secs_f64());
+    let value =
+        certificate.as_ref().map(|certificate| certificate.me.terms.lifetime().as_secs_f64());
     text.single("certificate_lifetime_seconds", Kind::Gauge, help, value);
 }
 
-fn leadership(
-    text: &mut Exposition,
-    gathered: &Gathered,
-    elections: &ElectionTally,
-    non_voter: Option<&NonVoterMetrics>,
-    now_us: u64,
-) {
+fn leadership(text: &mut Exposition, sources: &Sources, counted: &Counted) {
+    let Counted { elections, non_voter, .. } = counted;
+    let consensus = sources.view.consensus.as_ref();
+    let raft = consensus.map(|consensus| consensus.view());
+    let heard = sources.leader.hint().map_or(0, |leader| leader.term);
+    let term = raft.as_ref().map_or(heard, |raft| raft.term);
     let help = "Whether this node leads and has its quorum's lease.";
-    text.single("is_leader", Kind::Gauge, help, flag(gathered.leads));
-    text.single("term", Kind::Gauge, "The highest term this node knows.", gathered.term as f64);
-    if let Some((voters, reachable)) = gathered.voters {
-        text.single("voters", Kind::Gauge, "Voters of the cluster.", voters as f64);
+    text.single("is_leader", Kind::Gauge, help, flag(sources.leader.leads()));
+    text.single("term", Kind::Gauge, "The highest term this node knows.", term as f64);
+    if let Some((consensus, raft)) = consensus.zip(raft) {
+        text.single("voters", Kind::Gauge, "Voters of the cluster.", raft.voters.len() as f64);
         let help = "Voters within this node's reach, itself included.";
-        text.single("voters_reachable", Kind::Gauge, help, reachable as f64);
+        text.single("voters_reachable", Kind::Gauge, help, consensus.reachable_voters() as f64);
     }
-    let (changes, leaderless_s) = match non_voter {
-        Some(heard) => (heard.leader_changes, heard.leaderless_s),
-        None => (elections.leader_changes, elections.leaderless_s(now_us)),
+    let (changes, leaderless_s) = match consensus {
+        Some(_) => (elections.leader_changes, elections.leaderless_s(Clock::wall_us())),
+        None => (non_voter.leader_changes, non_voter.leaderless_s),
     };
     let help = "How often this node saw another leader than before.";
     text.single("leader_changes_total", Kind::Counter, help, changes as f64);
@@ -93,14 +92,16 @@ fn leadership(
     let help = "From this node's suspicion to the next leader.";
     text.family("election_duration_seconds", Kind::Histogram, help)
         .histogram(&[], &elections.durations);
-    if let Some((trips, commits)) = &gathered.times {
+    if let Some(consensus) = consensus {
+        let (trips, commits, delays) =
+            (consensus.round_trips(), consensus.commit_times(), consensus.delays());
         let help = "From a leader's table of scores to a voter's answer; counted by the leader.";
-        text.family("heartbeat_rtt_seconds", Kind::Histogram, help).histogram(&[], trips);
+        text.family("heartbeat_rtt_seconds", Kind::Histogram, help).histogram(&[], &trips);
         let help = "From an entry's proposal to its commit; counted by the leader.";
-        text.family("commit_seconds", Kind::Histogram, help).histogram(&[], commits);
+        text.family("commit_seconds", Kind::Histogram, help).histogram(&[], &commits);
         let mut family = |name, help, value: fn(&Delay) -> f64| {
             text.family(name, Kind::Gauge, help);
-            for (voter, delay) in &gathered.delays {
+            for (voter, delay) in &delays {
                 text.sample(&[("voter", voter), ("part", delay.part.into_str())], value(delay));
             }
         };
@@ -110,18 +111,13 @@ fn leadership(
     }
 }
 
-fn fitness(text: &mut Exposition, gathered: &Gathered) {
-    let (load, score) = (&gathered.seen.load, gathered.seen.score);
-    text.single(
-        "node_score",
-        Kind::Gauge,
-        "This node's smoothed score; higher leads sooner.",
-        score,
-    );
+fn fitness(text: &mut Exposition, seen: &Figures) {
+    let help = "This node's smoothed score; higher leads sooner.";
+    text.single("node_score", Kind::Gauge, help, seen.score);
     let help = "Idle share of the processor this node may use.";
-    text.single("cpu_available_ratio", Kind::Gauge, help, load.cpu_available);
+    text.single("cpu_available_ratio", Kind::Gauge, help, seen.load.cpu_available);
     let help = "Available memory: 1 at a quarter free, 0 at 3 percent.";
-    text.single("memory_available_ratio", Kind::Gauge, help, load.memory_available);
+    text.single("memory_available_ratio", Kind::Gauge, help, seen.load.memory_available);
 }
 
 fn tasks(text: &mut Exposition, tally: &TaskTally) {
@@ -154,15 +150,14 @@ fn tasks(text: &mut Exposition, tally: &TaskTally) {
     text.counts("where", &PLACES, &tally.duplicates);
 }
 
-fn runners(text: &mut Exposition, gathered: &Gathered) {
-    let running = gathered.seen.running as f64;
+fn runners(text: &mut Exposition, seen: &Figures) {
+    let running = seen.running as f64;
     text.single("tasks_running", Kind::Gauge, "Tasks that run on this node.", running);
     let help = "Tasks that were given to this node and have not started.";
-    text.single("tasks_waiting", Kind::Gauge, help, gathered.seen.waiting as f64);
+    text.single("tasks_waiting", Kind::Gauge, help, seen.waiting as f64);
 }
 
-fn values(text: &mut Exposition, gathered: &Gathered) {
-    let seen = &gathered.seen;
+fn values(text: &mut Exposition, seen: &Figures) {
     let help = "Large values of which this voter has no copy yet.";
     text.single("values_missing", Kind::Gauge, help, seen.missing_copies as f64);
     let help = "Results that wait on this node for room in the store of large values.";
@@ -185,8 +180,8 @@ fn values(text: &mut Exposition, gathered: &Gathered) {
     }
 }
 
-fn disk(text: &mut Exposition, gathered: &Gathered) {
-    let storage = gathered.storage.as_ref();
+fn disk(text: &mut Exposition, sources: &Sources) {
+    let storage = sources.view.storage.as_ref();
     let space = storage.and_then(|storage| storage.space());
     let families = [
         ("disk_free_bytes", "Free space of the data directory", space.map(|s| s.free as f64)),
@@ -203,10 +198,8 @@ fn leader_metrics(text: &mut Exposition, leader_metrics: Option<&LeaderMetrics>)
     let help = "Members as the leader sees them; told by the leader only.";
     text.family("members", Kind::Gauge, help);
     if let Some(seen) = leader_metrics {
-        let states = [("alive", seen.alive), ("draining", seen.draining), ("gone", seen.gone)];
-        for (state, count) in states {
-            text.sample(&[("state", state)], count as f64);
-        }
+        let counts = [seen.alive, seen.draining, seen.gone].map(|count| count as u64);
+        text.counts("state", &["alive", "draining", "gone"], &counts);
     }
     let help = "Tasks without a node, by priority; told by the leader only.";
     text.family("queue_depth", Kind::Gauge, help);
@@ -224,16 +217,12 @@ fn leader_metrics(text: &mut Exposition, leader_metrics: Option<&LeaderMetrics>)
     let help = "Keys of limits whose tasks wait, by what for; told by the leader only.";
     text.family("limited_keys", Kind::Gauge, help);
     if let Some(seen) = leader_metrics {
-        for (state, count) in ["node", "limit"].iter().zip(seen.limited_keys) {
-            text.sample(&[("waits_for", state)], count as f64);
-        }
+        text.counts("waits_for", &["node", "limit"], &seen.limited_keys.map(|n| n as u64));
     }
     let help = "Tasks with a limit; told by the leader only.";
     text.family("limited_tasks", Kind::Gauge, help);
     if let Some(seen) = leader_metrics {
-        for (state, count) in ["assigned", "waiting"].iter().zip(seen.limited_tasks) {
-            text.sample(&[("state", state)], count as f64);
-        }
+        text.counts("state", &["assigned", "waiting"], &seen.limited_tasks.map(|n| n as u64));
     }
     let help =
         "1 for each member that is avoided because it fails a function; told by the leader only.";

@@ -3,29 +3,45 @@
 //!
 //! ```text
 //!   task loop (task counters, load, queue) ─┐
-//!   history (elections) ────────────────────┼──▶ gather ──▶ families ──▶ exposition ──▶ http
+//!   history (elections) ────────────────────┼──▶ families ──▶ exposition ──▶ http
 //!   raft (term, lease, round trips) ────────┘
 //! ```
 
 mod elections;
 mod exposition;
 mod families;
-mod gather;
 pub(crate) mod tasks;
 
 pub(crate) use exposition::CONTENT_TYPE;
-pub(crate) use gather::Sources;
 
 use crate::clock::Clock;
+use crate::driver::leadership::LeaderTracker;
+use crate::driver::{DriverHandle, Request};
+use crate::log::history::History;
+use crate::membership::ClusterView;
 use crate::platform::lock;
+use crate::spans::SpanQueue;
+use crate::tls::Tls;
 use elections::{ElectionTally, NonVoterMetrics};
 use hustings_core::MonotonicTime;
 use hustings_core::error::Result;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tasks::SharedTally;
 
 /// Time between reads of the history; short enough that no record is dropped unread.
 const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// The parts of a node that its metrics are read from.
+pub(crate) struct Sources {
+    pub view: Arc<ClusterView>,
+    pub driver: DriverHandle,
+    pub leader: Arc<LeaderTracker>,
+    pub history: Arc<History>,
+    pub tally: SharedTally,
+    pub spans: Option<Arc<SpanQueue>>,
+    pub tls: Option<Arc<Tls>>,
+}
 
 /// The metrics that are not counted in the task loop.
 pub(crate) struct Metrics {
@@ -61,16 +77,14 @@ impl Metrics {
 
     /// All metrics as text.
     pub(crate) async fn scrape(&self) -> Result<String> {
-        let gathered = self.sources.gather().await?;
-        let counted = self.read_on();
-        let votes = self.sources.view.consensus.is_some();
-        let now_us = Clock::wall_us();
-        Ok(families::write(
-            &gathered,
-            &counted.elections,
-            (!votes).then_some(&counted.non_voter),
-            now_us,
-        ))
+        let mut seen = self.sources.driver.ask(Request::Figures).await?;
+        if let (Some(consensus), Some(leader)) =
+            (&self.sources.view.consensus, &mut seen.leader_metrics)
+        {
+            let voters = consensus.view().voters;
+            leader.gone += voters.keys().filter(|voter| !leader.known.contains(voter)).count();
+        }
+        Ok(families::write(&self.sources, &seen, &self.read_on()))
     }
 
     fn read_on(&self) -> MutexGuard<'_, Counted> {
