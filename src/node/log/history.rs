@@ -33,13 +33,8 @@ pub struct Stamped {
     pub record: Record,
 }
 
-/// The history of one node, with a limited length; clones share it.
-#[derive(Clone)]
+/// The history of one node, with a limited length.
 pub struct History {
-    shared: Arc<Shared>,
-}
-
-struct Shared {
     node: NodeId,
     node_name: Arc<str>,
     /// True if each record is also logged.
@@ -82,10 +77,9 @@ impl History {
         aloud: bool,
         wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
     ) -> Self {
-        let shared = Shared {
+        History {
             node,
             node_name: node_name.into(),
-
             aloud,
             wall_us,
             grown: Notify::new(),
@@ -96,8 +90,7 @@ impl History {
                 last_at_us: 0,
                 inherited: 0,
             }),
-        };
-        History { shared: Arc::new(shared) }
+        }
     }
 
     /// Begins with the records of `earlier`, which this node had before its restart within its process.
@@ -113,12 +106,12 @@ impl History {
 
     /// False in a simulation, which logs nothing.
     pub(crate) fn is_logged(&self) -> bool {
-        self.shared.aloud
+        self.aloud
     }
 
     /// Lets log lines call this node by its name.
     pub(crate) fn learn_name(&self, node: NodeId, name: &str) {
-        if self.shared.aloud {
+        if self.aloud {
             names::learn(node, name);
         }
     }
@@ -130,13 +123,13 @@ impl History {
         if record.kind == RecordKind::MemberJoined {
             self.learn_name(record.subject, &record.fields.name);
         }
-        if self.shared.aloud {
-            log(&self.shared.node_name, &record);
+        if self.aloud {
+            log(&self.node_name, &record);
         }
-        let now = (self.shared.wall_us)();
+        let now = (self.wall_us)();
         let mut kept = self.kept();
         kept.last_at_us = kept.last_at_us.max(now);
-        let (node, node_name) = (self.shared.node, self.shared.node_name.clone());
+        let (node, node_name) = (self.node, self.node_name.clone());
         let at_us = kept.last_at_us;
         self.append(kept, Stamped { seq: 0, at_us, node, node_name, record })
     }
@@ -157,7 +150,7 @@ impl History {
         let seq = kept.records.end() + 1;
         kept.records.push(Arc::new(Stamped { seq, ..row }));
         drop(kept);
-        self.shared.grown.notify_waiters();
+        self.grown.notify_waiters();
         seq
     }
 
@@ -171,7 +164,7 @@ impl History {
     pub async fn grown(&self, after: u64) {
         loop {
             // Registered before the check, so that no notification is missed.
-            let mut grown = pin!(self.shared.grown.notified());
+            let mut grown = pin!(self.grown.notified());
             grown.as_mut().enable();
             if self.last_seq() > after {
                 return;
@@ -192,7 +185,7 @@ impl History {
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
         // No code panics while it holds the lock, and the records would be valid anyway.
-        lock(&self.shared.kept)
+        lock(&self.kept)
     }
 }
 
@@ -216,7 +209,7 @@ impl fmt::Debug for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kept = self.kept();
         f.debug_struct("History")
-            .field("node", &self.shared.node_name)
+            .field("node", &self.node_name)
             .field("last_seq", &kept.records.end())
             .finish()
     }
@@ -375,7 +368,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watcher_wakes_for_what_it_has_not_seen() {
-        let history = history(10);
+        let history = Arc::new(history(10));
         history.push(row(0.0));
         history.grown(0).await;
         let watcher = spawn({
