@@ -14,7 +14,7 @@ const MAX_UPTIME_S: f64 = 100.0 * 365.25 * 86_400.0;
 /// Highest allowed `available_mb`: one exbibyte.
 const MAX_AVAILABLE_MB: f64 = (1u64 << 40) as f64;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum LoadSource {
     /// Measured on this machine.
     Measured(Box<Sampler>),
@@ -28,23 +28,6 @@ pub enum LoadSource {
         /// Start again after the end. The last load lasts as long as the one before it.
         repeat: bool,
     },
-}
-
-/// The clone of a measured source measures from the beginning.
-impl Clone for LoadSource {
-    fn clone(&self) -> Self {
-        match self {
-            LoadSource::Measured(sampler) => {
-                LoadSource::measured(Duration::ZERO, sampler.is_for_own_process())
-            }
-            LoadSource::Constant(load) => LoadSource::Constant(*load),
-            LoadSource::Trace { times_s, loads, repeat } => LoadSource::Trace {
-                times_s: times_s.clone(),
-                loads: loads.clone(),
-                repeat: *repeat,
-            },
-        }
-    }
 }
 
 impl LoadSource {

@@ -94,6 +94,13 @@ pub struct Sources {
     pub(crate) memory_pressure: bool,
 }
 
+/// The clone measures from the beginning.
+impl Clone for Sampler {
+    fn clone(&self) -> Self {
+        Sampler::new(Duration::ZERO, self.own.is_some())
+    }
+}
+
 impl Sampler {
     /// A sampler for this machine; `now` is the time since the node's start. Takes the first reading, which alone
     /// contains no CPU value. With `own_process`, this process runs one node and nothing else, so its own CPU use does
@@ -104,11 +111,6 @@ impl Sampler {
         let host = sampler.read_host(false);
         sampler.last = sampler.combine(now, host);
         sampler
-    }
-
-    /// The argument of [`Sampler::new`].
-    pub(crate) fn is_for_own_process(&self) -> bool {
-        self.own.is_some()
     }
 
     /// A sampler that reads the kernel files below `root`.
