@@ -72,11 +72,6 @@ impl Listeners {
         self.http.served()
     }
 
-    /// True if metrics are served.
-    pub(crate) fn wants_metrics(&self) -> bool {
-        self.http.wants_metrics()
-    }
-
     /// The address of the clients' own listener; empty if they have none.
     pub(crate) fn client_address(&self) -> String {
         self.clients.as_ref().map(|(_, address)| address.clone()).unwrap_or_default()

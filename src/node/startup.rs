@@ -39,7 +39,6 @@ use crate::platform::spawn;
 use crate::raft::{Consensus, ConsensusOptions, Replica};
 use crate::registry::OwnFunctions;
 use crate::runner::streams::StreamLimits;
-use crate::runner::thread_slot::Threads;
 use crate::runner::{Pool, PoolOptions};
 use crate::services::blob::Blobs;
 use crate::services::client::Client;
@@ -77,9 +76,6 @@ const CACHE_SHARE: u64 = 8;
 const WAITING_TUNNELS: usize = 64;
 /// The `nice` value of runners, relative to the node.
 const RUNNER_NICE: i32 = 5;
-
-/// The runner's command line, its additional environment variables, and the thread runner of this process.
-type Interpreters = (Vec<String>, Vec<(String, String)>, Option<Arc<dyn Threads>>);
 
 /// The parts of a running node that its owner uses.
 pub(crate) struct Parts {
@@ -160,7 +156,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         }
         None => (stores, medium, None),
     };
-    let (config, allow_pickle) = (Arc::new(options.config), options.allow_pickle);
+    let (config, allow_pickle) = (Arc::new(options.config.clone()), options.allow_pickle);
     let history = Arc::new(History::new(me.id, &me.name, config.limits.events));
     earlier.iter().for_each(|earlier| history.inherit(earlier));
     let functions = match inherited {
@@ -193,9 +189,8 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     let leader = LeaderTracker::new(&me, consensus.clone());
     let lifecycle = Arc::new(Lifecycle::default());
 
-    let python = (options.runner_argv, options.runner_env, options.threads);
     let socket = RunnerSocket::open()?;
-    let (pool, ends) = start_pool(&config, &me, allow_pickle, python, &driver, socket.name());
+    let (pool, ends) = start_pool(&options, &me, &driver, socket.name());
     let values = Values::start(ValuesOptions {
         me: me.id,
         config: config.clone(),
@@ -214,7 +209,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     });
 
     let (tally, mut observers) = (SharedTally::default(), Vec::<Box<dyn Observer>>::new());
-    if listeners.wants_metrics() {
+    if options.endpoints.metrics.is_some() {
         observers.push(Box::new(tally.clone()));
     }
     if let Some(queue) = &spans {
@@ -302,7 +297,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         stores,
         medium,
         options: pinned,
-        state: state.clone(),
+        state,
         config,
         view,
         driver,
@@ -314,7 +309,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         pool,
     };
     let (tls, authority) = (listeners.tls.clone(), listeners.authority.clone());
-    let services = services(&parts, &admission, state, authority.clone());
+    let services = services(&parts, &admission, authority.clone());
     listeners.serve(&services, scrape(&parts, &clock, (tally, spans), tls.clone()));
     spawn(server::serve_tunnels(services.clone(), tunnels, tls.clone()));
     if let Some(tls) = tls {
@@ -335,7 +330,6 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
 fn services(
     parts: &Parts,
     admission: &Arc<AdmissionCalls>,
-    state: Replica,
     authority: Option<Arc<Authority>>,
 ) -> Services {
     let Parts { config, view, driver, leader, values, status, .. } = parts;
@@ -343,7 +337,7 @@ fn services(
     let (name, allow_pickle) = (view.me.name.clone(), parts.functions.allows_pickle());
     let lifecycle = parts.lifecycle.clone();
     let streams = ClientStreams::new(name, config.clone(), allow_pickle, driver.clone(), lifecycle);
-    let members = Members { state, driver: driver.clone() };
+    let members = Members { state: parts.state.clone(), driver: driver.clone() };
     let client = Client {
         config: config.clone(),
         allow_pickle,
@@ -447,27 +441,19 @@ fn spawn_upkeep(
     load: Option<LoadSource>,
     own_score: Option<Arc<OwnScore>>,
 ) {
-    let Parts { config, driver, leader, pool, .. } = parts;
+    let Parts { config, view, driver, leader, lifecycle, history, pool, .. } = parts;
     spawn(leader.clone().follow(driver.clone()));
-    if let Some(consensus) = parts.view.consensus.clone() {
-        spawn(peer_watch::record_ends(
-            consensus.clone(),
-            parts.view.clone(),
-            parts.history.clone(),
-        ));
-        spawn(peer_watch::warn_of_slowness(consensus.clone(), parts.view.clone()));
+    if let Some(consensus) = view.consensus.clone() {
+        spawn(peer_watch::record_ends(consensus.clone(), view.clone(), history.clone()));
+        spawn(peer_watch::warn_of_slowness(consensus.clone(), view.clone()));
         spawn(crate::loop_watch::run(consensus, driver.clone(), clock.clone()));
     }
-    spawn(peer_watch::warn_without_leader(
-        parts.view.clone(),
-        leader.clone(),
-        parts.lifecycle.clone(),
-    ));
-    if let Some(storage) = parts.view.storage.clone() {
-        let history = parts.history.clone();
+    spawn(peer_watch::warn_without_leader(view.clone(), leader.clone(), lifecycle.clone()));
+    if let Some(storage) = view.storage.clone() {
+        let history = history.clone();
         let watch = DiskWatch {
             storage,
-            consensus: parts.view.consensus.clone(),
+            consensus: view.consensus.clone(),
             driver: Some(driver.clone()),
             clock: clock.clone(),
             timeout: config.limits.disk_timeout,
@@ -480,15 +466,15 @@ fn spawn_upkeep(
     let scoring = Scoring {
         config: config.clone(),
         clock,
-        view: parts.view.clone(),
+        view: view.clone(),
         admission,
         driver: driver.clone(),
-        lifecycle: parts.lifecycle.clone(),
+        lifecycle: lifecycle.clone(),
         own_score,
     };
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
     spawn(scoring.run(source, pool.clone()));
-    if parts.view.me.slots > 0 {
+    if view.me.slots > 0 {
         spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
     }
 }
@@ -560,13 +546,12 @@ async fn start_consensus(
 }
 
 fn start_pool(
-    config: &Config,
+    options: &NodeOptions,
     me: &Member,
-    allow_pickle: bool,
-    (argv, mut env, threads): Interpreters,
     driver: &DriverHandle,
     socket: &str,
 ) -> (Arc<Pool>, mpsc::UnboundedReceiver<Ended>) {
+    let (config, mut env) = (&options.config, options.runner_env.clone());
     env.push(("HUSTINGS_NODE_NAME".to_owned(), me.name.clone()));
     env.push((SOCKET_VARIABLE.to_owned(), socket.to_owned()));
     env.push((NODE_VARIABLE.to_owned(), me.address_for_clients().to_owned()));
@@ -581,9 +566,9 @@ fn start_pool(
     let pool = Pool::start(
         PoolOptions {
             slots: me.slots as usize,
-            argv,
+            argv: options.runner_argv.clone(),
             env,
-            allow_pickle,
+            allow_pickle: options.allow_pickle,
             payload_limit: config.limits.blob_bytes as usize,
             nice: RUNNER_NICE,
             node: me.name.as_str().into(),
@@ -591,7 +576,7 @@ fn start_pool(
             stream: stream_limits(&config.limits),
             limits: config.limits.clone(),
             gpus: me.resources.get("gpu").copied().unwrap_or(0),
-            threads,
+            threads: options.threads.clone(),
             pauses,
         },
         ended,

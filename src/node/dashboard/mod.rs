@@ -121,11 +121,6 @@ impl Listeners {
         })
     }
 
-    /// True if metrics are enabled.
-    pub(crate) fn wants_metrics(&self) -> bool {
-        self.metrics.is_some()
-    }
-
     /// The bound addresses.
     pub(crate) fn served(&self) -> Served {
         let address = |bound: &Option<(TcpListener, bool)>| {
