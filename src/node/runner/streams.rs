@@ -245,10 +245,6 @@ impl Stream {
         } else {
             self.forget(pull)?;
         }
-        let codec = Some(self.codec);
-        if pull.items == 0 {
-            return Ok(Look::Found(Pulled { open: true, codec, items: Vec::new() }));
-        }
         let mut left = pull.bytes;
         let mut items = Vec::new();
         for item in self.items.iter().take(pull.items) {
@@ -258,10 +254,10 @@ impl Stream {
             left = left.saturating_sub(item.len());
             items.push(item.clone());
         }
-        if items.is_empty() {
+        if items.is_empty() && pull.items > 0 {
             return Ok(Look::Wait(Arc::clone(&self.news)));
         }
-        Ok(Look::Found(Pulled { open: true, codec, items }))
+        Ok(Look::Found(Pulled { open: true, codec: Some(self.codec), items }))
     }
 
     /// Drops the items before `pull.next`, which the reader has received.
