@@ -125,7 +125,7 @@ fn read(processes: ProcessesToUpdate<'_>, details: ProcessRefreshKind) -> Option
 }
 
 /// A figure of one process, by the portable interface.
-pub(super) fn figure(
+fn figure(
     pid: u32,
     details: ProcessRefreshKind,
     of: impl FnOnce(&sysinfo::Process) -> u64,

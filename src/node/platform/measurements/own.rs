@@ -7,11 +7,10 @@
 
 use super::window::Window;
 use super::{is_linux, read};
-use crate::platform::process_tree::figure;
+use crate::platform::process_tree;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use sysinfo::{Process, ProcessRefreshKind};
 
 /// The kernel counts in hundredths of a second, so a shorter time would be too inaccurate.
 const SPAN: Duration = Duration::from_secs(2);
@@ -126,9 +125,7 @@ impl TasksCpu {
 
 /// User and system time of a process in seconds.
 fn portable_cpu_s(process: u32) -> Option<f64> {
-    let ms =
-        figure(process, ProcessRefreshKind::nothing().with_cpu(), Process::accumulated_cpu_time);
-    Some(ms? as f64 / 1_000.0)
+    Some(process_tree::cpu_ms(process)? as f64 / 1_000.0)
 }
 
 /// User and system time in seconds. The name is in parentheses and may contain parentheses itself.
