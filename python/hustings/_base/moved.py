@@ -25,6 +25,7 @@ MOVED = {
     "_capture.reach": "_serialization.capture.reach",
     "_capture.script": "_serialization.capture.script",
     "_capture.watch": "_serialization.capture.watch",
+    "_client.insight.debugging": "testing.debugging",
     "_client.members": "history.members",
     "_coroutine": "_runner.coroutine",
     "_dashboard.controls": "integrations.dashboard.controls",

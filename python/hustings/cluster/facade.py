@@ -815,7 +815,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """
         self._check_open()
         # That module needs the runner, which imports this one.
-        return importlib.import_module("hustings._client.insight.debugging").debug(self, task, fn)
+        return importlib.import_module("hustings.testing.debugging").debug(self, task, fn)
 
     def pause_function(self, name: str, timeout: Duration = 10.0) -> None:
         """Start no task of the function with this full name until :meth:`resume_function`.

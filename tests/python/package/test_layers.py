@@ -30,7 +30,7 @@ LAYERS = [
     "integrations.dashboard integrations.notebook",  # Cluster.serve_page() and watch()
     "cluster",
     "_runner",  # a task submits through a Cluster
-    "context node testing _client.insight.debugging",
+    "context node testing",
     "simulation",
     "scenes viz",
     "__init__",

@@ -8,21 +8,21 @@ from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
-from ... import _core
-from ..._base.attempt import Attempt
-from ..._inspect.names import find, unwrap
-from ..._runner import coroutine, execution, loading, running
-from ..._runner.interpreter import event_loop
-from ..._runner.journal.attempt import Journal
-from ..._runner.workflow import failed_step
-from ..._runner.workflow.log import StoredLog
-from ..._serialization.portable import entered
-from ...errors import CodecRefusedError, ConfigError
-from ...testing import InlineCluster
-from ..registry import imported_tasks, search_folder
-from ..submission import BaseCluster
-from . import arguments
-from .description import describe
+from .. import _core
+from .._base.attempt import Attempt
+from .._client.insight import arguments
+from .._client.insight.description import describe
+from .._client.registry import imported_tasks, search_folder
+from .._client.submission import BaseCluster
+from .._inspect.names import find, unwrap
+from .._runner import coroutine, execution, loading, running
+from .._runner.interpreter import event_loop
+from .._runner.journal.attempt import Journal
+from .._runner.workflow import failed_step
+from .._runner.workflow.log import StoredLog
+from .._serialization.portable import entered
+from ..errors import CodecRefusedError, ConfigError
+from .inline_cluster import InlineCluster
 
 _ROOT = "debugged call"
 _TIMEOUT_S = 30.0
