@@ -4,7 +4,6 @@ when, its fencing token; how far it is."""
 from __future__ import annotations
 
 import math
-import os
 import random
 import time
 import uuid
@@ -130,12 +129,15 @@ class TaskContext:
     def _attempt(self) -> Attempt:
         found = self._info
         if isinstance(found, dict):  # it was pickled, or a unit test has made it
+            from ._runner.running import PROCESS
+
             found = vars(self)["_info"] = Attempt(**{x: found[x] for x in PICKLED if x in found})
+            found.host = PROCESS
         return found
 
     @property
     def _workflow(self) -> Workflow | None:
-        return cast("Workflow | None", self._attempt.workflow)
+        return _workflow_of(self._attempt)
 
     @property
     def _step(self) -> Step | None:
@@ -267,8 +269,6 @@ class TaskContext:
             TypeError: A number or text is none.
             ValueError: ``done`` or ``total`` is out of bounds.
         """
-        from ._runner import messages
-
         _check_number("done", done, least=0.0)
         if total is not None:
             _check_number("total", total, least=math.ulp(0.0))
@@ -277,11 +277,9 @@ class TaskContext:
         told = float(done), float(total or 0.0), note[:MAX_NOTE]
         if self._workflow is not None and not self._workflow.note_progress(told):
             return
-        if self._attempt.thread_slot is not None:
-            self._attempt.thread_slot.progress(self.fencing_token, *told)
-        else:
-            # The journal has it soon, and no earlier report may arrive after that.
-            messages.report_progress(*told, at_once=bool(self._workflow) and self._step is None)
+        # The journal has it soon, and no earlier report may arrive after that.
+        at_once = self._workflow is not None and self._step is None
+        self._attempt.host.progress(self.fencing_token, told, at_once=at_once)
 
 
 class _WorkflowContext(TaskContext):
@@ -353,14 +351,13 @@ def get_context() -> TaskContext:
         raise NoTaskError(
             "get_context: no task runs here; a task called directly, as f(x), is a plain function"
         )
-    slot = attempt.thread_slot
     timeout, end_by = attempt.timeout_s, attempt.end_by
     ends = [end_by] if end_by is not None else []
     if timeout is not None:
         ends.append(attempt.started_at + timeout)
     kind, task_id = TaskContext, attempt.cleanup_of or attempt.task_id
-    if attempt.workflow is not None:  # its steps may have the id among their arguments
-        kind, task_id = _WorkflowContext, str(uuid.UUID(bytes=attempt.workflow.run.log.run_id))
+    if workflow := _workflow_of(attempt):  # its steps may have the id among their arguments
+        kind, task_id = _WorkflowContext, str(uuid.UUID(bytes=workflow.run.log.run_id))
     return kind(
         task_id=task_id,
         attempt=attempt.number,
@@ -368,11 +365,16 @@ def get_context() -> TaskContext:
         key=attempt.key,
         timeout=timeout,
         deadline=min(ends, default=None),
-        node=os.environ.get("HUSTINGS_NODE_NAME", "") if slot is None else slot.node,
+        node=attempt.host.node,
         traceparent=attempt.traceparent,
         gpus=_gpus(attempt.gpus),
         _info=attempt,
     )
+
+
+def _workflow_of(attempt: Attempt) -> Workflow | None:
+    journal = attempt.journal
+    return cast("Workflow", journal) if journal is not None and journal.is_workflow else None
 
 
 def _gpus(names: str | None) -> tuple[int | str, ...]:

@@ -78,7 +78,7 @@ def install(hooks: dict[Hashable, Callable[..., Any]]) -> None:
 def work_of(attempt: Attempt, step: str | None = None) -> Work:
     """Describe an attempt, or its step with this name."""
     kind: Any = "attempt" if step is None else "step"
-    return Work(kind, step or attempt.name, attempt.task_id, hasattr(attempt.thread_slot, "client"))
+    return Work(kind, step or attempt.name, attempt.task_id, attempt.host.is_inline)
 
 
 class _Guarded:

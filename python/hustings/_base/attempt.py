@@ -3,43 +3,32 @@
 from __future__ import annotations
 
 import threading
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from random import Random
+    from types import FunctionType
 
-    from .._core import FreedSlot
+    from .._core import Client, FreedSlot
 
-T = TypeVar("T")
+R = TypeVar("R")
 
 _lock = threading.RLock()
 PICKLED = ("task_id", "first_id", "journal_id", "scheduled_for_ms", "knows_cancel", "random")
 """The fields that a copy of a task's context keeps."""
+MARKED_INPUT = 1 << 8
+"""In ``Attempt.marks``, beside those of ``_runner/marks.py``: it has read a marked result."""
 
 
 class Suspended(BaseException):
     """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
 
 
-class Host(Protocol):
-    """Runs an attempt: a runner process, a call of a shared runner, or a thread of a node."""
-
-    @property
-    def is_timed_out(self) -> bool:
-        """Whether the attempt has reached its timeout."""
-
-    def is_cancelled(self, fencing_token: int, /) -> bool:
-        """Return True if the node does not want the attempt any more."""
-
-    def started(self, fencing_token: int, /) -> None:
-        """Tell the node that the function is being called."""
-
-
 @dataclass(slots=True, eq=False, repr=False)
-class Attempt:
-    """``src/python/attempt.rs`` creates it, and gives the first twelve fields by position."""
+class Assignment:
+    """What the node says. ``src/python/attempt.rs`` gives the first twelve fields by position."""
 
     task_id: str = ""
     number: int = 1
@@ -70,54 +59,177 @@ class Attempt:
     is_replay: bool = False
     scheduled_for_ms: int = 0
 
+
+class Journal(Protocol):
+    """Records the calls of an attempt, under the rules of tasks or of workflows."""
+
+    is_workflow: bool
+    is_suspended: bool
+
+    def finish(self, error: BaseException | None) -> tuple[object, ...] | None:
+        """End the attempt. Return its answer, if the journal decides that."""
+
+
+class Cache(Protocol):
+    """Records what a cached call reads; see ``recording.Inputs``."""
+
+    is_doubtful: bool
+
+    def add_record(self, encoded: bytes) -> None: ...
+    def finish(self, function: str, keyed_files: str) -> bytes: ...
+
+
+class Values(Protocol):
+    """The values of ``per_runner`` functions."""
+
+    def get(self, fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any: ...
+
+
+class Connection(Protocol):
+    """A ``Cluster`` that tasks submit to."""
+
+    _open: bool
+    _pid: int
+
+    def flush(self, timeout: float) -> None: ...
+    def close(self, timeout: float) -> None: ...
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class Children:
+    """The tasks that an attempt submits or waits for."""
+
+    has_submitted: bool = False
+    counts: dict[bytes, int] = field(default_factory=dict)  # the number of equal calls, by digest
+    digests: int | None = None  # their version, once that is known
+    failed: list[tuple[str, BaseException]] = field(default_factory=list)
+    clusters: set[Connection] = field(default_factory=set)  # those that its threads submit to
+    freed_slots: set[FreedSlot] = field(default_factory=set)
+    # When it first found each future unfinished.
+    polled: dict[str, float] = field(default_factory=dict)
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class Attempt(Assignment):
+    """An assignment that runs. Its parts are created at their first use: most tasks need none."""
+
     # Set by its host.
-    host: Host | None = None
-    thread_slot: Any = None  # the host, in a thread of a node or in an inline cluster
-    call: Any = None  # the host, in a shared runner
+    host: Host = field(init=False)
     started_at: float = 0.0
-    outer_error: BaseException | None = None  # of the submitter in an inline cluster
-    outer_task: object = None
-    is_on_outer_loop: bool = False  # its coroutine runs on the event loop of a test
-    function: Any = None  # its annotations describe a result with the codec "safe"
+    function: object = None  # its annotations describe a result with the codec "safe"
     packages: Mapping[str, tuple[str, str]] | None = None  # those of a remote script
     unbuilt: Exception | None = None  # why the arguments of a workflow do not fit
 
-    # Set while it runs. Containers are created at their first use, since most tasks need none.
+    # Set while it runs.
     knows_cancel: bool = False
     marks: int = 0
-    has_marked_input: bool = False
-    read: Any = None  # the `recording.Inputs` of a cached call
     random: Random | None = None
-    journal: Any = None  # has `finish(error)`, under the rules of tasks or of workflows
-    journal_lock: Any = None
-    workflow: Any = None
     began_as_task: bool = False
-    task_key: str = ""  # the idempotency key for its first step
-    children: dict[bytes, int] | None = None  # the number of equal calls, by digest
-    child_digests: int | None = None  # their version, once that is known
-    failed_children: list[tuple[str, BaseException]] | None = None
-    clusters: set[Any] | None = None  # those that its threads submit to
-    freed_slots: set[FreedSlot] | None = None
-    polled: dict[str, float] | None = None  # when it first found each future unfinished
+    journal: Journal | None = None
+    journal_lock: threading.Lock | None = None
+    cache: Cache | None = None
+    children: Children | None = None
 
-    def ensure(self, field: str, empty: T) -> T:
-        """Return a field, which is set to ``empty`` if it is ``None``. Any thread may call it."""
-        if getattr(self, field) is None:
+    def ensure_children(self) -> Children:
+        """Return ``children``, which is created if necessary. Any thread may call it."""
+        if self.children is None:
+            made = Children()
             with _lock:
-                if getattr(self, field) is None:
-                    setattr(self, field, empty)
-        return cast("T", getattr(self, field))
+                self.children = self.children or made
+        return self.children
+
+    def has_submitted(self) -> bool:
+        """Return True if it has submitted a child."""
+        return self.children is not None and self.children.has_submitted
 
     def is_cancelled(self) -> bool:
         """Return True if the node does not want the attempt any more."""
-        return self.host is not None and self.host.is_cancelled(self.fencing_token)
+        return self.host.is_cancelled(self.fencing_token)
 
     def is_interrupted(self) -> bool:
         """Return True if it is cancelled or has timed out."""
-        if self.call is not None:
-            return bool(self.call.is_interrupted)
-        return self.host is not None and (self.host.is_timed_out or self.is_cancelled())
+        return self.host.is_interrupted(self.fencing_token)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A task may return its context, in which earlier releases expect a dictionary.
         return dict, ({name: getattr(self, name) for name in PICKLED},)
+
+
+class Host(Protocol):
+    """Runs attempts: a runner process, a call of a shared runner, a thread of a node, or an inline
+    cluster. All that differs between them is here."""
+
+    node: str
+    """The name of its node."""
+    payload_limit: int
+    """Most bytes of a result."""
+    allow_pickle: bool
+    """Whether it unpickles."""
+    has_local_code: bool
+    """Its code is that of a script on this machine, so no deploy will come."""
+    seq: int = 0
+    """The number by which its node knows the attempt, if it runs more than one."""
+    owns_process: bool = False
+    """Its process only runs attempts, so they may tune its allocator, and end it."""
+    is_shared: bool = False
+    """Other attempts use its event loop and its client at the same time."""
+    awaits_coroutines: bool = False
+    """Its event loop runs already, so it awaits the coroutine of an attempt itself."""
+    thread_patience_s: float = 2.0
+    """How long an ``async def`` step that has failed waits for its threads."""
+    ends_threads: bool = False
+    """It watches an interrupted attempt itself, and ends the threads that this leaves."""
+    is_inline: bool = False
+    """It has no node and a simulated clock, so no wait is held and no workflow moves."""
+    client: Client | None = None
+    """Reaches the journal without a node."""
+    fakes: object = None
+    """The ``Fakes`` of a unit test's steps."""
+    outer_error: BaseException | None = None
+    outer_task: object = None
+    """The exception and the asyncio task that the submitter is in, if the attempt runs inside."""
+
+    @property
+    def is_timed_out(self) -> bool:
+        """Whether the attempt has reached its timeout."""
+        return False
+
+    def is_cancelled(self, fencing_token: int, /) -> bool:
+        """Return True if the node does not want the attempt any more."""
+        return False
+
+    def is_interrupted(self, fencing_token: int, /) -> bool:
+        """Return True if the attempt is cancelled or has timed out."""
+        return self.is_timed_out or self.is_cancelled(fencing_token)
+
+    def started(self, fencing_token: int, /) -> None:
+        """Tell the node that the function is being called. Without one, it starts when assigned."""
+        return
+
+    def progress(self, token: int, told: tuple[float, float, str], *, at_once: bool) -> None:
+        """Tell the node how far the attempt is. ``at_once``: even if that was done just before."""
+
+    def find_attempt(self) -> Attempt | None:
+        """Return the attempt of the calling code."""
+
+    def call_as(self, attempt: Attempt, fn: Callable[..., R], *args: Any) -> R:
+        """Call ``fn`` as this attempt, also in a thread that the attempt has started."""
+        return fn(*args)
+
+    def run_generator(self, attempt: Attempt, fn: object, generator: Any) -> Any:
+        """Send the items of a generator to its reader, and return the result of the attempt."""
+        return generator
+
+    def find_cluster(self, connect: Callable[[Any, Any], Connection]) -> Connection | None:
+        """Return the cluster of the calling task. ``connect`` takes a node's socket and address."""
+
+    def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
+        """Return ``send``, such that the host knows the child that it submits."""
+        return send
+
+    def flush(self, children: Children) -> None:
+        """Wait until the tasks that the attempt has submitted are accepted."""
+
+    def per_runner_values(self) -> Values | None:
+        """Return the values that end with its local or inline cluster, and not with its process."""
+        return None

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Protocol
 
-from .._base.attempt import Attempt
+from .._base.attempt import MARKED_INPUT, Attempt
 
 if TYPE_CHECKING:
     from .._core import Client, Future
@@ -77,7 +77,10 @@ class ParentTask:
 
     def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
         """Return ``send``, such that the task knows the child that it submits."""
-        return send
+        if (attempt := self.attempt()) is None:
+            return send
+        attempt.ensure_children()  # so that its end waits for this one
+        return attempt.host.watching(send, may_share=may_share)
 
     def send_signal(
         self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]
@@ -94,19 +97,18 @@ task = ParentTask()
 def note_marked_result(marks: int) -> None:
     """The caller has read a result that is not cached, so its own must not be cached either."""
     if (attempt := task.attempt()) is not None:
-        attempt.has_marked_input = True
-        attempt.marks |= marks
+        attempt.marks |= marks | MARKED_INPUT
 
 
 def note_reads(record: bytes) -> None:
     """The caller has read a cached result, so its own depends on the same files."""
-    if (attempt := task.attempt()) is not None and attempt.read is not None:
-        attempt.read.add_record(record)
+    if (attempt := task.attempt()) is not None and attempt.cache is not None:
+        attempt.cache.add_record(record)
 
 
 def is_suspended() -> bool:
     """While some task is being suspended: return True unless the caller is another one."""
     attempt = task.attempt()
-    return (
-        attempt is None or attempt.call is None or getattr(attempt.journal, "is_suspended", False)
-    )
+    if attempt is None or not attempt.host.is_shared:
+        return True
+    return attempt.journal is not None and attempt.journal.is_suspended

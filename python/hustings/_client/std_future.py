@@ -66,7 +66,7 @@ def free_slot() -> Callable[[], None] | None:
     if attempt is None:
         return None
     slot = _core.FreedSlot()
-    slots: set[_core.FreedSlot] = attempt.ensure("freed_slots", set())
+    slots = attempt.ensure_children().freed_slots
     slots.add(slot)
 
     def take_again() -> None:

@@ -20,7 +20,7 @@ def note_poll(future: Future[Any]) -> None:
     attempt = parent.task.attempt()
     if attempt is None:
         return
-    polled: dict[str, float] = attempt.ensure("polled", {})
+    polled = attempt.ensure_children().polled
     now = time.monotonic()
     if now - polled.setdefault(future._asked_id, now) >= POLLING_S:
         polled[future._asked_id] = float("inf")

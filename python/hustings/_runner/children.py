@@ -11,14 +11,17 @@ import hashlib
 import logging
 import threading
 import uuid
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._core import Client
 from .._inspect.names import is_task
-from .._serialization.calls import BY_VALUE, STABLE, WITH_GLOBALS
+from .._serialization.calls import STABLE, WITH_GLOBALS
 from . import branches, running
+
+if TYPE_CHECKING:
+    from .journal.attempt import Journal
 
 _limited_steps: set[str] = set()
 _lock = threading.Lock()
@@ -31,16 +34,17 @@ def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) 
     attempt = running.find()
     if attempt is None:
         return {}
-    survives = attempt.journal.before_child() if attempt.journal is not None else False
+    survives = attempt.journal is not None and cast("Journal", attempt.journal).before_child()
     key = _derive(attempt, _journal_id(attempt), digest)
+    version = attempt.ensure_children().digests
     # The reader of a stream needs its items, which no journal has.
     return describe_parent(
         attempt,
         None if is_stream else key,
         has_own_id=has_own_id,
         survives=survives,
-        is_by_value=bool(attempt.child_digests),
-        has_stable_key=attempt.child_digests == STABLE,
+        is_by_value=bool(version),
+        has_stable_key=version == STABLE,
     )
 
 
@@ -67,17 +71,16 @@ def digest_version(client: Client) -> int:
     global _upgraded
     if (attempt := running.find()) is None:
         return WITH_GLOBALS
-    if attempt.workflow is not None:
-        return STABLE if attempt.workflow.run.log.has_stable_digests else BY_VALUE
-    if attempt.child_digests is None:
+    children = attempt.ensure_children()
+    if children.digests is None:
         is_known = _upgraded is client and attempt.number == 1 and not attempt.is_replay
         asking = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
         standing, _, found = ("live", [], STABLE) if is_known else client.journal(*asking)
         if standing == "replaced":  # it would not find the children of the attempt that counts
             raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
-        attempt.child_digests = found
+        children.digests = found
         _upgraded = client if found == STABLE else _upgraded
-    return attempt.child_digests
+    return children.digests
 
 
 def _journal_id(attempt: Attempt) -> bytes:
@@ -106,18 +109,18 @@ def warn_of_limit(step: Any) -> None:
 def note_failure(task_id: str, error: BaseException) -> None:
     """The running task, if there is one, has read the failure of another task."""
     attempt = running.find()
-    if attempt is not None and attempt.children is not None:
-        failed: list[tuple[str, BaseException]] = attempt.ensure("failed_children", [])
-        failed.append((task_id, error))
+    if attempt is not None and attempt.has_submitted():
+        attempt.ensure_children().failed.append((task_id, error))
 
 
 def _derive(attempt: Attempt, parent: bytes, digest: bytes) -> bytes:
     # A replayed step submits nothing, so the calls of each step are counted apart.
     if (step := branches.enclosing_step.get()) is not None:
         digest += step[0]
+    children = attempt.ensure_children()
     with _lock:
-        counts: dict[bytes, int] = attempt.ensure("children", {})
-        count = counts[digest] = counts.get(digest, 0) + 1
+        children.has_submitted = True
+        count = children.counts[digest] = children.counts.get(digest, 0) + 1
     named = hashlib.blake2b(parent + digest + count.to_bytes(8, "big"), digest_size=16).digest()
     return as_task_id(named)
 

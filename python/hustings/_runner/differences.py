@@ -23,7 +23,7 @@ from .._serialization import edits
 from .._serialization.repeated import Call
 from .._serialization.shipping.packages import package_of
 from ..errors import HustingsWarning
-from .limits import here
+from .running import here
 
 if TYPE_CHECKING:
     from .._serialization.shipping.bundle import Bundle
@@ -42,9 +42,7 @@ _same = ""
 
 
 def _node() -> str:
-    return (
-        str(here.thread_slot.node) if here.thread_slot else os.environ.get("HUSTINGS_NODE_NAME", "")
-    )
+    return here.host.node
 
 
 def other_versions(packages: Packages) -> list[str]:

@@ -10,15 +10,12 @@ import functools
 import importlib
 import pickle
 import sys
-import time
 from collections.abc import Callable
-from types import (
-    AsyncGeneratorType,
-    GeneratorType,
-)
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, cast
 
 from .. import _core
+from .._base import around
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._inspect import names
@@ -27,20 +24,16 @@ from .._platform.allocator import reuse_large_blocks
 from .._serialization import attempts, edits, future_arguments, typed
 from .._serialization.portable import PortableFunction, load
 from ..errors import CancelledError, StreamUnreadError, TaskTimeoutError
-from . import failures, gpus, preemption
+from . import coroutine, failures, gpus, preemption
 from .answers import Answer, Returned
-from .limits import here, payload_limit, require_pickle
 from .marks import marks_of
+from .running import here, require_pickle
 
 Decoded = tuple[Any, Any, dict[str, Any]]
 """A function with its arguments."""
 
-_CHILDREN_TIMEOUT_S = 366 * 86_400.0
-"""A cluster without a leader is no error of the task, so its children are waited for."""
 _EXECUTOR_INITIALIZER = "\0initializer"
 """``initializers.ARGUMENT``; that module is not imported, so that runners start quickly."""
-cluster: Any = None
-"""The cluster that tasks of this process submit to, once ``nested`` has connected to it."""
 
 
 def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> Decoded:
@@ -49,7 +42,7 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
     if isinstance(fn, PortableFunction):
         attempt.packages = fn.packages
         fn = fn.enter(attempt.shared)
-    if type(payload) is not bytes and attempt.thread_slot is None:
+    if type(payload) is not bytes and attempt.host.owns_process:
         reuse_large_blocks()
     codec, is_typed = attempt.codec, False
     if codec == "pickle":
@@ -97,11 +90,24 @@ def decode_arguments(fn: Any, payload: Any, attempt: Attempt) -> tuple[Any, dict
 
 
 def call(decoded: Decoded, attempt: Attempt) -> Any:
-    """Call the function. Its host runs a coroutine or a generator that this returns."""
-    if attempt.has_rate and attempt.host is not None:
+    """Call the function, and run a coroutine or a generator that it returns."""
+    if attempt.has_rate:
         attempt.host.started(attempt.fencing_token)
     fn, args, kwargs = decoded
-    return fn(*args, **kwargs)
+    value = fn(*args, **kwargs)
+    if type(value) in NUMBERS:
+        return value
+    if isinstance(value, CoroutineType):
+        return value if attempt.host.awaits_coroutines else run_coroutine(attempt, value)
+    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
+        return attempt.host.run_generator(attempt, fn, value)
+    return value
+
+
+def run_coroutine(attempt: Attempt, main: Any, *, is_standard: bool = False) -> Any:
+    """Run the coroutine of an attempt inside of the async hooks; see ``coroutine.run``."""
+    hooked = around.of_coroutine(attempt, main)
+    return coroutine.run(hooked, attempt.host.seq, is_standard=is_standard)
 
 
 def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
@@ -111,7 +117,7 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
         try:
             value = run()
         finally:
-            for slot in list(attempt.freed_slots) if attempt.freed_slots else ():
+            for slot in list(attempt.children.freed_slots) if attempt.children else ():
                 slot.end()
     except BaseException as error:
         if attempt.journal is not None and (answer := attempt.journal.finish(error)):
@@ -122,13 +128,13 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
     else:
         if attempt.journal is not None and (answer := attempt.journal.finish(None)):
             return cast("Answer", answer)
-    if attempt.call is not None or attempt.children is not None:
-        finish_children(attempt)
+    if attempt.children is not None:
+        attempt.host.flush(attempt.children)
     # The cancelled task has its outcome already.
     value, marks = None if attempt.cleanup_of else value, 0
     thread, reads = names.here, b""
-    if attempt.read is not None:
-        reads = attempt.read.finish(attempt.name, attempt.keyed_files)
+    if attempt.cache is not None:
+        reads = attempt.cache.finish(attempt.name, attempt.keyed_files)
     if gpus.is_watching:
         thread.warnings += tuple(gpus.warnings_after(attempt))
     edited = edits.newly_imported() if edits.since and attempt.codec == "pickle" else {}
@@ -175,36 +181,16 @@ def _answer_of(attempt: Attempt, value: Any, marks: int, reads: bytes) -> Answer
             )
         elif codec == "pickle":
             require_pickle("result")
-            body = attempts.pickle_result(value, payload_limit())
+            body = attempts.pickle_result(value, here.host.payload_limit)
         elif codec == "safe":
-            body = typed.dumps_result(value, "result", payload_limit(), attempt)
+            body = typed.dumps_result(value, "result", here.host.payload_limit, attempt)
         else:
-            body = attempts.encode_result(codec, value, payload_limit(), "result")
+            body = attempts.encode_result(codec, value, here.host.payload_limit, "result")
         return tuple.__new__(Returned, (body, marks, reads))  # its constructor is Python code
     except TaskTimeoutError:
         raise
     except Exception as exc:
         return failures.describe(exc, is_final=True)
-
-
-def finish_children(attempt: Attempt) -> None:
-    """Waits until the tasks that an attempt submitted are accepted, if there are any."""
-    if attempt.call is not None:
-        attempt.call.children.flush()
-    elif attempt.children is not None:
-        own = cluster if here.thread_slot is None else here.cluster
-        # In a node's process, the threads that the attempt has started have their own.
-        for submitted_to in {own, *(attempt.clusters or ())}:
-            if submitted_to is not None and submitted_to._open:
-                _flush_children(submitted_to)
-
-
-def _flush_children(submitted_to: Any) -> None:
-    # An executor with `max_workers` sends its last calls when earlier ones have ended.
-    executors = sys.modules.get("hustings.executor")
-    while executors is not None and executors.unsent(submitted_to):
-        _core.call_paused(functools.partial(time.sleep, 0.02))
-    submitted_to.flush(_CHILDREN_TIMEOUT_S)
 
 
 def decode_value(codec: str, body: Any, expected: typed.Expected | None = None) -> Any:
@@ -222,7 +208,7 @@ def encode_result(
     """Encode a value, if this node allows its codec and its size."""
     preemption.check()
     if codec == "safe" and expected is not None:
-        return typed.dumps(value, what, payload_limit(), expected)
+        return typed.dumps(value, what, here.host.payload_limit, expected)
     if codec not in ("safe", "json"):
         require_pickle(what)
-    return attempts.encode_result(codec, value, payload_limit(), what)
+    return attempts.encode_result(codec, value, here.host.payload_limit, what)

@@ -17,7 +17,7 @@ from .._serialization import attempts, typed
 from ..errors import Retry
 from . import loading
 from .answers import Raised
-from .limits import payload_limit, pickle_allowed
+from .running import here
 
 MAX_MESSAGE_BYTES = 4 << 10
 """Most bytes of an exception's text that travel."""
@@ -46,9 +46,10 @@ def describe(exc: BaseException, *, is_final: bool = False, is_child: bool = Fal
         text = "".join(traceback.format_exception(cls, exc, _users_part(exc.__traceback__)))
     except BaseException:
         text = f"{type_name}: {message}"
-    body = attempts.encode_exception(exc, payload_limit(), allow_pickle=pickle_allowed())
+    host = here.host
+    body = attempts.encode_exception(exc, host.payload_limit, allow_pickle=host.allow_pickle)
     # The text of an error of aiohttp, for example, is made from the objects that it holds.
-    if (is_child or hasattr(cls.__str__, "__code__")) and not pickle_allowed():
+    if (is_child or hasattr(cls.__str__, "__code__")) and not host.allow_pickle:
         from .._serialization.plain_errors import add_fields
 
         body = add_fields(body, exc)

@@ -7,6 +7,7 @@ is over when the reader has everything: an outcome never overtakes an item.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import itertools
 import time
@@ -48,57 +49,30 @@ class Outlet(Protocol):
     def fileno(self) -> int: ...
 
 
-class Watch:
-    """One wait for the reader: for how long, and whether the attempt is still wanted."""
-
-    def __init__(self, outlet: Outlet, token: int, idle_s: float) -> None:
-        self._outlet = outlet
-        self._token = token
-        self._idle_s = idle_s
-        self.on_sign()
-
-    def on_sign(self) -> None:
-        """The reader lives: the wait begins anew, and the node is told so."""
-        self._until = time.monotonic() + self._idle_s
-        self._outlet.announce()
-
-    def check(self) -> None:
-        """Raises if there is no point in waiting any more."""
-        if alarm.is_cancelled(self._token):
-            raise asyncio.CancelledError("the task was cancelled, or nobody reads it any more")
-        if time.monotonic() > self._until:
-            raise StreamUnreadError(
-                f"nobody read what the task yields for {self._idle_s:g} s (limits.stream_idle_s); "
-                "a generator is submitted by stream(), whose iterator is its only reader, or "
-                "return a list instead"
-            )
-
-
-def run(generator: Any, encode: Encode, outlet: Outlet | None, token: int) -> Any:
-    """Sends what a generator of either kind yields; returns what it returns, once all was read."""
+def run(generator: Any, encode: Encode, outlet: Outlet | None, token: int, *, yields: bool) -> Any:
+    """Sends what a generator of either kind yields; returns what it returns, once all was read.
+    Unless its function ``yields``, the generator itself is returned if nobody comes to read it."""
     if outlet is None:
+        if not yields:
+            return generator
         raise TypeError(
             f"{generator.__qualname__} yields, and nobody can read that here; return a list"
         )
-    if isinstance(generator, AsyncGenerator):
-        return coroutine.run(drain_async(generator, encode, outlet, token))
-    return drain(generator, encode, outlet, token)
-
-
-def finds_reader(outlet: Outlet | None, token: int) -> bool:
-    """Waits for whoever reads a generator that a function has returned. False: nobody came."""
-    if outlet is None:
-        return False
-    try:
-        _Waiting(outlet, token).until(lambda: outlet.has_reader, min(RETURNED_S, outlet.idle_s))
-    except StreamUnreadError:
-        return False
-    return True
-
-
-def drain(generator: Generator[Any, None, Any], encode: Encode, outlet: Outlet, token: int) -> Any:
-    """Sends what it yields; returns what it returns, once all was read."""
     wait = _Waiting(outlet, token)
+    if not yields:
+        try:
+            wait.until(lambda: outlet.has_reader, min(RETURNED_S, outlet.idle_s))
+        except StreamUnreadError:
+            return generator
+    if isinstance(generator, AsyncGenerator):
+        return coroutine.run(_drain_async(generator, encode, outlet, wait))
+    return _drain(generator, encode, outlet, wait)
+
+
+def _drain(
+    generator: Generator[Any, None, Any], encode: Encode, outlet: Outlet, wait: _Waiting
+) -> Any:
+    """Sends what it yields; returns what it returns, once all was read."""
     try:
         wait.until(lambda: outlet.has_reader)
         for count in itertools.count():
@@ -116,32 +90,35 @@ def drain(generator: Generator[Any, None, Any], encode: Encode, outlet: Outlet, 
     except BaseException as error:
         generator.close()
         if (seconds := _patience(error, outlet)) > 0:
-            wait.finish(seconds)
+            with contextlib.suppress(StreamUnreadError, asyncio.CancelledError):
+                wait.until(lambda: outlet.is_drained, seconds)
         raise
 
 
-async def drain_async(
-    generator: AsyncGenerator[Any, None], encode: Encode, outlet: Outlet, token: int
+async def _drain_async(
+    generator: AsyncGenerator[Any, None], encode: Encode, outlet: Outlet, wait: _Waiting
 ) -> None:
     """The same for an asynchronous one; other tasks of the event loop go on meanwhile."""
-    wait = _AsyncWaiting(outlet, token)
     try:
-        await wait.until(lambda: outlet.has_reader)
+        await wait.until_async(lambda: outlet.has_reader)
         counts = itertools.count()
         async for item in generator:
             for body in _pieces(encode(item, f"item {next(counts)}"), outlet):
-                await wait.until(functools.partial(outlet.has_room, len(body)))
+                await wait.until_async(functools.partial(outlet.has_room, len(body)))
                 _put(outlet, body)
         _check_count(outlet)
-        await wait.until(lambda: outlet.is_drained)
+        await wait.until_async(lambda: outlet.is_drained)
     except BaseException as error:
         await generator.aclose()
         if (seconds := _patience(error, outlet)) > 0:
-            await wait.finish(seconds)
+            with contextlib.suppress(StreamUnreadError, asyncio.CancelledError):
+                await wait.until_async(lambda: outlet.is_drained, seconds)
         raise
 
 
 class _Waiting:
+    """Waits for the reader, for a limited time and while the attempt is still wanted."""
+
     def __init__(self, outlet: Outlet, token: int) -> None:
         self._outlet = outlet
         self._token = token
@@ -150,51 +127,48 @@ class _Waiting:
         """Waits for the reader."""
         if ready():
             return
-        watch = Watch(self._outlet, self._token, idle_s or self._outlet.idle_s)
+        self._begin(idle_s)
         while not ready():
-            watch.check()
+            self._check()
             if self._outlet.wait(LOOK_S) and not ready():
-                watch.on_sign()
+                self._begin(idle_s)
 
-    def finish(self, seconds: float) -> None:
-        """Waits until all was read, if that happens."""
-        try:
-            self.until(lambda: self._outlet.is_drained, seconds)
-        except (StreamUnreadError, asyncio.CancelledError):
-            return
-
-
-class _AsyncWaiting:
-    def __init__(self, outlet: Outlet, token: int) -> None:
-        self._outlet = outlet
-        self._token = token
-
-    async def until(self, ready: Callable[[], bool], idle_s: float | None = None) -> None:
-        """Waits for the reader."""
+    async def until_async(self, ready: Callable[[], bool], idle_s: float | None = None) -> None:
+        """The same in a coroutine."""
         if ready():
             return
         loop, came = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(self._outlet.fileno(), came.set)
         try:
-            watch = Watch(self._outlet, self._token, idle_s or self._outlet.idle_s)
+            self._begin(idle_s)
             while not ready():
-                watch.check()
+                self._check()
                 try:
                     await asyncio.wait_for(came.wait(), LOOK_S)
                 except asyncio.TimeoutError:
                     continue
                 came.clear()
                 if self._outlet.wait(0) and not ready():
-                    watch.on_sign()
+                    self._begin(idle_s)
         finally:
             loop.remove_reader(self._outlet.fileno())
 
-    async def finish(self, seconds: float) -> None:
-        """Waits until all was read, if that happens."""
-        try:
-            await self.until(lambda: self._outlet.is_drained, seconds)
-        except (StreamUnreadError, asyncio.CancelledError):
-            return
+    def _begin(self, idle_s: float | None) -> None:
+        """The wait begins, also anew when the reader shows that it lives. The node is told so."""
+        self._idle_s = idle_s or self._outlet.idle_s
+        self._until = time.monotonic() + self._idle_s
+        self._outlet.announce()
+
+    def _check(self) -> None:
+        """Raises if there is no point in waiting any more."""
+        if alarm.is_cancelled(self._token):
+            raise asyncio.CancelledError("the task was cancelled, or nobody reads it any more")
+        if time.monotonic() > self._until:
+            raise StreamUnreadError(
+                f"nobody read what the task yields for {self._idle_s:g} s (limits.stream_idle_s); "
+                "a generator is submitted by stream(), whose iterator is its only reader, or "
+                "return a list instead"
+            )
 
 
 def _patience(error: BaseException, outlet: Outlet) -> float:

@@ -5,16 +5,15 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from .._base.attempt import Attempt
 from .._client import parent
 from .._serialization import codec
-from . import limits, preemption
+from . import limits, preemption, running
 
 if TYPE_CHECKING:
     from .._core import Client
@@ -33,12 +32,10 @@ class _RunningTask(parent.ParentTask):
     """The attempt that runs in this process, or in the calling thread."""
 
     def attempt(self) -> Attempt | None:
-        from .running import find
-
-        return find()
+        return running.here.host.find_attempt()
 
     def runs_in_thread(self) -> bool:
-        return limits.here.attempt is not None
+        return running.here.attempt is not None
 
     def cluster(self) -> Cluster | None:
         from .nested import find_cluster
@@ -57,12 +54,15 @@ class _RunningTask(parent.ParentTask):
         return workflow if workflow is not None and workflow.current_step() is None else None
 
     def _workflow(self) -> Workflow | None:
-        attempt = self.attempt()
-        return None if attempt is None else attempt.workflow
+        journal = None if (attempt := self.attempt()) is None else attempt.journal
+        return cast("Workflow", journal) if journal is not None and journal.is_workflow else None
 
     def child_digests(self, client: Client) -> int:
+        from .._serialization.calls import BY_VALUE, STABLE
         from .children import digest_version
 
+        if (workflow := self._workflow()) is not None:
+            return STABLE if workflow.run.log.has_stable_digests else BY_VALUE
         return digest_version(client)
 
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
@@ -76,12 +76,6 @@ class _RunningTask(parent.ParentTask):
 
             api.note_fallback()
         return describe_child(digest, has_own_id=has_own_id, is_stream=is_stream)
-
-    def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
-        if (attempt := self.attempt()) is None or (call := attempt.call) is None:
-            return send
-        call.children.may_share |= may_share
-        return functools.partial(call.children.submit, send)
 
     def send_signal(
         self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from .._base.attempt import Attempt
+from .._base.attempt import MARKED_INPUT, Attempt
 from .._serialization.caching import loaded
 from .._serialization.portable import reloaded_sources
 
@@ -25,15 +25,15 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
 
     They are logged too, since a result that only goes to another task warns no reader.
     """
-    marks = OTHER_CODE if attempt.has_marked_input and attempt.keyed_modules is not None else 0
+    marks = OTHER_CODE if attempt.marks & MARKED_INPUT and attempt.keyed_modules is not None else 0
     marks |= attempt.marks & (BY_POSITION | CHANGED_ARGUMENT)
-    if attempt.host is not None and attempt.host.is_timed_out:
+    if attempt.host.is_timed_out:
         marks |= TIMED_OUT
         _log.warning("the task timed out, but caught its timeout and returned")
     if (listed := attempt.keyed_modules) is None:
         return marks
     names = ", ".join(loaded.other_modules(listed, reloaded_sources())) if listed else ""
-    if listed and attempt.children is not None:
+    if listed and attempt.has_submitted():
         names = names or ", ".join(loaded.edited_modules(listed))
     if names and names not in _logged:
         _logged.add(names)
@@ -43,5 +43,5 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
             "script too if tasks load it by its name",
             names,
         )
-    has_other_state |= attempt.read is not None and attempt.read.is_doubtful
+    has_other_state |= attempt.cache is not None and attempt.cache.is_doubtful
     return marks | (OTHER_CODE if names or has_other_state else 0)

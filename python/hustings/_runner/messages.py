@@ -12,7 +12,6 @@ import logging
 import os
 import select
 import sys
-import time
 from typing import Any
 
 from .leftovers import scope
@@ -22,12 +21,7 @@ MAX_LINE = 4000
 """Bytes of a line. Linux writes so many to a pipe at once. macOS promises that only for 512, so
 there the output of other threads can get into a longer line while the pipe is full."""
 
-PROGRESS_EVERY_S = 0.1
-"""How often a task's progress is passed on."""
-
 _descriptor = -1
-_progress_at = 0.0
-"""When progress was passed on last, by the monotonic clock."""
 
 
 class Records(logging.Handler):
@@ -82,25 +76,9 @@ def is_runner() -> bool:
 
 
 def begin_attempt() -> None:
-    """Prepares logging, and has the first progress of the attempt passed on at once."""
-    global _progress_at
-    _progress_at = 0.0
+    """Prepares logging."""
     if _records not in logging.root.handlers and is_runner():
         _set_up_logging()
-
-
-def report_progress(done: float, total: float, note: str, *, at_once: bool = False) -> None:
-    """Tells the node, unless that was done just before or it does not listen."""
-    global _progress_at
-    now = time.monotonic()
-    whole = total > 0 and done >= total
-    call = shared_call()
-    before = _progress_at if call is None else call.progress_at
-    if (at_once or whole or now - before >= PROGRESS_EVERY_S) and has_room():
-        _progress_at = now
-        if call is not None:
-            call.progress_at = now
-        say("P", repr(done), repr(total), note.replace(FIELD, " "))
 
 
 def shared_call() -> Any:

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import sys
-import threading
-from typing import Any
+from typing import Any, cast
 
 from .. import _core
 from ..cluster import Cluster
-from . import execution, loading, messages, running
-from .leftovers import scope
-from .limits import DOOR, NODE, here, pickle_allowed
-
-_lock = threading.Lock()
+from . import loading, messages, running
 
 
 class _Inherited:
@@ -46,7 +40,7 @@ class TaskCluster(Cluster):
     _is_nested = True
 
     def __init__(self, door: str, node: str) -> None:
-        allow_pickle = pickle_allowed()
+        allow_pickle = running.here.host.allow_pickle
         client = _core.Client(
             [node], allow_pickle=allow_pickle, pinned=True, watch=False, door=door
         )
@@ -89,26 +83,11 @@ def find_module_cluster() -> ModuleCluster | None:
 
 def find_cluster() -> TaskCluster | None:
     """The cluster of the task that runs here; ``None`` outside of tasks."""
-    slot = here.thread_slot
-    if slot is not None:
-        if here.attempt is None:
-            return None
-        # Each thread has its own, which ends with it.
-        if here.cluster is None or not here.cluster._open:
-            here.cluster = TaskCluster(slot.told(DOOR), slot.told(NODE))
-        here.attempt.ensure("clusters", set()).add(here.cluster)
-        return here.cluster  # type: ignore[no-any-return]
-    if DOOR not in os.environ or (running.in_process is None and scope.current.get() is None):
-        return None
-    return _cluster_of_process()
+    return cast("TaskCluster | None", running.here.host.find_cluster(TaskCluster))
 
 
 def _cluster_of_process() -> TaskCluster:
-    with _lock:
-        cluster: TaskCluster | None = execution.cluster
-        if cluster is None or not cluster._open or cluster._pid != os.getpid():
-            cluster = execution.cluster = TaskCluster(os.environ[DOOR], os.environ[NODE])
-        return cluster
+    return cast("TaskCluster", running.cluster_of_process(TaskCluster))
 
 
 __all__ = ["TaskCluster", "find_cluster", "find_module_cluster"]

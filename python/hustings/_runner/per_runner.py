@@ -26,7 +26,6 @@ from .._serialization.capture import changes
 from .._serialization.unpickling import home
 from . import recording, running
 from .leftovers.variables import Initializing
-from .limits import NODE, here
 from .reads import Reads, can_be_pickled
 
 if TYPE_CHECKING:
@@ -80,8 +79,7 @@ def _is_async(fn: FunctionType) -> bool:
 
 def value_of(fn: FunctionType, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """Return the value of a call in the runner of the calling code."""
-    slot = here.thread_slot
-    return (of_process if slot is None else _values_at(slot)).get(fn, args, kwargs)
+    return (running.here.host.per_runner_values() or of_process).get(fn, args, kwargs)
 
 
 @dataclass(eq=False)
@@ -101,7 +99,7 @@ class _Made:
         """A cached call must not get a value that was loaded from an earlier version of a file."""
         attempt, user = running.find(), recording.current()
         is_new_use = user and self.inputs and not user.has_added(self.inputs)
-        if attempt and attempt.read and self.inputs and is_new_use:
+        if attempt and attempt.cache and self.inputs and is_new_use:
             return not self.inputs.is_outdated(attempt.keyed_files) and self.reads.is_current(fn)
         return self.reads.is_current(fn)
 
@@ -229,11 +227,8 @@ of_process = Values()
 _of_clusters: weakref.WeakKeyDictionary[Any, Values] = weakref.WeakKeyDictionary()
 
 
-def _values_at(slot: Any) -> Values:
-    """Thread tasks of a local or inline cluster share values that end with that cluster."""
-    if (inline := getattr(slot, "values", None)) is not None:
-        return inline  # type: ignore[no-any-return]
-    address = slot.told(NODE)
+def values_at(address: str | None) -> Values:
+    """Thread tasks of a local cluster share values that end with that cluster."""
     with current.lock:
         for cluster in current.open_clusters.values():
             if cluster._is_local and any(node.address == address for node in cluster.nodes):

@@ -11,12 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from types import (
-    AsyncGeneratorType,
-    CoroutineType,
-    FunctionType,
-    GeneratorType,
-)
+from types import FunctionType
 from typing import Any
 
 from .. import _core
@@ -24,21 +19,10 @@ from .._base import around, tracing
 from .._base.attempt import Attempt
 from .._inspect.names import NUMBERS
 from .._serialization import typed
-from . import (
-    alarm,
-    coroutine,
-    execution,
-    failures,
-    loading,
-    messages,
-    outdated,
-    preemption,
-    running,
-)
+from . import alarm, execution, failures, loading, messages, outdated, preemption, running
 from .answers import Answer, Raised
 from .interpreter import process_state
 from .leftovers import garbage, scope, threads, variables
-from .limits import payload_limit
 
 GENERATOR_FLAGS = 0x20 | 0x200
 """Of the code of generators, ``def`` and ``async def``, as in :mod:`inspect`."""
@@ -46,20 +30,23 @@ _WITH_THREADS = ("numpy", "scipy", "sklearn", "torch")
 """Modules that load math libraries with threads."""
 
 
-class ProcessHost:
-    """The ``Host`` of an attempt that has its runner to itself."""
+class ProcessHost(running.Process):
+    """The host of an attempt that has its runner to itself."""
 
     is_cancelled = staticmethod(alarm.is_cancelled)
+    outlet: Any = None
+    """Takes the items of the running attempt."""
 
     @property
     def is_timed_out(self) -> bool:
-        """Whether the attempt has reached its timeout."""
         return alarm.has_fired()
 
-    @staticmethod
-    def started(fencing_token: int) -> None:
-        """Tell the node that the function is being called."""
-        _core.NodeLine().started(fencing_token)
+    def run_generator(self, attempt: Attempt, fn: object, generator: Any) -> Any:
+        from . import generators
+
+        yields = type(fn) is not FunctionType or bool(fn.__code__.co_flags & GENERATOR_FLAGS)
+        encode = functools.partial(_encode_item, attempt)
+        return generators.run(generator, encode, self.outlet, attempt.fencing_token, yields=yields)
 
 
 _HOST = ProcessHost()
@@ -68,18 +55,20 @@ _HOST = ProcessHost()
 def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
     """Run one attempt; never raises. Its items go through ``outlet``."""
     own, is_unwanted = scope.Scope(attempt.concurrency > 0), False
+    attempt.host, _HOST.outlet = _HOST, outlet
     try:
         try:
             decoded = execution.decode(fn, payload, attempt)
-            running.in_process, attempt.host, attempt.started_at = attempt, _HOST, time.time()
+            running.in_process, attempt.started_at = attempt, time.time()
             alarm.begin(attempt)
             begin_work()
-            run = functools.partial(_run, decoded, attempt, outlet)
+            run: Callable[[], Any] = functools.partial(execution.call, decoded, attempt)
             if around.registered:
                 run = functools.partial(around.call, around.work_of(attempt), run)
-            if attempt.timeout_s or attempt.traceparent:
-                traced = tracing.within(attempt.traceparent, run)
-                run = functools.partial(_run_within, attempt.timeout_s, traced)
+            if attempt.traceparent:
+                run = tracing.within(attempt.traceparent, run)
+            if attempt.timeout_s and threading.current_thread() is threading.main_thread():
+                run = functools.partial(alarm.call_within, attempt.timeout_s, run)
             if attempt.is_loading:
                 outlet.loaded()
             is_unwanted = attempt.has_retries
@@ -96,7 +85,7 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
             if preemption.MARK:
                 preemption.check()
                 preemption.attempt = None
-            running.in_process = None
+            running.in_process = _HOST.outlet = None
             # What a task prints shall be seen even if its runner is killed later.
             for stream in (sys.stdout, sys.stderr):
                 try:
@@ -117,6 +106,7 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
 def begin_work() -> None:
     """Prepare an idle runner for an attempt, or for calls that share it."""
     messages.begin_attempt()
+    running.PROCESS.progress_at = 0.0  # the first progress of the attempt is passed on at once
     if loading.finder is not None:
         loading.finder.copy.begin_attempt()
     elif time.monotonic() >= outdated.due:
@@ -125,34 +115,11 @@ def begin_work() -> None:
         preemption.attempt = preemption.Attempt()
 
 
-def _run_within(timeout: float | None, run: Callable[[], Any]) -> Any:
-    if timeout and threading.current_thread() is threading.main_thread():
-        return alarm.call_within(timeout, run)
-    return run()
-
-
-def _run(decoded: execution.Decoded, attempt: Attempt, outlet: Any) -> Any:
-    value = execution.call(decoded, attempt)
-    if type(value) in NUMBERS:
-        return value
-    if isinstance(value, CoroutineType):
-        return coroutine.run(around.of_coroutine(attempt, value))
-    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
-        from . import generators
-
-        fn, token = decoded[0], attempt.fencing_token
-        yields = type(fn) is not FunctionType or fn.__code__.co_flags & GENERATOR_FLAGS
-        if not yields and not generators.finds_reader(outlet, token):
-            return value
-        return generators.run(value, functools.partial(_encode_item, attempt), outlet, token)
-    return value
-
-
 def _encode_item(attempt: Attempt, value: Any, what: str = "result") -> bytes:
     if attempt.codec != "safe":
         return execution.encode_result(attempt.codec, value, what)
     preemption.check()
-    return typed.dumps_result(value, what, payload_limit(), attempt)
+    return typed.dumps_result(value, what, attempt.host.payload_limit, attempt)
 
 
 def provide(slots: int, gpus: str | None) -> None:

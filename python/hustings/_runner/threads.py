@@ -12,29 +12,30 @@ import functools
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar, cast
 
+from .. import _core
 from .._base import around, tracing
-from .._base.attempt import Attempt, Host
+from .._base.attempt import Attempt, Children, Connection, Host, Values
 from .._base.imports import asyncio
 from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
+from .._serialization import edits
 from .._serialization.portable import PortableFunction, entered
 from ..errors import HustingsError, PlatformError, TaskTimeoutError
-from . import alarm, branches, coroutine, execution, failures, hooks
+from . import alarm, coroutine, execution, failures, hooks, running
 from .answers import Answer, Returned
 from .interpreter import logging_locks
-from .leftovers import scope, variables
+from .leftovers import variables
 from .leftovers.scope import Scope
-from .limits import here
+from .limits import DOOR, NODE
+from .running import here
 
 hooks.install()
 
-Work = tuple[bytes, Attempt]
+R = TypeVar("R")
 
 
-class ThreadSlot(Host, Protocol):
+class ThreadSlot(Protocol):
     """The native end, ``hustings._core.ThreadSeat``."""
 
     name: str
@@ -42,9 +43,10 @@ class ThreadSlot(Host, Protocol):
     payload_limit: int
     allow_pickle: bool
     seq: int
+    is_timed_out: bool
 
     def begin(self, thread: int, native: int, /) -> None: ...
-    def next(self) -> Work | None: ...
+    def next(self) -> tuple[bytes, Attempt] | None: ...
     def function(self) -> Any: ...
     def decline(self) -> None: ...
     def expose(self) -> None: ...
@@ -52,8 +54,82 @@ class ThreadSlot(Host, Protocol):
     def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None: ...
     def end(self, answer: Answer, /) -> None: ...
     def told(self, variable: str, /) -> str | None: ...
+    def is_cancelled(self, fencing_token: int, /) -> bool: ...
+    def started(self, fencing_token: int, /) -> None: ...
     def progress(self, token: int, done: float, total: float, note: str, /) -> None: ...
     def leave(self) -> None: ...
+
+
+class InThread(Host):
+    """Runs attempts in a thread of a process that runs other code too, and finds them by thread."""
+
+    native: ThreadSlot | _core.InlineCluster
+
+    def is_cancelled(self, fencing_token: int, /) -> bool:
+        return self.native.is_cancelled(fencing_token)
+
+    def progress(self, token: int, told: tuple[float, float, str], *, at_once: bool) -> None:
+        self.native.progress(token, *told)
+
+    def told(self, variable: str) -> str | None:
+        """Return an environment variable of the runners of its node, if there is a node."""
+        return None
+
+    def find_attempt(self) -> Attempt | None:
+        return here.attempt
+
+    def call_as(self, attempt: Attempt, fn: Callable[..., R], *args: Any) -> R:
+        before = here.attempt, here.host
+        here.attempt, here.host = attempt, self
+        try:
+            return fn(*args)
+        finally:
+            here.attempt, here.host = before
+
+    def run_generator(self, attempt: Attempt, fn: object, generator: Any) -> Any:
+        require_processes(f"the generator task {generator.__qualname__}", "return a list")
+        raise TypeError(
+            f"{generator.__qualname__} yields, which needs a process; use run_in='process', or "
+            "return a list"
+        )
+
+    def find_cluster(self, connect: Callable[[Any, Any], Connection]) -> Connection | None:
+        if here.attempt is None:
+            return None
+        # Each thread has its own, which ends with it.
+        if here.cluster is None or not here.cluster._open:
+            here.cluster = connect(self.told(DOOR), self.told(NODE))
+        here.attempt.ensure_children().clusters.add(here.cluster)
+        return here.cluster
+
+    def flush(self, children: Children) -> None:
+        running.flush(children, here.cluster)
+
+
+class NodeThread(InThread):
+    """The host of the attempts of one slot."""
+
+    native: ThreadSlot
+
+    def __init__(self, slot: ThreadSlot) -> None:
+        self.native, self.node = slot, slot.node
+        self.payload_limit, self.allow_pickle = slot.payload_limit, slot.allow_pickle
+        self.has_local_code = bool(slot.told(edits.SINCE))
+
+    @property
+    def is_timed_out(self) -> bool:
+        return self.native.is_timed_out
+
+    def started(self, fencing_token: int, /) -> None:
+        self.native.started(fencing_token)
+
+    def told(self, variable: str) -> str | None:
+        return self.native.told(variable)
+
+    def per_runner_values(self) -> Values:
+        from .per_runner import values_at
+
+        return values_at(self.told(NODE))
 
 
 _attempts: dict[tuple[int, int], Attempt] = {}
@@ -86,21 +162,21 @@ def others_run() -> bool:
 
 def _cancel(seq: int, attempt: Attempt) -> None:
     if alarm.take_cancellation(attempt):
-        attempt.thread_slot.raise_in_attempt(seq, asyncio.CancelledError)
+        cast("NodeThread", attempt.host).native.raise_in_attempt(seq, asyncio.CancelledError)
 
 
 def _serve(slot: ThreadSlot) -> None:
     slot.begin(threading.get_ident(), threading.get_native_id())
-    here.thread_slot = slot
+    host = here.host = NodeThread(slot)
     try:
         while (work := slot.next()) is not None:
-            running = threading.get_ident(), slot.seq
-            work[1].host = work[1].thread_slot = slot
-            _attempts[running] = work[1]
+            host.seq = slot.seq
+            key = threading.get_ident(), host.seq
+            work[1].host, _attempts[key] = host, work[1]
             answer = _call(slot, *work)
             if slot.is_timed_out or type(answer) is not Returned:
                 logging_locks.release()
-            del _attempts[running]
+            del _attempts[key]
             slot.end(answer)
             del work, answer  # an idle thread holds on to nothing
     finally:
@@ -120,16 +196,7 @@ def _call(slot: ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
                 raise TaskTimeoutError
             if slot.is_cancelled(attempt.fencing_token):
                 raise asyncio.CancelledError("the task was cancelled before it began")
-            if not HAS_PROCESSES and attempt.bundle is not None:
-                from .differences import require_same_files
-
-                require_same_files(*attempt.bundle)
-            fn = slot.function()
-            if not isinstance(fn, PortableFunction):
-                return _answer(fn, payload, attempt)
-            attempt.packages = fn.packages
-            with entered(fn, attempt.shared) as fn:
-                return _answer(fn, payload, attempt)
+            return load_and_run(slot.function, payload, attempt)
         finally:
             _shield(slot)
             here.attempt = None
@@ -142,45 +209,24 @@ def _call(slot: ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
         return failures.of_attempt(attempt, _as_timeout_error(slot, attempt, error))
 
 
-async def call_on_loop(slot: Any, payload: bytes, attempt: Attempt) -> Answer:
-    """Like ``_call``, in a task of its own on an event loop that also runs other code."""
-    here.separate()
-    here.thread_slot = attempt.host = attempt.thread_slot = slot
-    attempt.is_on_outer_loop = True
-    own = Scope(True)
-    scope.current.set(own)
-    branches.enclosing_step.set(None)
-    branches.watch(asyncio.get_running_loop())
-    ended: Future[Any] = Future()
+def load_and_run(load: Callable[[], Any], payload: bytes, attempt: Attempt) -> Answer:
+    """Runs an attempt in this thread. The caller resets ``here.attempt``."""
+    if not HAS_PROCESSES and attempt.bundle is not None:
+        from .differences import require_same_files
 
-    async def run(decoded: execution.Decoded) -> None:
-        try:
-            work = around.work_of(attempt)
-            ended.set_result(await around.call_async(work, execution.call, decoded, attempt))
-        except BaseException as error:
-            ended.set_exception(error)
-
-    try:
-        # The main module of a thread cannot stay replaced while other coroutines run.
-        with entered(slot.function(), attempt.shared) as fn:
-            decoded = execution.decode(fn, payload, attempt)
-        here.attempt, attempt.started_at = attempt, time.time()
-        create = functools.partial(asyncio.Task, run(decoded))
-        branches.begin(task := tracing.within(attempt.traceparent, create)())
-        await task
-        if left := [x for x in own.tasks if not attempt.concurrency and x.cancel()]:
-            await asyncio.wait(left)
-        return execution.finish(attempt, ended.result)
-    except BaseException as error:
-        return failures.of_attempt(attempt, error)
-    finally:
-        here.attempt = here.thread_slot = None
+        require_same_files(*attempt.bundle)
+    fn = load()
+    if not isinstance(fn, PortableFunction):
+        return _answer(fn, payload, attempt)
+    attempt.packages = fn.packages
+    with entered(fn, attempt.shared) as fn:
+        return _answer(fn, payload, attempt)
 
 
 def _answer(fn: Any, payload: bytes, attempt: Attempt) -> Answer:
     decoded = execution.decode(fn, payload, attempt)
     here.attempt, attempt.started_at = attempt, time.time()
-    run: Callable[[], Any] = functools.partial(_run, decoded, attempt)
+    run: Callable[[], Any] = functools.partial(execution.call, decoded, attempt)
     if around.registered:
         run = functools.partial(around.call, around.work_of(attempt), run)
     if traceparent := attempt.traceparent:
@@ -196,19 +242,6 @@ def _shield(slot: ThreadSlot) -> None:
                 time.sleep(0)
     except (TaskTimeoutError, asyncio.CancelledError):
         return
-
-
-def _run(decoded: execution.Decoded, attempt: Attempt) -> Any:
-    value = execution.call(decoded, attempt)
-    if isinstance(value, CoroutineType):
-        return coroutine.run(around.of_coroutine(attempt, value), attempt.thread_slot.seq)
-    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
-        require_processes(f"the generator task {value.__qualname__}", "return a list")
-        raise TypeError(
-            f"{value.__qualname__} yields, which needs a process; use run_in='process', or return "
-            "a list"
-        )
-    return value
 
 
 def _as_timeout_error(slot: ThreadSlot, attempt: Attempt, error: BaseException) -> BaseException:

@@ -23,8 +23,8 @@ from .._client import current
 from .._client.binding import NamedCall
 from .._client.schedules import take_pace
 from .._client.submission import check_options
-from .._runner.limits import here
 from .._runner.nested import find_cluster
+from .._runner.running import here
 from .._serialization.exceptions import causes
 from ..cluster import Cluster, current_cluster
 from ..errors import (

@@ -22,8 +22,8 @@ from django.utils.module_loading import autodiscover_modules
 from .._client.current import current_cluster
 from .._runner import running
 from .._runner.journal.storage import Suspended
-from .._runner.limits import here
 from .._runner.nested import find_cluster
+from .._runner.running import here
 from ..context import get_context
 from ..errors import HustingsError
 from ..tasks import Task, task as make_task
@@ -132,11 +132,11 @@ def _in_this_attempt(fn: Any) -> Any:
     assert found is not None
 
     async def call(*args: Any, **kwargs: Any) -> Any:
-        here.attempt, here.thread_slot = found, found.thread_slot
+        here.attempt, here.host = found, found.host
         try:
             return await fn(*args, **kwargs)
         finally:
-            here.attempt = here.thread_slot = None
+            here.attempt, here.host = None, running.PROCESS
 
     return call
 

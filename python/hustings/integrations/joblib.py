@@ -19,7 +19,6 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
 from .._client.current import current_cluster, has_opened_cluster
 from .._inspect import names
 from .._runner import running
-from .._runner.limits import here
 from .._serialization.capture.watch import begin_loop
 from ..cluster import Cluster
 from ..executor import Executor
@@ -121,7 +120,7 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
 
     def _is_inside_a_task(self) -> bool:
         """In a runner there is no cluster to go to, unless the task has connected to one."""
-        if self._cluster is not None or (running.in_process or here.attempt) is None:
+        if self._cluster is not None or (running.in_process or running.here.attempt) is None:
             return False
         return not has_opened_cluster()
 

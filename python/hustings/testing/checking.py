@@ -18,15 +18,17 @@ from .._client.registry import check_modules, import_tasks
 from .._inspect.modules import place_of
 from .._inspect.names import find, unwrap
 from .._inspect.signatures import signature_of
-from .._runner import execution, running
+from .._runner import execution
+from .._runner.inline import InlineHost
 from .._runner.interpreter import event_loop
 from .._runner.leftovers import scope, variables
 from .._runner.per_runner import Values
 from .._runner.workflow import attempt as workflow_attempt
+from .._runner.workflow.api import Workflow
 from .._runner.workflow.log import EndOfJournal, StoredLog
 from .._runner.workflow.step_timeout import call_within
 from .._serialization import typed
-from .inline_cluster import InlineCluster, ThreadSlot
+from .inline_cluster import InlineCluster
 from .report import CheckReport, Effect
 
 _CALLS_PER_CLUSTER = 256
@@ -36,6 +38,13 @@ Verdict = tuple[Effect, str] | None
 
 class _TimeIsUp(BaseException):
     """It is no ``Exception``, so that handlers let it pass."""
+
+
+class _Replaying(InlineHost):
+    """Its cluster has not assigned the attempt, so it cannot cancel it."""
+
+    def is_cancelled(self, fencing_token: int, /) -> bool:
+        return False
 
 
 class _Check:
@@ -66,11 +75,11 @@ class _Check:
         payload, attempt = stored.call()
         if attempt.codec == "pickle" and not self._allow_pickle:
             return "unknown", "it is pickled; give --allow-pickle (allow_pickle=True)"
-        attempt.thread_slot, attempt.started_at = ThreadSlot(cluster, 0, lambda: fn), time.time()
-        attempt.thread_slot.values, attempt.thread_slot.fakes = self.values, None
+        host = attempt.host = _Replaying(cluster, lambda: fn)
+        host.values, host.fakes, attempt.started_at = self.values, None, time.time()
         if not stored.journal()[0]:
             self.report.bound += 1
-            reason = running.call_as(attempt, _bind, fn, payload, attempt)
+            reason = host.call_as(attempt, _bind, fn, payload, attempt)
             return ("fail", reason) if reason else None
         self.report.replayed += 1
         replay = functools.partial(_replay, fn, payload, attempt, StoredLog(stored, stored))
@@ -78,7 +87,7 @@ class _Check:
         began, verdict = time.monotonic(), None
         with contextlib.suppress(_TimeIsUp):
             verdict = context.run(
-                running.call_as, attempt, call_within, self._timeout, replay, late, None
+                host.call_as, attempt, call_within, self._timeout, replay, late, None
             )
         if time.monotonic() - began < self._timeout:
             return verdict
@@ -115,11 +124,12 @@ def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
         raise
     except BaseException as error:
         raised = error
-    if attempt.journal is None:
+    workflow = attempt.journal
+    if not isinstance(workflow, Workflow) or workflow.awaits_hooks:
         return "unknown", f"a hook has raised {raised!r:.300}"
-    run = attempt.workflow.run
+    run = workflow.run
     raised = run.error if run.is_stopped else raised
-    attempt.workflow.close_unawaited()
+    workflow.close_unawaited()
     if run.difference:
         return "pause", run.difference
     if reason := _bind(fn, payload, attempt):

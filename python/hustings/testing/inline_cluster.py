@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import functools
-import inspect
 import math
-import sys
 import threading
 import time
 import warnings
@@ -23,13 +21,13 @@ from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, import_tasks, imported_tasks
 from .._client.stream import Stream
 from .._client.submission import BaseCluster
-from .._inspect.names import WORKFLOW_MARK, find
-from .._runner import branches, coroutine, loading, threads
+from .._inspect.names import find
+from .._runner import coroutine, loading
 from .._runner.answers import Answer
-from .._runner.limits import here
+from .._runner.inline import InlineHost
 from .._runner.per_runner import Values
+from .._runner.running import here
 from .._runner.workflow.fakes import Fakes
-from .._serialization.portable import PortableFunction
 from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
 from ..future import Deadline
 from . import django_tests
@@ -184,12 +182,7 @@ class InlineCluster(BaseCluster):
     @property
     def _is_nested(self) -> bool:  # type: ignore[override]
         """Whether a task of this cluster submits, which then is the parent of the new one."""
-        slot = here.thread_slot
-        return (
-            here.attempt is not None
-            and isinstance(slot, ThreadSlot)
-            and slot.client is self._client
-        )
+        return here.attempt is not None and here.host.client is self._client
 
     def _check_open(self) -> None:
         if not self._open:
@@ -230,7 +223,7 @@ class InlineCluster(BaseCluster):
     def _run(self) -> None:
         """Runs everything that can begin now."""
         while (begun := self._native.begin(True)) is not None:
-            if self._outer_loop.is_available() and self._slot_of(begun).fits_running_loop():
+            if self._outer_loop.is_available() and self._host_of(begun).fits_running_loop():
                 self._outer_loop.start(
                     functools.partial(self._attempt_async, begun),
                     functools.partial(self._attempt, begun),
@@ -247,7 +240,7 @@ class InlineCluster(BaseCluster):
         self._native.end(begun[0], answer)
 
     async def _attempt_async(self, begun: Begun) -> None:
-        answer = await asyncio.Task(threads.call_on_loop(self._slot_of(begun), *begun[1:3]))
+        answer = await asyncio.Task(self._host_of(begun).call_on_loop(*begun[1:3]))
         if self._open:
             self._native.end(begun[0], answer)
             self._run()
@@ -276,24 +269,24 @@ class InlineCluster(BaseCluster):
         self._run()
         return step
 
-    def _slot_of(self, begun: Begun) -> ThreadSlot:
-        return ThreadSlot(self, begun[0], lambda: self._load(*begun[3:]))
+    def _host_of(self, begun: Begun) -> InlineHost:
+        return InlineHost(self, lambda: self._load(*begun[3:]))
 
     def _call(self, begun: Begun) -> Answer:
-        slot, payload, attempt = self._slot_of(begun), begun[1], begun[2]
+        host, payload, attempt = self._host_of(begun), begun[1], begun[2]
         if asyncio._get_running_loop() is None:
-            if django_tests.has_transaction() and slot.is_coroutine():
-                return django_tests.run(threads.call_on_loop(slot, payload, attempt))
-            return _in_slot(slot, payload, attempt)
-        if not slot.is_coroutine():
+            if django_tests.has_transaction() and host.is_coroutine():
+                return django_tests.run(host.call_on_loop(payload, attempt))
+            return host.call(payload, attempt)
+        if not host.is_coroutine():
             with django_tests.allowing_queries():
-                return _in_slot(slot, payload, attempt)
+                return host.call(payload, attempt)
         # A thread has one running loop, and this one's is busy.
         answers: list[Answer] = []
         context = contextvars.copy_context()
 
         def run() -> None:
-            answers.append(context.run(_in_slot, slot, payload, attempt))
+            answers.append(context.run(host.call, payload, attempt))
             coroutine.close()
 
         thread = threading.Thread(target=run)
@@ -306,97 +299,3 @@ class InlineCluster(BaseCluster):
         if key not in self._functions:
             self._functions[key] = loading.load_function(name, reference, pickled)
         return self._functions[key]
-
-
-class ThreadSlot:
-    """The host of an inline attempt; see ``threads.ThreadSlot``."""
-
-    name = node = "inline"
-    seq = 0
-    is_timed_out = False
-
-    def __init__(
-        self, cluster: InlineCluster, token: int, function: Callable[[], Callable[..., Any]]
-    ) -> None:
-        self._native = cluster._native
-        self._token = token
-        self.function = function
-        self.payload_limit = self._native.payload_limit
-        self.allow_pickle = cluster._allow_pickle
-        self.client = cluster._client
-        self.values = cluster._values
-        self.fakes = cluster._fakes
-
-    def fits_running_loop(self) -> bool:
-        """Whether the function can run on this loop. A workflow needs one of asyncio itself."""
-        is_standard = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
-        return self.is_coroutine() and (is_standard or not hasattr(self._loaded(), WORKFLOW_MARK))
-
-    def is_coroutine(self) -> bool:
-        """Whether the function is one; one that cannot be loaded says so when it is called."""
-        return inspect.iscoroutinefunction(self._loaded())
-
-    def _loaded(self) -> Any:
-        before, here.thread_slot = here.thread_slot, self
-        try:
-            fn: Any = self.function()
-            return fn.get() if isinstance(fn, PortableFunction) else fn
-        except Exception:
-            return None
-        finally:
-            here.thread_slot = before
-
-    def begin(self, thread: int, native: int, /) -> None:
-        """The thread is that of the test."""
-
-    def next(self) -> None:
-        """There is one attempt only."""
-
-    def started(self, fencing_token: int, /) -> None:
-        """An attempt starts here as soon as it is assigned."""
-
-    def decline(self) -> None:
-        """There is no other node."""
-
-    def expose(self) -> None:
-        """Nothing interrupts the attempt."""
-
-    def shield(self) -> bool:
-        """Nothing interrupts it."""
-        return False
-
-    def raise_in_attempt(self, seq: int, cls: type[BaseException], /) -> None:
-        """Nothing interrupts it."""
-
-    def end(self, answer: Answer, /) -> None:
-        """Its answer is returned."""
-
-    def told(self, variable: str, /) -> str | None:
-        """There is no node to find a way to."""
-        return None
-
-    def is_cancelled(self, fencing_token: int, /) -> bool:
-        """Whether the attempt is not wanted any more."""
-        return self._native.is_cancelled(fencing_token)
-
-    def progress(self, token: int, done: float, total: float, note: str, /) -> None:
-        """How far the attempt is."""
-        self._native.progress(token, done, total, note)
-
-    def leave(self) -> None:
-        """The thread goes on with the test."""
-
-
-def _in_slot(slot: ThreadSlot, payload: bytes, attempt: Attempt) -> Answer:
-    """Runs an attempt in this thread, which may run another one already."""
-    before = here.thread_slot, here.attempt
-    here.thread_slot = attempt.host = attempt.thread_slot = slot
-    # What the submitter is in the middle of is not part of the attempt.
-    attempt.outer_error = sys.exc_info()[1]
-    attempt.outer_task = asyncio.current_task() if asyncio._get_running_loop() else None
-    outer_step = branches.enclosing_step.set(None)
-    try:
-        return threads._call(slot, payload, attempt)
-    finally:
-        branches.enclosing_step.reset(outer_step)
-        here.thread_slot, here.attempt = before

@@ -24,7 +24,7 @@ import pytest
 from hustings import RemoteTaskError, _core, exceptions
 from hustings._base.attempt import Attempt
 from hustings._platform import IS_LINUX
-from hustings._runner import execution, failures, limits, loading, running, startup
+from hustings._runner import execution, failures, loading, running, startup
 from hustings._runner.answers import Raised, Returned
 from hustings._runner.process import call
 from hustings.pickling import dumps_result
@@ -36,16 +36,13 @@ needs_groups = pytest.mark.skipif(
 
 
 @pytest.fixture(autouse=True)
-def _settings(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def _settings(monkeypatch: pytest.MonkeyPatch) -> None:
     configure(monkeypatch, pickle_allowed=True)
-    yield
-    limits.of_process.cache_clear()
 
 
 def configure(monkeypatch: pytest.MonkeyPatch, *, pickle_allowed: bool) -> None:
-    monkeypatch.setenv("HUSTINGS_PAYLOAD_LIMIT", str(LIMIT))
-    monkeypatch.setenv("HUSTINGS_ALLOW_PICKLE", "1" if pickle_allowed else "0")
-    limits.of_process.cache_clear()
+    monkeypatch.setattr(running.Process, "payload_limit", LIMIT)
+    monkeypatch.setattr(running.Process, "allow_pickle", pickle_allowed)
 
 
 @pytest.fixture

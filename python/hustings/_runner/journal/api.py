@@ -8,7 +8,7 @@ import sys
 import threading
 import uuid
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from ..._base import around
 from ..._base.attempt import Attempt
@@ -22,6 +22,8 @@ from .coroutines import Coroutines
 if TYPE_CHECKING:
     from ..._core import JournalEntry, _Written
     from .matching import Place
+
+_lock = threading.RLock()
 
 
 def step(
@@ -44,7 +46,7 @@ def step(
         run = functools.partial(hooked, around.work_of(attempt, place.name), run)
     if is_async:
         return _await_step(journal, place, entry, run)
-    return running.call_as(attempt, journal.run_step, call.kind, place, entry, run)
+    return attempt.host.call_as(attempt, journal.run_step, call.kind, place, entry, run)
 
 
 def sleep(attempt: Attempt, ms: int) -> Any:
@@ -82,17 +84,20 @@ def send_signal(name: str, receiver: tuple[str, bytes], send: Callable[[bytes], 
 def note_fallback() -> None:
     """The running task submits a child. In the handler of a failed one, it has caught that."""
     attempt, handled = running.find(), sys.exc_info()[1]
-    if attempt and handled is not None and attempt.failed_children:
+    if attempt and handled is not None and attempt.children and attempt.children.failed:
         _journal_of(attempt).failures.note_fallback(handled)
 
 
 def own_cancellation() -> BaseException | None:
     """The running task reads a cancelled future. Return its own cancellation, if that is due."""
     attempt = running.find()
-    if attempt is None or attempt.children is None or attempt.workflow is not None:
+    if attempt is None or not attempt.has_submitted():
+        return None
+    if attempt.journal is not None and attempt.journal.is_workflow:
         return None
     journal = _journal_of(attempt)
-    return journal.cancellation() if running.call_as(attempt, journal.is_cancelled_here) else None
+    is_cancelled = attempt.host.call_as(attempt, journal.is_cancelled_here)
+    return journal.cancellation() if is_cancelled else None
 
 
 def _wait(
@@ -108,7 +113,7 @@ def _wait(
     opening = place, "sleeping" if call.kind == "sleep" else "waiting", None, ms
     if journal.current_task() is not None:
         return _await_wait(journal, place, entry, opening)
-    return running.call_as(attempt, journal.wait, place, entry, opening)
+    return attempt.host.call_as(attempt, journal.wait, place, entry, opening)
 
 
 async def _await_step(
@@ -127,8 +132,9 @@ async def _await_wait(
 
 def _journal_of(attempt: Attempt) -> Journal:
     if attempt.journal is None:
-        with attempt.ensure("journal_lock", threading.Lock()):
+        with _lock:
+            attempt.journal_lock = attempt.journal_lock or threading.Lock()
+        with attempt.journal_lock:
             if attempt.journal is None:
-                attempt.journal = running.call_as(attempt, Journal, attempt)
-    journal: Journal = attempt.journal
-    return journal
+                attempt.journal = attempt.host.call_as(attempt, Journal, attempt)
+    return cast("Journal", attempt.journal)

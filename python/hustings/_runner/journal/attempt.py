@@ -53,12 +53,14 @@ class Inside:
 class Journal:
     """The journal as one attempt sees it."""
 
+    is_workflow = False
+
     def __init__(self, attempt: Attempt, entries: list[JournalEntry] | None = None) -> None:
         self._attempt = attempt
         self.storage = storage.Storage(attempt)
         must_ask = entries is None and (attempt.number > 1 or attempt.is_replay)
         self._matcher = Matcher(self.storage.ask() if must_ask else entries or ())
-        self.failures = Failures(attempt.ensure("failed_children", []))
+        self.failures = Failures(attempt.ensure_children().failed)
         self._main = branches.Branch()
         self._lock = threading.Lock()
         self._unnamed: str | None = None
@@ -73,7 +75,7 @@ class Journal:
     def current_task(self) -> asyncio.Task[Any] | None:
         """Return the asyncio task of this attempt that runs now, if one does."""
         task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
-        return None if task is self._attempt.outer_task else task
+        return None if task is self._attempt.host.outer_task else task
 
     def match(self, call: Call) -> tuple[Place, JournalEntry | None]:
         """Return the place of the next call, and its entry if it has one."""
@@ -86,7 +88,7 @@ class Journal:
                 "sleeps or waits inside; threads that run steps at once use ctx.named_step"
             )
         handled = sys.exc_info()[1]
-        handled = None if handled is self._attempt.outer_error else handled
+        handled = None if handled is self._attempt.host.outer_error else handled
         task = self.current_task()
         own = self._main if task is None else branches.find(task, self._main)
         branch, handler = own.path(), _class_name(handled)
@@ -286,7 +288,7 @@ class Journal:
                 self.storage.client.ignore_cancels(False)
         self.storage.close()
         if self.is_suspended:
-            execution.finish_children(self._attempt)
+            self._attempt.host.flush(self._attempt.ensure_children())
             return answers.Suspended()
         if self._matcher.wrong is not None:
             return describe(self._matcher.wrong, is_final=True)

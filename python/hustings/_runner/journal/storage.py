@@ -16,7 +16,7 @@ from ..._serialization.codec import rebuild
 from ..._serialization.exceptions import DATA
 from ...errors import NoTaskError, QueueFullError
 from .. import execution, failures, preemption
-from ..limits import here, pickle_allowed
+from ..running import here
 from .matching import Place
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def encode_exception(place: Place, error: BaseException, *, is_final: bool = Fal
 def decode_exception(entry: _core.JournalEntry) -> tuple[BaseException, bool]:
     """Return the exception of a step, and whether it is final."""
     pickled, type_name, message, traceback, *is_final = decode_value(entry)
-    if not (pickle_allowed() or pickled.startswith(DATA)):
+    if not (here.host.allow_pickle or pickled.startswith(DATA)):
         pickled = b""
     failure = {"pickled": pickled, "type_name": type_name, "message": message}
     return rebuild({"kind": "failure", "traceback": traceback, **failure}), bool(is_final)
@@ -123,9 +123,8 @@ def decode_value(entry: _core.JournalEntry) -> Any:
 
 def find_client() -> _core.Client:
     """Return the client through which the running attempt reaches its journal."""
-    own: _core.Client | None = getattr(here.thread_slot, "client", None)  # that of hustings.testing
-    if own is not None:
-        return own
+    if here.host.client is not None:
+        return here.host.client
     cluster = parent.task.cluster()
     if cluster is None:
         raise NoTaskError("ctx: no task runs here; call it where the task itself runs")

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextvars import ContextVar
 from types import FrameType
-from typing import Any
+from typing import Any, cast
 
 from ..._base.attempt import Attempt
 from .. import messages, running
@@ -28,8 +28,8 @@ _EVENTS = frozenset(["open", "os.rename", "sqlite3.connect"])
 def current() -> Inputs | None:
     """Return what records the calling code, if anything does."""
     inputs = _nested.get()
-    if inputs is None or inputs.is_closed:
-        inputs = None if (attempt := running.find()) is None else attempt.read
+    if (inputs is None or inputs.is_closed) and (attempt := running.find()) is not None:
+        inputs = cast("Inputs | None", attempt.cache)
     return None if inputs is None or inputs.is_closed else inputs
 
 
@@ -45,7 +45,7 @@ def begin(attempt: Attempt, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
                 f"{attempt.name} finds another version of {name} than its key stands for: the file "
                 "has changed since the submit, or its node has another"
             )
-    attempt.read = inputs
+    attempt.cache = inputs
 
 
 @contextlib.contextmanager

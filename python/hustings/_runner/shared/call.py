@@ -16,14 +16,14 @@ from typing import Any, Protocol
 
 from ... import _core
 from ..._base import around, tracing
-from ..._base.attempt import Attempt
+from ..._base.attempt import Attempt, Children
 from ..._inspect import names
 from ...errors import TooManyParentsError
-from .. import alarm, branches, execution, failures, preemption, process
+from .. import alarm, branches, execution, failures, preemption, running
 from ..answers import Answer
 from ..interpreter import output
 from ..leftovers import scope, threads, variables
-from .children import Children
+from .children import Unaccepted
 from .watch import Watch
 
 
@@ -38,12 +38,12 @@ class Runner(Protocol):
     def flush_soon(self) -> None: ...
 
 
-class Call:
-    """The ``Host`` of an attempt. It answers after its coroutine and all that this has started."""
+class Call(running.Process):
+    """The host of an attempt. It answers after its coroutine and all that this has started."""
 
-    is_over = _is_cancelled = is_timed_out = is_interrupted = _has_returned = False
-    started = staticmethod(process.ProcessHost.started)
-    progress_at = 0.0
+    is_shared = awaits_coroutines = True
+    thread_patience_s = threads.SHARED_PATIENCE_S
+    is_over = _is_cancelled = is_timed_out = _is_interrupted = _has_returned = False
     lines = ("", "")
     """Its unfinished lines of stdout and stderr."""
     _timer: asyncio.TimerHandle | None = None
@@ -58,12 +58,21 @@ class Call:
         self._runner, self._run, self.seq, self.attempt = runner, run, run.seq, attempt
         self._scope = scope.Scope(True, self)
         attempt.started_at = time.time()
-        self.children = Children()
-        attempt.host = attempt.call = self
+        self.children = Unaccepted()
+        attempt.host = self
 
-    def is_cancelled(self, _fencing_token: int, /) -> bool:
-        """Return True if the node does not want the attempt any more."""
+    def is_cancelled(self, fencing_token: int, /) -> bool:
         return self._is_cancelled
+
+    def is_interrupted(self, fencing_token: int, /) -> bool:
+        return self._is_interrupted
+
+    def watching(self, send: Callable[..., Any], *, may_share: bool) -> Callable[..., Any]:
+        self.children.may_share |= may_share
+        return functools.partial(self.children.submit, send)
+
+    def flush(self, children: Children) -> None:
+        self.children.flush()
 
     def begin(self, fn: Any, payload: Any) -> None:
         """Create its task."""
@@ -114,7 +123,7 @@ class Call:
     def _check_timeout(self) -> None:
         if (left := self._end - self._runner.watch.running_time()) > 0:
             self._timer = self._runner.loop.call_later(left, self._check_timeout)
-        elif not self.is_interrupted:
+        elif not self._is_interrupted:
             self.is_timed_out = True
             self._interrupt()
 
@@ -123,7 +132,8 @@ class Call:
         if self._timer is None or self._has_returned:
             return
         self._end -= seconds
-        if may_raise and not self.is_interrupted and self._end <= self._runner.watch.running_time():
+        is_late = self._end <= self._runner.watch.running_time()
+        if may_raise and is_late and not self._is_interrupted:
             self.is_timed_out = True
             self._interrupt()
             raise alarm.over(self.attempt.timeout_s)
@@ -138,8 +148,8 @@ class Call:
         self._interrupt()
 
     def _interrupt(self) -> None:
-        if not self.is_interrupted:
-            self.is_interrupted = True
+        if not self._is_interrupted:
+            self._is_interrupted = self.ends_threads = True
             self._runner.ending.setdefault(self, self._runner.watch.running_time())
             if asyncio.current_task(self._runner.loop) is not self.task:
                 self.task.cancel()
@@ -184,7 +194,7 @@ class Call:
     # --- the end
 
     def _is_settled(self) -> bool:
-        return self._error is None and not self.is_interrupted and not self.children.futures
+        return self._error is None and not self._is_interrupted and not self.children.futures
 
     def _on_returned(self, _: object) -> None:
         if self._timer is not None:
@@ -197,7 +207,7 @@ class Call:
     async def _wind_up(self) -> None:
         try:
             # A call that is suspended has not failed.
-            if self.is_interrupted or isinstance(
+            if self._is_interrupted or isinstance(
                 self._error, (Exception, asyncio.CancelledError, SystemExit)
             ):
                 await self._end_rest()
@@ -212,12 +222,12 @@ class Call:
             self._scope.note_held_tasks(self._error)
         if tasks := self._scope.cancel_awaited():
             await asyncio.wait(tasks)
-        for program in self._programs if self.is_interrupted else ():
+        for program in self._programs if self._is_interrupted else ():
             if program.returncode is None:
                 _core.end_descendants(program.pid)
                 with contextlib.suppress(OSError):
                     os.kill(program.pid, signal.SIGKILL)
-        if self.is_interrupted or self.attempt.has_retries:
+        if self._is_interrupted or self.attempt.has_retries:
             threads.cancel_unstarted(self._scope)
             while self._scope.threads:
                 await asyncio.sleep(0.01)
@@ -245,7 +255,7 @@ class Call:
             raise alarm.over(self.attempt.timeout_s) from error
         if (
             isinstance(error, asyncio.CancelledError)
-            and self.is_interrupted
+            and self._is_interrupted
             and not self._is_cancelled
         ):
             raise TooManyParentsError(

@@ -7,14 +7,14 @@ from typing import Any
 
 from ..._core import Future
 from ...errors import HustingsError, UnacceptedError
-from .. import execution
+from .. import running
 
 _unseen: set[str] = set()
 """The refused children whose futures nobody had read when the client was last asked."""
 _LEAST_KEPT = 64
 
 
-class Children:
+class Unaccepted:
     """The children that are not known to be accepted."""
 
     __slots__ = ("_most", "futures", "may_share")
@@ -53,8 +53,9 @@ class Children:
         self._forget_accepted()
         futures, self.futures = self.futures, []
         if any(future.state == "rejected" for future in futures):
+            assert running.cluster is not None
             try:
-                execution.cluster.flush(execution._CHILDREN_TIMEOUT_S)
+                running.cluster.flush(running.CHILDREN_TIMEOUT_S)
             except UnacceptedError as error:
                 _unseen.update(error.task_ids)
         open_ones = [x for x in futures if x.state == "submitted" or x._id in _unseen]

@@ -22,7 +22,8 @@ from ..._inspect.objects import name_of
 from ..._serialization import typed
 from ...errors import NotSerializableError, StepError, WaitTimeoutError
 from ...options import TaskOptions
-from .. import running
+from .. import answers, execution, failures
+from ..answers import Answer
 from ..children import describe_parent, warn_of_limit
 from ..journal.storage import Suspended
 from . import calls, children, frames, outcomes, steps
@@ -46,6 +47,10 @@ def policy_fields(options: TaskOptions, given: Iterable[str] = ()) -> dict[str, 
 class Workflow:
     """An attempt, as the code of its workflow uses it."""
 
+    is_workflow, is_suspended = True, False
+    awaits_hooks = False
+    """Its async hooks have not begun yet. Their errors are retried like those of a task."""
+
     def __init__(self, run: Run) -> None:
         self.run = run
         self.loop: Loop | None = None
@@ -64,6 +69,36 @@ class Workflow:
         for _, awaitable in found:
             awaitable.close()
         return [place.call.text for place, _ in found]
+
+    def finish(self, error: BaseException | None) -> Answer | None:
+        """Return the answer of an attempt whose function has ended, unless that is its value."""
+        if self.awaits_hooks:
+            return None
+        run, attempt = self.run, self.run.attempt
+        is_cleanup = bool(attempt.cleanup_of)
+        if error is not None and is_cleanup and execution.is_cancellation(error):
+            error = None
+        if (forgotten := self.close_unawaited()) and error is None and not is_cleanup:
+            error = StepError(f"the workflow has returned without an `await` of {forgotten[0]}")
+        with contextlib.suppress(Suspended):
+            run.check()
+            if run.unread and error is None:
+                run.unread = dict.fromkeys(run.unread, True)
+                run.ask(Change())
+            if error is not None:
+                plan = run.failures.plan(error, run.log.entries)
+                if is_cleanup and plan.has_compensated:  # a cleanup cannot begin anew
+                    plan = Change()
+                run.ask(plan)
+        if run.is_stopped and run.error is None:
+            return answers.Suspended(next(iter(run.step_errors.values()), ("", "")))
+        if run.error is not None:
+            trace = run.error.__traceback__ or (error and error.__traceback__)
+            error = run.error.with_traceback(trace or None)
+        run.is_stopped = True
+        if error is None:
+            return None
+        return failures.of_attempt(attempt, error, is_final=True)
 
     # --- for the context
 
@@ -167,7 +202,7 @@ class Workflow:
             return run.main.knows_cancel
         if time.monotonic() - run.log.asked_at > _CANCEL_POLL_S:
             with contextlib.suppress(Suspended):
-                running.call_as(run.attempt, run.ask, Change())
+                run.host.call_as(run.attempt, run.ask, Change())
         return run.is_stopped or run.attempt.is_cancelled() or run.cancels(step.place)
 
     def note_progress(self, progress: tuple[float, float, str]) -> bool:
@@ -326,7 +361,7 @@ class Workflow:
         """Return the ``TaskSpec`` fields that make a call a child of the workflow."""
         attempt, step = self.run.attempt, self.current_step()
         if step is not None:
-            attempt.ensure("children", {})
+            attempt.ensure_children().has_submitted = True
             # A retry must not find the failed child again.
             key = step.derive_id(digest + str(step.place.call.failures).encode())
         elif self._submitted is not None:

@@ -8,16 +8,13 @@ import json
 import logging
 from collections.abc import Callable
 from types import CoroutineType
-from typing import Any
+from typing import Any, cast
 
 from ... import _core
-from ..._base import around
 from ..._base.attempt import Attempt
 from ..._inspect.names import WORKFLOW_MARK, reference_of
-from ..._serialization import edits
-from ...errors import ConfigError, HustingsError, StepError
-from .. import answers, coroutine, execution, failures, loading, running
-from ..answers import Answer
+from ...errors import ConfigError, HustingsError
+from .. import execution, loading, running
 from ..interpreter import log_records
 from ..journal.storage import Suspended
 from .api import Workflow
@@ -40,7 +37,7 @@ def call(
     log = Log(attempt)
     declared = json.loads(getattr(fn, WORKFLOW_MARK, "{}"))
     begin = Change(begin=Policy(**{k: x for k, x in declared.items() if k in Policy._fields})[:5])
-    if attempt.call is None:
+    if not attempt.host.is_shared:
         log.ask(begin)
         return _call(attempt, log, fn, (args, kwargs), decode)
 
@@ -71,7 +68,7 @@ def _call(
         and (attempt.number > 1 or attempt.first_id is not None)
     ):
         # Before a deploy it may have been a task, whose first step leaves no entry until it ends.
-        attempt.task_key = attempt.first_id or attempt.task_id
+        log.task_key = attempt.first_id or attempt.task_id
     return replay(attempt, log, fn, arguments, decode)
 
 
@@ -84,11 +81,14 @@ def replay(
     patches, can_pause = Patches(), _can_be_deployed(attempt, fn, is_sent=log.is_sent)
     unused = [arguments]
 
+    workflow: Workflow
+
     def begin() -> Any:
+        nonlocal workflow
         log.rewind()
         run = Run(attempt, log, patches, can_pause=can_pause)
-        attempt.workflow, attempt.random = Workflow(run), None
-        attempt.journal = _Ending(attempt.workflow)
+        workflow = attempt.journal = Workflow(run)
+        attempt.random = None
         if attempt.unbuilt is not None:
             run.differ(f"its arguments cannot be built: {attempt.unbuilt}")
         run.await_cleanups()
@@ -96,28 +96,26 @@ def replay(
         return fn(*args, **kwargs)
 
     async def run_async(main: Any) -> Any:
-        attempt.journal = _Ending(attempt.workflow)
+        workflow.awaits_hooks = False
         package = str(getattr(fn, "__module__", "")).partition(".")[0]
         while True:
             with _Replay(attempt):
                 own, main = main or begin(), None
-                loop = attempt.workflow.loop = Loop(attempt.workflow.run, package)
+                loop = workflow.loop = Loop(workflow.run, package)
                 value = await loop.run(own)
-                attempt.workflow.run.require_end_of_replay("returns")
+                workflow.run.require_end_of_replay("returns")
                 return value
 
     while True:
         with _Replay(attempt):
             if isinstance(value := begin(), CoroutineType):
                 break
-            attempt.workflow.run.require_end_of_replay("returns")
+            workflow.run.require_end_of_replay("returns")
             return value
-    attempt.journal = None  # until the async hooks have begun, so that their errors are retried
-    if attempt.call is not None or attempt.is_on_outer_loop:
+    workflow.awaits_hooks = True
+    if attempt.host.awaits_coroutines:
         return run_async(value)
-    seq = 0 if attempt.thread_slot is None else attempt.thread_slot.seq
-    main = around.of_coroutine(attempt, run_async(value))
-    return coroutine.run(main, seq, is_standard=True)
+    return execution.run_coroutine(attempt, run_async(value), is_standard=True)
 
 
 class _Replay:
@@ -130,7 +128,7 @@ class _Replay:
         return
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
-        workflow: Workflow = self._attempt.workflow
+        workflow = cast("Workflow", self._attempt.journal)
         if error is not None and workflow.run.unreached:
             with contextlib.suppress(Suspended):
                 workflow.run.require_end_of_replay(f"raises {error!r:.300}")
@@ -141,9 +139,9 @@ class _Replay:
 
 
 def _is_repeated(record: logging.LogRecord) -> bool:
-    attempt = running.find()
-    workflow = attempt and attempt.workflow
-    return bool(workflow and record.name != "hustings" and workflow.run.is_replaying())
+    journal = None if (attempt := running.find()) is None else attempt.journal
+    is_own = record.name != "hustings"
+    return is_own and isinstance(journal, Workflow) and journal.run.is_replaying()
 
 
 def _has_workflows(log: Log) -> bool:
@@ -153,40 +151,6 @@ def _has_workflows(log: Log) -> bool:
 
 
 def _can_be_deployed(attempt: Attempt, fn: Any, *, is_sent: bool) -> bool:
-    slot = attempt.thread_slot
-    is_local = edits.since if slot is None else hasattr(slot, "client") or slot.told(edits.SINCE)
+    is_local = attempt.host.has_local_code
     has_bundle = loading.bundle is not None or attempt.bundle is not None
     return not is_local and not (is_sent and (has_bundle or reference_of(fn) is None))
-
-
-class _Ending:
-    def __init__(self, workflow: Workflow) -> None:
-        self._run, self._close_unawaited = workflow.run, workflow.close_unawaited
-
-    def finish(self, error: BaseException | None) -> Answer | None:
-        """Return the answer of an attempt whose function has ended, unless that is its value."""
-        run, attempt = self._run, self._run.attempt
-        is_cleanup = bool(attempt.cleanup_of)
-        if error is not None and is_cleanup and execution.is_cancellation(error):
-            error = None
-        if (forgotten := self._close_unawaited()) and error is None and not is_cleanup:
-            error = StepError(f"the workflow has returned without an `await` of {forgotten[0]}")
-        with contextlib.suppress(Suspended):
-            run.check()
-            if run.unread and error is None:
-                run.unread = dict.fromkeys(run.unread, True)
-                run.ask(Change())
-            if error is not None:
-                plan = run.failures.plan(error, run.log.entries)
-                if is_cleanup and plan.has_compensated:  # a cleanup cannot begin anew
-                    plan = Change()
-                run.ask(plan)
-        if run.is_stopped and run.error is None:
-            return answers.Suspended(next(iter(run.step_errors.values()), ("", "")))
-        if run.error is not None:
-            trace = run.error.__traceback__ or (error and error.__traceback__)
-            error = run.error.with_traceback(trace or None)
-        run.is_stopped = True
-        if error is None:
-            return None
-        return failures.of_attempt(attempt, error, is_final=True)

@@ -90,7 +90,7 @@ def run(
 
 
 def _replay(attempt: Attempt, workflow: _Debugged, call: functools.partial[Any]) -> End:
-    attempt.workflow, attempt.random = workflow, None
+    attempt.journal, attempt.random = workflow, None
     try:
         value = call()
         if inspect.iscoroutine(value):
@@ -98,7 +98,7 @@ def _replay(attempt: Attempt, workflow: _Debugged, call: functools.partial[Any])
     except BaseException as error:
         return workflow.end or (None, workflow.run.error or error)
     finally:
-        attempt.workflow = None
+        attempt.journal = None
         for _, awaitable in workflow.awaitables:
             awaitable.close()
     return workflow.end or (value, workflow.run.error)

@@ -85,6 +85,8 @@ class Log:
         """Goes with the next request."""
         self.run_id = b""
         """Empty if the run follows the rules of tasks."""
+        self.task_key = ""
+        """The idempotency key for the first step."""
         self.asked_at = 0.0
         self._flight: Future[Any] | None = None
         self._seen = self.answered_ms = 0

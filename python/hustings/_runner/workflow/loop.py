@@ -237,7 +237,7 @@ class Loop:
     async def _advance(self) -> bool:
         """Make the next request. Return False if the workflow has to wait."""
         run = self._run
-        if run.is_shared and self._deliver():  # a step has ended before this turn
+        if run.host.is_shared and self._deliver():  # a step has ended before this turn
             return True
         if run.unreached or self._log.ended:
             return self._continue_replay()
@@ -327,7 +327,7 @@ class Loop:
 
     async def _await_ends(self) -> bool:
         timers, entries, now = self._hooks.timers, self._log.entries, self._loop.time()
-        is_soon = self._next_timer_s() < MAX_POLL_S and not self._run.is_inline
+        is_soon = self._next_timer_s() < MAX_POLL_S and not self._run.host.is_inline
         suspends = (
             bool(self._awaited or timers)
             and not (self._attempts or is_soon)

@@ -13,7 +13,7 @@ from ..._serialization.portable import load
 from ...errors import RemoteTaskError, RemoteTraceback
 from .. import execution, failures
 from ..journal.storage import MAX_PICKLED
-from ..limits import pickle_allowed
+from ..running import here
 
 
 def encode_value(
@@ -29,7 +29,7 @@ def encode_error(error: BaseException) -> tuple[str, bytes]:
     """Return an exception in its stored form: its texts, its pickle if allowed, and its data."""
     pickled, *texts = failures.describe(error)[:4]
     # The pickle of a local class would make a second class, which no handler catches.
-    is_usable = pickle_allowed() and len(pickled) <= MAX_PICKLED and "<" not in texts[0]
+    is_usable = here.host.allow_pickle and len(pickled) <= MAX_PICKLED and "<" not in texts[0]
     try:  # an attribute that pickle refuses comes back as text, which its class may not expect
         is_usable = is_usable and isinstance(pickled, bytes) and str(load(pickled)) is not None
     except Exception:
@@ -46,7 +46,7 @@ def decode_error(fields: list[Any], *, has_enums: bool) -> BaseException:
     """
     (type_name, message, traceback), pickled, described, had_name = fields[:4]
     error = None
-    if pickled and pickle_allowed():
+    if pickled and here.host.allow_pickle:
         with contextlib.suppress(Exception):
             error = load(pickled)
     if error is None and had_name and _is_gone(type_name):

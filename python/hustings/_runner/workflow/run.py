@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
 from ..._base.attempt import Attempt
 from ..._client.std_future import free_slot
@@ -56,10 +56,8 @@ class Run:
 
     def __init__(self, attempt: Attempt, log: Log, patches: Patches, *, can_pause: bool) -> None:
         self.attempt, self.log, self._can_pause = attempt, log, can_pause
-        self.is_inline = hasattr(attempt.thread_slot, "client")
-        self.fakes: Fakes | None = getattr(attempt.thread_slot, "fakes", None)
-        self.patches = patches
-        self.is_shared = attempt.call is not None
+        self.host, self.patches = attempt.host, patches
+        self.fakes = cast("Fakes | None", attempt.host.fakes)
         self.call_of_function = functools.partial(calls.of_function, log.has_stable_digests)
         self.call_of_values = functools.partial(calls.of_values, log.has_stable_digests)
         self._turn = asyncio.Lock()
@@ -109,7 +107,7 @@ class Run:
     def branch(self) -> Branch:
         """Return the branch of the calling code, if that may make a call."""
         task = asyncio.current_task() if asyncio._get_running_loop() else None
-        is_main = task is self.attempt.outer_task or task is None
+        is_main = task is self.host.outer_task or task is None
         branch = self.main if is_main else getattr(task, "branch", None)
         if self.is_stopped:
             self._refuse(branch or self.main)
@@ -148,7 +146,7 @@ class Run:
     def handled(self, branch: Branch) -> BaseException | None:
         """Return the exception in whose handler the calling code runs."""
         error = sys.exc_info()[1]
-        is_own = error is not None and error is not self.attempt.outer_error
+        is_own = error is not None and error is not self.host.outer_error
         return error if is_own else branch.handled
 
     def require_end_of_replay(self, doing: str) -> None:
@@ -204,7 +202,7 @@ class Run:
     async def ask_async(self, change: Change, *, ends_step: bool = False) -> int:
         """Like ``ask``, but other calls of a shared runner go on. See ``in_turn``."""
         # A thread of a step may ask too, and holds the lock meanwhile.
-        if not self.is_shared or not self._lock.acquire(blocking=False):
+        if not self.host.is_shared or not self._lock.acquire(blocking=False):
             return self.ask(change, ends_step=ends_step)
         try:
             with self._asking(change, ends_step=ends_step):
@@ -214,7 +212,7 @@ class Run:
 
     async def in_turn(self, requests: Coroutine[Any, Any, R]) -> R:
         """Run code that makes requests as if they blocked: alone, and a cancellation waits."""
-        if not self.is_shared:
+        if not self.host.is_shared:
             return await requests
 
         async def take_turn() -> R:
@@ -266,7 +264,7 @@ class Run:
         try:
             while True:
                 # It would interrupt the steps of other coroutines.
-                suspends = holding.is_over() and (self.is_inline or not self.steps)
+                suspends = holding.is_over() and (self.host.is_inline or not self.steps)
                 self.ask(Change(opening, awaited, suspends))
                 if len(self.log.ended) > had_ended:
                     return
@@ -281,7 +279,7 @@ class Run:
     def held_s(self) -> float:
         """Return how long a wait may hold the process."""
         seconds = min(MAX_HELD_WAIT_S, _REPLAY_S * len(self.log.entries))
-        return 0 if self.is_inline or seconds < _LEAST_HELD_S else seconds
+        return 0 if self.host.is_inline or seconds < _LEAST_HELD_S else seconds
 
     # --- cancellation
 
@@ -363,7 +361,7 @@ class Run:
 
     def _refuse(self, branch: Branch) -> NoReturn:
         branch.refused += 1
-        if branch.refused > _MAX_REFUSED and self.attempt.thread_slot is None:
+        if branch.refused > _MAX_REFUSED and self.host.owns_process:
             text = "a workflow catches its suspension in a loop; use `except Exception`"
             print(f"hustings: {text}", file=sys.stderr, flush=True)
             os._exit(1)

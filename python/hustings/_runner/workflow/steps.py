@@ -26,7 +26,7 @@ from ..._inspect.names import classes_for_retries
 from ..._inspect.objects import is_mock
 from ..._serialization import typed
 from ...errors import Retry, StepError, TaskTimeoutError
-from .. import execution, marks
+from .. import marks
 from ..children import as_task_id
 from ..journal.storage import Suspended
 from ..leftovers import scope, threads
@@ -36,7 +36,7 @@ from .fakes import calls_mock
 from .log import Change
 from .places import Place
 from .run import Run
-from .step_timeout import KILL_AFTER_S, call_within
+from .step_timeout import call_within
 
 if TYPE_CHECKING:
     from .log import Record
@@ -93,8 +93,8 @@ class Step:
         self.run, self._describe, self._fn, self._policy = run, describe, fn, policy
         self._call = describe()
         self.place: Place = run.reach(self._call)
-        if task_key := run.attempt.task_key:
-            self.place.call, run.attempt.task_key = self.place.call._replace(task_key=task_key), ""
+        if task_key := run.log.task_key:
+            self.place.call, run.log.task_key = self.place.call._replace(task_key=task_key), ""
         self.is_withdrawn = False
         """The coroutine that awaited it was cancelled."""
         self.may_change_arguments = self.is_plain = False
@@ -142,7 +142,7 @@ class Step:
             and call.failures == self._policy.retries
             and call.name not in run.working_steps
             and self._awaitable is None
-            and not run.is_inline
+            and not run.host.is_inline
         )
 
     def begin(self) -> Record:
@@ -198,7 +198,7 @@ class Step:
         try:
             if self.timeout_s is None:
                 return fn(), None
-            give_up = self._give_up if self.run.attempt.thread_slot is None else None
+            give_up = self._give_up if self.run.host.owns_process else None
             return call_within(self.timeout_s, fn, self._timeout_error(), give_up), None
         except BaseException as error:
             return None, error
@@ -238,14 +238,12 @@ class Step:
         if not self._needs_thread_ends(error):
             return
         threads.cancel_unstarted(self.scope)
-        end = time.monotonic() + (threads.SHARED_PATIENCE_S if self.run.is_shared else KILL_AFTER_S)
+        end = time.monotonic() + self.run.host.thread_patience_s
         while (
             self.scope.threads and time.monotonic() < end and not self.run.attempt.is_interrupted()
         ):
             await asyncio.sleep(0.01)
-        # A shared runner watches an interrupted call itself.
-        is_watched = self.run.is_shared and self.run.attempt.is_interrupted()
-        if self.scope.threads and self.run.attempt.thread_slot is None and not is_watched:
+        if self.scope.threads and self.run.host.owns_process and not self.run.host.ends_threads:
             self._give_up(error)
 
     def _give_up(self, error: BaseException | None = None) -> None:
@@ -334,7 +332,7 @@ class Step:
                     "that is an `async def`"
                 )
             if self._counts:
-                execution.finish_children(attempt)
+                attempt.host.flush(attempt.ensure_children())
             stored, self._value = self._encode(value)
         except Exception as error:  # its work is done, so no retry helps
             return place.record("raised", outcomes.encode_error(error))
@@ -342,7 +340,7 @@ class Step:
             with contextlib.suppress(StepError):
                 changed = self._describe().other_arguments(self._call)
                 place.call = place.call._replace(changed=", ".join(changed))
-        if place.expected is not None and not (self.run.is_inline and calls_mock(self._fn)):
+        if place.expected is not None and not (self.run.fakes is not None and calls_mock(self._fn)):
             place.call = place.call._replace(has_fitted=typed.fits(self._value, place.expected))
         return place.record("returned", stored)
 
