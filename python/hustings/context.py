@@ -131,8 +131,8 @@ class TaskContext:
         if isinstance(found, dict):  # it was pickled, or a unit test has made it
             from ._runner.running import PROCESS
 
-            found = vars(self)["_info"] = Attempt(**{x: found[x] for x in PICKLED if x in found})
-            found.host = PROCESS
+            found = Attempt(**{x: found[x] for x in PICKLED if x in found})
+            found.host, vars(self)["_info"] = PROCESS, found
         return found
 
     @property
@@ -165,8 +165,8 @@ class TaskContext:
                 earlier attempts.
             PayloadTooLargeError: The result is over ``limits.blob_bytes``.
         """
-        if self._workflow is not None:
-            return cast("R", self._workflow.step(None, fn, args, kwargs))
+        if (workflow := self._workflow) is not None:
+            return cast("R", workflow.step(None, fn, args, kwargs))
         from ._runner.journal import api, calls
 
         return cast("R", api.step(self._attempt, calls.of_step(fn, args, kwargs), fn, args, kwargs))
@@ -175,8 +175,8 @@ class TaskContext:
         """Like :meth:`step`, but a replay compares only ``name``: the function and its arguments
         may change."""
         _check_named_step(name, fn)
-        if self._workflow is not None:
-            return cast("R", self._workflow.step(name, fn, args, kwargs))
+        if (workflow := self._workflow) is not None:
+            return cast("R", workflow.step(name, fn, args, kwargs))
         from ._runner.journal import api, calls
 
         return cast("R", api.step(self._attempt, calls.by_name("named", name), fn, args, kwargs))

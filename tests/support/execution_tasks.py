@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import os
 import time
 
@@ -86,6 +87,15 @@ def tell_often(times: int) -> float:
     for n in range(times):
         context.progress(n, None)
     return time.perf_counter() - began
+
+
+@hs.task
+def tell_by_copy(gate: str) -> bool:
+    context = copy.deepcopy(hs.get_context())
+    context.progress(1, 2, "copied")
+    while not os.path.exists(gate):
+        time.sleep(0.01)
+    return context.cancelled
 
 
 @hs.task

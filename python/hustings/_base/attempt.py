@@ -156,8 +156,8 @@ class Attempt(Assignment):
 
 
 class Host(Protocol):
-    """Runs attempts: a runner process, a call of a shared runner, a thread of a node, or an inline
-    cluster. All that differs between them is here."""
+    """Runs attempts: ``ProcessHost``, ``Call`` of a shared runner, ``NodeThread`` or ``InlineHost``
+    in ``_runner/``. Other code asks what a host can do, and never which of these it is."""
 
     node: str
     """The name of its node."""
@@ -180,7 +180,11 @@ class Host(Protocol):
     ends_threads: bool = False
     """It watches an interrupted attempt itself, and ends the threads that this leaves."""
     is_inline: bool = False
-    """It has no node and a simulated clock, so no wait is held and no workflow moves."""
+    """For ``Work.is_inline``."""
+    holds_waits: bool = True
+    """Its clock runs by itself, so a workflow may sit out a short wait without a suspension."""
+    has_other_nodes: bool = True
+    """A suspended workflow may continue elsewhere."""
     client: Client | None = None
     """Reaches the journal without a node."""
     fakes: object = None

@@ -26,6 +26,7 @@ class InlineHost(threads.InThread):
 
     node = "inline"
     is_inline = has_local_code = True
+    holds_waits = has_other_nodes = False
 
     def __init__(self, cluster: Any, load: Callable[[], Any]) -> None:
         """``cluster`` is an ``InlineCluster``. ``load`` returns the function of the attempt."""

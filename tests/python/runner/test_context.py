@@ -49,6 +49,14 @@ def test_a_leader_of_another_node_passes_progress_on(tmp_path: Path) -> None:
         assert {f.result(30) for f in futures} == {n.name for n in cluster.nodes}
 
 
+def test_a_copy_of_the_context_tells_progress(one: hs.Cluster, tmp_path: Path) -> None:
+    gate = tmp_path / "gate"
+    future = execution_tasks.tell_by_copy.submit(str(gate))
+    assert eventually(lambda: future.progress) == (1.0, 2.0, "copied")
+    gate.touch()
+    assert future.result(60) is False
+
+
 def test_progress_is_told_without_waiting(one: hs.Cluster) -> None:
     future = execution_tasks.tell_often.submit(100_000)
     future.result(60)

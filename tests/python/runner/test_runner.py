@@ -45,6 +45,12 @@ def configure(monkeypatch: pytest.MonkeyPatch, *, pickle_allowed: bool) -> None:
     monkeypatch.setattr(running.Process, "allow_pickle", pickle_allowed)
 
 
+def test_an_empty_task_creates_no_part_of_its_attempt() -> None:
+    attempt = Attempt("t")
+    assert type(call(abs, b'{"args": [-1]}', attempt)) is Returned
+    assert (attempt.journal, attempt.journal_lock, attempt.cache, attempt.children) == (None,) * 4
+
+
 @pytest.fixture
 def module(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     """An importable user module."""

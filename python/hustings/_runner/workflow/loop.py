@@ -327,7 +327,7 @@ class Loop:
 
     async def _await_ends(self) -> bool:
         timers, entries, now = self._hooks.timers, self._log.entries, self._loop.time()
-        is_soon = self._next_timer_s() < MAX_POLL_S and not self._run.host.is_inline
+        is_soon = self._next_timer_s() < MAX_POLL_S and self._run.host.holds_waits
         suspends = (
             bool(self._awaited or timers)
             and not (self._attempts or is_soon)

@@ -264,7 +264,7 @@ class Run:
         try:
             while True:
                 # It would interrupt the steps of other coroutines.
-                suspends = holding.is_over() and (self.host.is_inline or not self.steps)
+                suspends = holding.is_over() and not (self.host.holds_waits and self.steps)
                 self.ask(Change(opening, awaited, suspends))
                 if len(self.log.ended) > had_ended:
                     return
@@ -279,7 +279,7 @@ class Run:
     def held_s(self) -> float:
         """Return how long a wait may hold the process."""
         seconds = min(MAX_HELD_WAIT_S, _REPLAY_S * len(self.log.entries))
-        return 0 if self.host.is_inline or seconds < _LEAST_HELD_S else seconds
+        return seconds if self.host.holds_waits and seconds >= _LEAST_HELD_S else 0
 
     # --- cancellation
 

@@ -142,7 +142,7 @@ class Step:
             and call.failures == self._policy.retries
             and call.name not in run.working_steps
             and self._awaitable is None
-            and not run.host.is_inline
+            and run.host.has_other_nodes
         )
 
     def begin(self) -> Record:
