@@ -26,10 +26,11 @@ class Suspended(BaseException):
     """Ends an attempt whose task waits. It is no ``Exception``, so that handlers let it pass."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
+@dataclass(eq=False, repr=False)
 class Assignment:
     """What the node says. ``src/python/attempt.rs`` gives the first twelve fields by position."""
 
+    __slots__ = ()  # `Attempt` has them all; Python 3.10 would give it inherited ones twice
     task_id: str = ""
     number: int = 1
     fencing_token: int = 0
