@@ -13,7 +13,7 @@ from typing import Any
 
 from .._base import around, tracing
 from .._base.attempt import Attempt, Values
-from .._serialization.names import WORKFLOW_MARK
+from .._inspect.names import WORKFLOW_MARK
 from .._serialization.portable import PortableFunction, entered
 from . import branches, execution, failures, threads
 from .answers import Answer

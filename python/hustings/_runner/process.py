@@ -17,7 +17,6 @@ from typing import Any
 from .. import _core
 from .._base import around, tracing
 from .._base.attempt import Attempt
-from .._inspect.names import NUMBERS
 from .._serialization import typed
 from . import alarm, execution, failures, loading, messages, outdated, preemption, running
 from .answers import Answer, Raised
