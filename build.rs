@@ -46,6 +46,14 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let messages = described.iter().fold(messages, |messages, name| {
         messages.type_attribute(format!(".hustings.v1.{name}"), from_json)
     });
+    // The retries of a workflow come from Python and go back as JSON, without the other fields of their message.
+    let as_json = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]";
+    let messages = messages.type_attribute(".hustings.v1.Registered", as_json);
+    let others =
+        ["name", "hash", "timeout_ms", "limit", "workflow", "concurrency", "is_coroutine", "task"];
+    let messages = others.iter().fold(messages, |messages, field| {
+        messages.field_attribute(format!(".hustings.v1.Registered.{field}"), "#[serde(skip)]")
+    });
     let named = r#"#[derive(strum::IntoStaticStr, strum::EnumString, strum::VariantArray)]
         #[strum(serialize_all = "snake_case", const_into_str)]"#;
     let messages = [

@@ -532,8 +532,6 @@ _Encoded = tuple[str, bytes]
 _Written = tuple[tuple[bytes, int, str, int], str, _Encoded | None, int | None]
 """Key, number, name and position of a call; its state; its value; and in milliseconds the length of
 a sleep or wait, or when the call was cancelled."""
-_Retries = tuple[int, int, int, Sequence[str], Sequence[str]]
-"""The first fields of ``Policy`` in ``_runner.workflow.steps``."""
 _Blame = tuple[bytes, bytes, bytes]
 """Keys of blamed entries, ids of caught children, and ids of blamed children; 16 bytes each."""
 
@@ -669,9 +667,7 @@ class Client:
         number is the version of the digests of its children; see ``_serialization.calls``."""
     def workflow(
         self, task_id: bytes, token: int, change: object
-    ) -> tuple[
-        str, list[JournalEntry], tuple[bytes, int, int, _Retries, bool, int, bool, int] | None
-    ]:
+    ) -> tuple[str, list[JournalEntry], tuple[bytes, int, int, str, bool, int, bool, int] | None]:
         """Like ``journal``, with a ``Change`` of ``_runner.workflow.log``. Also returns the fields
         of ``WorkflowStatus``."""
     def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:

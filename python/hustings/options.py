@@ -54,20 +54,20 @@ ExceptionClass = type[BaseException] | str
 """A class, or its full name, such as ``"requests.exceptions.Timeout"``."""
 Paths = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
 Check = Callable[[str, Any], Any]
-"""Takes name and value; returns the value to keep, or raises."""
+"""Takes name and value; returns the value to keep, or raises. A default of ``None`` skips it."""
 Travel = Callable[[str, Any], Mapping[str, Any]]
 """Takes name and value; returns fields of ``TaskSpec``."""
-
-
-def _option(default: Any, check: Check, travel: Travel) -> Any:
-    return field(default=default, metadata={"check": check, "travel": travel})
 
 
 def _as_it_is(name: str, value: Any) -> Mapping[str, Any]:
     return {name: value}
 
 
-def _whole(default: int, low: int, high: int) -> Any:
+def _option(default: Any, check: Check, travel: Travel = _as_it_is) -> Any:
+    return field(default=default, metadata={"check": check, "travel": travel})
+
+
+def _whole(default: int | None, low: int, high: int) -> Any:
     def check(name: str, value: object) -> object:
         text = f"{name}={value!r}: give a whole number from {low} to {high}"
         if isinstance(value, bool) or not isinstance(value, int):
@@ -77,19 +77,17 @@ def _whole(default: int, low: int, high: int) -> Any:
             raise ValueError(text)
         return value
 
-    return _option(default, check, _as_it_is)
+    return _option(default, check)
 
 
-def _seconds(default: float | None, *, most: float = MAX_TIMEOUT_S) -> Any:
+def _seconds(default: float | None) -> Any:
     """A time; where the default is ``None``, that is no bound, and 0 is refused."""
     positive = default is None
-    bound = f"seconds, {'more than' if positive else 'at least'} 0 and at most {most:.0f}"
+    bound = f"seconds, {'more than' if positive else 'at least'} 0 and at most {MAX_S:.0f}"
 
     def check(name: str, value: object) -> object:
-        if value is None and positive:
-            return None
         seconds = as_seconds(name, value)
-        if not 0 <= seconds <= most or (positive and seconds == 0):
+        if not 0 <= seconds <= MAX_S or (positive and seconds == 0):
             raise ValueError(f"{show(name, value)}: give {bound}")
         return seconds
 
@@ -123,8 +121,6 @@ def _classes() -> Any:
     """Exception classes, kept as their full names: the nodes may not have them."""
 
     def check(name: str, value: Any) -> object:
-        if value is None:
-            return None
         given = (value,) if isinstance(value, (str, type)) else value
         if not isinstance(given, (tuple, list)):
             raise TypeError(f"{name}={value!r}: give an exception class, or a tuple of them")
@@ -135,10 +131,7 @@ def _classes() -> Any:
         names = [_class_name(name, cls) for cls in given]
         return tuple(dict.fromkeys([*names, *_imported_names(names)][:MAX_CLASSES]))
 
-    def travel(name: str, value: tuple[str, ...]) -> Mapping[str, Any]:
-        return {name: list(value)}
-
-    return _option(None, check, travel)
+    return _option(None, check)
 
 
 def _class_name(name: str, cls: object) -> str:
@@ -190,15 +183,14 @@ def _flag(default: bool = False, travel: Travel = _as_it_is) -> Any:
 
 
 def _check_codec(name: str, value: object) -> object:
-    if value is not None and value not in codecs.CODECS:
+    if value not in codecs.CODECS:
         choices = " or ".join(map(repr, codecs.CODECS))
         raise ConfigError(f"{name}={value!r}: give {choices}, or None")
     return value
 
 
 def _check_task_id(name: str, value: Any) -> object:
-    if value is not None:
-        task_id_bytes(value)
+    task_id_bytes(value)
     return value
 
 
@@ -219,7 +211,7 @@ def check_key(name: str, value: object) -> str | None:
 
 
 def _check_limit(name: str, value: object) -> object:
-    if value is not None and not isinstance(value, Limit):
+    if not isinstance(value, Limit):
         key = value if isinstance(value, str) else "api.example.com"
         raise TypeError(f"{name}={value!r}: give hs.Limit({key!r}, concurrent=5), or None")
     return value
@@ -228,10 +220,6 @@ def _check_limit(name: str, value: object) -> object:
 def _limit_travels(name: str, value: Limit) -> Mapping[str, Any]:
     names = ("key", "concurrent", "per_second_thousandths")
     return {name: dict(zip(names, value.as_numbers(), strict=True))}
-
-
-def _check_concurrency(name: str, value: object) -> object:
-    return None if value is None else _whole(1, 1, MAX_CONCURRENCY).metadata["check"](name, value)
 
 
 def _check_cache(name: str, value: object) -> object:
@@ -244,7 +232,7 @@ def _check_cache(name: str, value: object) -> object:
 
 
 def _check_depends_on(name: str, value: object) -> object:
-    if value is None or (callable(value) and not is_task(value)):
+    if callable(value) and not is_task(value):
         return value
     from ._serialization.caching.dependencies import check_paths
 
@@ -252,18 +240,12 @@ def _check_depends_on(name: str, value: object) -> object:
 
 
 def _check_memory(name: str, value: object) -> object:
-    if value is None:
-        return None
     text = f"{name}={value!r}: give bytes, from {MIN_MEMORY} to 1e15, or None"
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise TypeError(text)
     if not MIN_MEMORY <= value <= 1e15:
         raise ValueError(text)
     return value
-
-
-def _check_trace(name: str, value: object) -> object:
-    return None if value is None else read_traceparent(value)
 
 
 def _labels_travel(name: str, value: Mapping[str, str]) -> Mapping[str, Any]:
@@ -372,7 +354,7 @@ class TaskOptions:
     """If a call sets no ``retries``, ``timeout``, ``backoff``, ``limit`` or rules for retries,
     those of the function's own ``@task(...)`` count, as nodes registered it: for calls by its name.
     """
-    key: str | None = _option(None, check_key, _as_it_is)
+    key: str | None = _option(None, check_key)
     """At most one unfinished task of the cluster has this key."""
     on_duplicate: str = _choice(
         "join", ON_DUPLICATE, lambda name, value: {name: 1 + ON_DUPLICATE.index(value)}
@@ -406,7 +388,7 @@ class TaskOptions:
     the node allows that (``allow_threads``; else in a process). A thread costs less and shares what
     its process holds, but not even a timeout can end it where it waits in native code, and what
     crashes it crashes the node."""
-    traceparent: str | None = _option(None, _check_trace, _as_it_is)
+    traceparent: str | None = _option(None, lambda name, value: read_traceparent(value))
     """The trace it belongs to, as W3C Trace Context has it in the head of a request:
     ``00-<32 hex>-<16 hex>-<2 hex>``. What is malformed there is ignored.
     ``None``: the current one, where the script uses opentelemetry."""
@@ -421,7 +403,7 @@ class TaskOptions:
     gets the arguments of each call, and returns those of that call."""
     workflow: bool = _flag()
     """It follows the rules of workflows. ``@workflow`` sets this."""
-    concurrency: int | None = _option(None, _check_concurrency, _as_it_is)
+    concurrency: int | None = _whole(None, 1, MAX_CONCURRENCY)
     """So many calls of an ``async def`` function share a slot, a runner and its event loop."""
 
     def __post_init__(self) -> None:
@@ -463,6 +445,8 @@ class TaskOptions:
         return json.dumps(told) if told else "{}"
 
 
+RETRY_RULES = ("retry_on", "no_retry_on", "max_backoff")
+"""The options that a function may declare only together with ``retries``."""
 _DECLARED = {
     f.name: (f.default, f.metadata["check"], f.metadata["travel"]) for f in fields(TaskOptions)
 }
@@ -498,8 +482,9 @@ class Variants(Generic[V]):
 
 
 def _keep(options: TaskOptions, given: Mapping[str, Any]) -> None:
-    checked = {name: _DECLARED[name][1](name, value) for name, value in given.items()}
-    vars(options).update(checked)
+    for name, value in given.items():
+        default, check, _ = _DECLARED[name]
+        vars(options)[name] = None if value is None and default is None else check(name, value)
     # Tasks are pickled with their options, and earlier releases refuse one that they lack.
     for name in ("cache", "depends_on", "workflow", "concurrency"):
         if not getattr(options, name):

@@ -45,7 +45,7 @@ from ._inspect.names import (
 )
 from ._serialization import typed
 from .errors import ConfigError
-from .options import MAX_TIMEOUT_S, TaskOptions, Variants, check_key, check_names
+from .options import MAX_TIMEOUT_S, RETRY_RULES, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
     from ._client.binding import Bound
@@ -403,7 +403,7 @@ def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
             "task: a task_id belongs to one call; use .options(task_id=...).submit(...)"
         )
     checked = TaskOptions(**options)
-    for rule in ("retry_on", "no_retry_on", "max_backoff"):
+    for rule in RETRY_RULES:
         if options.get(rule) is not None and "retries" not in options:
             raise ConfigError(f"task: {rule}= is about retries, and there are none; add retries=3")
 

@@ -1,6 +1,7 @@
 //! The requests of a workflow to its journal, for Python.
 
 use super::client::Home;
+use super::errors;
 use super::journal::{self, JournalEntry, Written};
 use bytes::Bytes;
 use hustings_core::ids::TaskId;
@@ -10,16 +11,15 @@ use hustings_core::task::id_bytes;
 use pyo3::prelude::*;
 use std::sync::Arc;
 
-/// `retries`, `backoff_ms`, `max_backoff_ms`, `retry_on` and `no_retry_on`.
-type Retries = (u32, u64, u64, Vec<String>, Vec<String>);
-/// The fields of `WorkflowStatus` in `proto/`, and `stable_digests` of its response.
-type Status = (Bytes, u32, u64, Retries, bool, u64, bool, u32);
+/// The fields of `WorkflowStatus` in `proto/`, and `stable_digests` of its response. The retries are JSON.
+type Status = (Bytes, u32, u64, String, bool, u64, bool, u32);
 pub(super) type Answer = (&'static str, Vec<JournalEntry>, Option<Status>);
 
 /// The fields of `WorkflowChange` in `proto/`, and `suspends` of its request.
 #[derive(FromPyObject)]
 pub(super) struct Change<'py> {
-    begin: Option<Retries>,
+    /// The options of the function, as JSON. Only those for retries count.
+    begin: Option<String>,
     seen: u32,
     /// Each with the description of its call.
     entries: Vec<(Written<'py>, Bytes)>,
@@ -48,17 +48,9 @@ pub(super) fn ask(
         entries.push(pb::StepResult { call, ..entry });
         upload = upload.or(large);
     }
+    let begin = change.begin.as_deref().map(serde_json::from_str).transpose();
     let workflow = Some(pb::WorkflowChange {
-        begin: change.begin.map(|(retries, backoff_ms, max_backoff_ms, retry_on, no_retry_on)| {
-            pb::Registered {
-                retries,
-                backoff_ms,
-                max_backoff_ms,
-                retry_on,
-                no_retry_on,
-                ..Default::default()
-            }
-        }),
+        begin: begin.map_err(|error| errors::config("begin", error.to_string()))?,
         seen: change.seen,
         entries,
         awaited: change.awaited,
@@ -78,14 +70,11 @@ pub(super) fn ask(
     let request = pb::StepsRequest { task_id, token, workflow, suspends, ..Default::default() };
     let (standing, entries, last) = journal::send(py, home, task, request, upload.as_ref())?;
     let status = last.workflow.map(|status| {
-        let own = status.retries.unwrap_or_default();
-        let retries =
-            (own.retries, own.backoff_ms, own.max_backoff_ms, own.retry_on, own.no_retry_on);
         (
             status.run,
             status.next_order,
             status.now_ms,
-            retries,
+            serde_json::to_string(&status.retries.unwrap_or_default()).unwrap_or_default(),
             status.is_sent,
             status.cleanup_grace_ms,
             last.stable_digests,

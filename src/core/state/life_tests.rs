@@ -334,8 +334,8 @@ fn an_outcome_with_a_time_of_its_own_is_kept_for_that_time_and_no_longer() {
 
 /// Retries only `app.Busy` and its subclasses, but not `app.Gone`.
 fn with_rules(id: u128) -> Arc<TaskSpec> {
-    let (on, not_on) = (vec!["app.Busy".to_owned()], vec!["app.Gone".to_owned()]);
-    let rules = RetryRules { on, not_on, max_backoff_ms: 3_600_000 };
+    let (retry_on, no_retry_on) = (vec!["app.Busy".to_owned()], vec!["app.Gone".to_owned()]);
+    let rules = RetryRules { retry_on, no_retry_on, max_backoff_ms: 3_600_000 };
     Arc::new(TaskSpec { retry_rules: Some(Box::new(rules)), ..(*spec(id, 50)).clone() })
 }
 

@@ -41,20 +41,10 @@ impl TaskSpec {
             let text = format!("arguments are {size} bytes, the limit is {limit} ({setting})");
             return Err((pb::Refusal::PayloadTooLarge, text));
         }
-        let rules = self.retry_rules.as_deref();
-        let times = [
-            ("timeout_ms", self.timeout_ms),
-            ("backoff_ms", self.backoff_ms),
-            ("max_backoff_ms", rules.map_or(0, |rules| rules.max_backoff_ms)),
-            ("delay_ms", self.timing.delay_ms),
-            ("queue_timeout_ms", self.timing.queue_timeout_ms),
-            ("deadline_ms", self.timing.deadline_ms),
-            ("keep_ms", self.keep_ms),
-        ];
-        if let Some((name, ms)) = times.into_iter().find(|(_, ms)| *ms > MAX_TIME_MS) {
+        if let Some((name, ms)) = self.time_over(MAX_TIME_MS) {
             return Err(invalid(format!("{name}: {ms} exceeds {MAX_TIME_MS}, a year")));
         }
-        rules.map_or(Ok(()), RetryRules::check).map_err(invalid)?;
+        self.retry_rules.as_deref().map_or(Ok(()), RetryRules::check).map_err(invalid)?;
         if self.inputs.len() > MAX_INPUTS {
             let most = format!("at most {MAX_INPUTS}; have some tasks gather the others first");
             return Err(invalid(format!("it waits for {} tasks, {most}", self.inputs.len())));

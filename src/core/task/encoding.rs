@@ -25,8 +25,8 @@ record! {
         function_name: it.function.name.write(),
         function_hash: it.function.hash.write(),
         priority: (it.priority != DEFAULT_PRIORITY).then_some(it.priority.into()),
-        retry_on: part(&it.retry_rules, |rules| rules.on.clone()),
-        no_retry_on: part(&it.retry_rules, |rules| rules.not_on.clone()),
+        retry_on: part(&it.retry_rules, |rules| rules.retry_on.clone()),
+        no_retry_on: part(&it.retry_rules, |rules| rules.no_retry_on.clone()),
         max_backoff_ms: part(&it.retry_rules, |rules| rules.max_backoff_ms),
         delay_ms: it.timing.delay_ms,
         queue_timeout_ms: it.timing.queue_timeout_ms,
@@ -57,8 +57,8 @@ record! {
             Some(n) => return Err(format!("priority: {n} is out of bounds; it must lie in [0, 9]")),
         },
         retry_rules: RetryRules {
-            on: it.retry_on,
-            not_on: it.no_retry_on,
+            retry_on: it.retry_on,
+            no_retry_on: it.no_retry_on,
             max_backoff_ms: it.max_backoff_ms,
         }.boxed(),
         timing: Timing {

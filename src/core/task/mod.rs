@@ -1,7 +1,7 @@
 //! A task as its client describes it, its attempts and its outcome.
 //!
-//! An option of a task is declared in three places: `TaskSpec` in `proto/hustings/v1/peer.proto`; [`TaskSpec`] here,
-//! with its line in `new`, `from_proto`, `to_proto` and (if it has bounds) `check`; and `TaskOptions` in Python.
+//! An option of a task has a field in `peer.proto` and in [`TaskSpec`], which `encoding.rs` converts, a row in
+//! `table.rs`, and a field in `TaskOptions` in Python.
 
 mod attempt;
 mod checks;
@@ -14,8 +14,10 @@ mod outcome;
 mod payload;
 pub(crate) mod rank;
 mod retries;
+mod rows;
 pub mod shares;
 mod spec;
+mod table;
 
 pub use attempt::{Assignment, Ended, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
@@ -26,6 +28,7 @@ pub use options::{DedupKey, Limit, OnDuplicate, Timing};
 pub use outcome::{Failure, Outcome, is_library_file};
 pub use payload::{Codec, Marks, Payload, Reads};
 pub use retries::{Retry, RetryRules, TOO_LARGE_CLASSES};
+pub use rows::OptionValue;
 pub use spec::{
     CachedCall, FunctionRef, GivenId, Input, KeyParts, Lineage, Parent, SharedPart, TaskSpec,
 };

@@ -34,8 +34,8 @@ impl TaskSpec {
             names.iter().any(|name| classes.iter().any(|class| class.as_ref() == name))
         };
         match &self.retry_rules {
-            Some(rules) if is_in(&rules.not_on) => Retry::Never,
-            Some(rules) if !rules.on.is_empty() && !is_in(&rules.on) => Retry::Never,
+            Some(rules) if is_in(&rules.no_retry_on) => Retry::Never,
+            Some(rules) if !rules.retry_on.is_empty() && !is_in(&rules.retry_on) => Retry::Never,
             _ => Retry::AfterBackoff,
         }
     }
@@ -58,20 +58,23 @@ impl TaskSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetryRules {
     /// Names of exception classes, `module.Class`. Only these and their subclasses are retried; empty: all.
-    pub on: Vec<String>,
-    /// Exception classes that are never retried, even if `on` includes them.
-    pub(crate) not_on: Vec<String>,
+    pub retry_on: Vec<String>,
+    /// Exception classes that are never retried, even if `retry_on` includes them.
+    pub(crate) no_retry_on: Vec<String>,
     /// Upper bound of the doubling backoff; 0: the default.
     pub max_backoff_ms: u64,
 }
 
+pub(super) static NO_RULES: RetryRules =
+    RetryRules { retry_on: Vec::new(), no_retry_on: Vec::new(), max_backoff_ms: 0 };
+
 impl RetryRules {
     pub fn boxed(self) -> Option<Box<Self>> {
-        (self != RetryRules::default()).then(|| Box::new(self))
+        (self != NO_RULES).then(|| Box::new(self))
     }
 
     pub fn check(&self) -> Result<(), String> {
-        for (field, names) in [("retry_on", &self.on), ("no_retry_on", &self.not_on)] {
+        for (field, names) in [("retry_on", &self.retry_on), ("no_retry_on", &self.no_retry_on)] {
             if names.len() > MAX_RETRY_CLASSES {
                 let most = format!("at most {MAX_RETRY_CLASSES}; name a class they derive from");
                 return Err(format!("{field}: {} classes, {most}", names.len()));
@@ -83,7 +86,8 @@ impl RetryRules {
 
     /// Approximate bytes in memory and on the wire.
     pub fn size(&self) -> usize {
-        self.on.iter().chain(&self.not_on).map(|name| name.len() + 24).sum::<usize>() + 56
+        self.retry_on.iter().chain(&self.no_retry_on).map(|name| name.len() + 24).sum::<usize>()
+            + 56
     }
 }
 

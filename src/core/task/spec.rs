@@ -1,8 +1,7 @@
 //! A task as its client submitted it.
 
-use super::retries::DEFAULT_MAX_BACKOFF_MS;
 use super::{Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, Timing};
-use crate::feature::{FIRST_LEVEL, Feature};
+use crate::feature::Feature;
 use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
 use crate::state::journal::entry::Key;
 use crate::state::needs::Needs;
@@ -10,8 +9,6 @@ use crate::trace::TraceContext;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The same below feature level 3.
-const FEW_PARTS: usize = 256;
 pub const DEFAULT_PRIORITY: u8 = 5;
 
 /// A task as its client submitted it.
@@ -290,12 +287,12 @@ impl TaskSpec {
         self.reserves_outcome || self.given_id.as_deref().is_some_and(has_digests)
     }
 
-    fn has_stable_digest(&self) -> bool {
+    pub(super) fn has_stable_digest(&self) -> bool {
         self.given_id.as_ref().is_some_and(|given| given.stable != 0)
             || self.cache.as_ref().is_some_and(|call| call.stable != 0)
     }
 
-    fn has_key_parts(&self) -> bool {
+    pub(super) fn has_key_parts(&self) -> bool {
         self.cache.as_ref().is_some_and(|call| !call.parts.is_empty() || !call.files.is_empty())
     }
 
@@ -335,52 +332,6 @@ impl TaskSpec {
 
     pub(crate) fn code_version(&self) -> u32 {
         self.given_id.as_ref().map_or(0, |given| given.code_version)
-    }
-
-    /// The lowest feature level that every member must know before this task may enter the log.
-    pub fn level(&self) -> u32 {
-        match self.newest_option() {
-            _ if self.has_key_parts() => Feature::CacheRecords.level(),
-            _ if self.lineage.as_ref().is_some_and(|it| it.is_forced) => {
-                Feature::ForcedResumes.level()
-            }
-            _ if self.has_stable_digest()
-                || self.parent.as_ref().is_some_and(|x| x.has_stable_key) =>
-            {
-                Feature::StableDigests.level()
-            }
-            _ if !self.explicit.is_empty() => Feature::ExplicitFields.level(),
-            _ if self.concurrency > 0 => Feature::SharedRunners.level(),
-            _ if self.workflow || self.parent.as_ref().is_some_and(|parent| parent.is_by_value) => {
-                Feature::Workflows.level()
-            }
-            _ if self.cache.is_some() || self.has_hints() => Feature::Cache.level(),
-            _ if self.bundle.is_some() => Feature::Bundles.level(),
-            _ if self.lineage.is_some() => Feature::Journal.level(),
-            Some(_) if self.shared.len() > FEW_PARTS => Feature::ManyParts.level(),
-            Some(_) => Feature::TaskOptions.level(),
-            None => FIRST_LEVEL,
-        }
-    }
-
-    /// What older releases do not know of this task, for people.
-    pub(crate) fn newest_option(&self) -> Option<&'static str> {
-        let options = [
-            ("concurrency=", self.concurrency > 0),
-            ("a workflow", self.workflow),
-            ("cache=", self.cache.is_some()),
-            ("code that travels with its tasks", self.bundle.is_some()),
-            ("limit=", self.limit.is_some()),
-            ("keep=", self.keep_ms > 0),
-            ("memory=", self.memory > 0),
-            ("keep_arguments=", self.drop_arguments),
-            ("waiting for other tasks", !self.inputs.is_empty()),
-            ("retry_on=, no_retry_on= or max_backoff=", self.retry_rules.is_some()),
-            ("backoff= of more than 30 s", self.backoff_ms > DEFAULT_MAX_BACKOFF_MS),
-            ("a task that submits tasks", self.parent.is_some()),
-            ("arguments of this size", !self.shared.is_empty()),
-        ];
-        options.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::client::json;
 use crate::client::words::task_text;
 use hustings_core::proto::{self as pb, EntryState, outcome};
 use hustings_core::state::output;
+use hustings_core::task::{DEFAULT_PRIORITY, OptionValue};
 use serde_json::{Map, Value, json};
 
 fn seconds(ms: u64) -> Option<f64> {
@@ -139,32 +140,24 @@ fn options(spec: &pb::TaskSpec, has_texts: bool) -> Map<String, Value> {
     });
     let labels = needs.labels.iter().map(|it| (&it.name, it.value.as_str()));
     let resources = needs.resources.iter().map(|it| (&it.name, it.thousandths as f64 / 1e3));
-    let all = [
-        ("workflow", json!(spec.workflow)),
-        ("retries", json!(spec.retries)),
-        ("timeout", json!(seconds(spec.timeout_ms))),
-        ("backoff", json!(seconds(spec.backoff_ms))),
-        ("max_backoff", json!(seconds(spec.max_backoff_ms))),
-        ("retry_on", json!(spec.retry_on)),
-        ("no_retry_on", json!(spec.no_retry_on)),
-        ("delay", json!(seconds(spec.delay_ms))),
-        ("queue_timeout", json!(seconds(spec.queue_timeout_ms))),
-        ("deadline", json!(seconds(spec.deadline_ms))),
-        ("keep", json!(seconds(spec.keep_ms))),
-        ("idempotent", json!(spec.idempotent)),
-        ("cache", json!(spec.cache.is_some())),
-        ("run_in", json!(spec.in_thread.then_some("thread"))),
-        ("concurrency", json!(spec.concurrency)),
-        ("memory", json!(spec.memory)),
+    let shown = |value| match value {
+        OptionValue::Flag(flag) => json!(flag),
+        OptionValue::InThread(flag) => json!(flag.then_some("thread")),
+        OptionValue::Count(count) => json!(count),
+        OptionValue::Bytes(bytes) => json!(bytes),
+        OptionValue::Millis(ms) => json!(seconds(*ms)),
+        OptionValue::Classes(names) => json!(names),
+    };
+    let hidden = [
         ("slots", json!((needs.slots > 1).then_some(needs.slots))),
         ("labels", labels.collect()),
         ("resources", resources.collect()),
         ("limit", json!(limit)),
     ];
     let unset = [Value::Null, json!(false), json!(0), json!([]), json!({})];
-    let priority =
-        spec.priority.filter(|it| *it != u32::from(hustings_core::task::DEFAULT_PRIORITY));
-    let set = all.into_iter().filter(|(_, value)| !unset.contains(value));
+    let priority = spec.priority.filter(|it| *it != u32::from(DEFAULT_PRIORITY));
+    let all = spec.options().map(|(name, value)| (name, shown(value))).chain(hidden);
+    let set = all.filter(|(_, value)| !unset.contains(value));
     set.chain(priority.map(|it| ("priority", json!(it))))
         .map(|(name, value)| (name.to_owned(), value))
         .collect()

@@ -1,4 +1,4 @@
-"""Type checkers know the options of tasks."""
+"""Type checkers know the options of tasks, and few files list them."""
 
 import re
 import subprocess
@@ -29,6 +29,13 @@ def test_the_typed_options_are_those_that_tasks_have():
     declared = get_type_hints(TaskOptions) | {"name": str | None}
     assert get_type_hints(CallOptions) == declared
     assert set(get_type_hints(DecoratorOptions)) == {*declared, *WORDS} - {"task_id"}
+
+
+def test_an_option_needs_at_most_seven_source_files():
+    files = [x for folder in ("src", "python", "proto") for x in (ROOT / folder).rglob("*.*")]
+    sources = [x for x in files if x.suffix in (".rs", ".py", ".pyi", ".proto", ".js")]
+    found = [x for x in sources if b"max_backoff" in x.read_bytes() and "tests" not in x.stem]
+    assert 1 <= len(found) <= 7, found
 
 
 def test_programs_can_read_the_annotations():

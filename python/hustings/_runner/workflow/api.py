@@ -54,7 +54,7 @@ class Workflow:
     def __init__(self, run: Run) -> None:
         self.run = run
         self.loop: Loop | None = None
-        self._policy = Policy(*run.log.retries)
+        self._policy = Policy(**json.loads(run.log.retries))
         self._patches: dict[str, bool] = {}
         self.awaitables: list[tuple[Place, Any]] = []
         self._submitted: Place | None = None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import logging
 from collections.abc import Callable
 from types import CoroutineType
@@ -22,7 +21,6 @@ from .log import Change, Log
 from .loop import Loop
 from .patches import Patches
 from .run import Run
-from .steps import Policy
 
 Arguments = tuple[Any, dict[str, Any]]
 
@@ -35,8 +33,7 @@ def call(
     attempt = running.find()
     assert attempt is not None
     log = Log(attempt)
-    declared = json.loads(getattr(fn, WORKFLOW_MARK, "{}"))
-    begin = Change(begin=Policy(**{k: x for k, x in declared.items() if k in Policy._fields})[:5])
+    begin = Change(begin=getattr(fn, WORKFLOW_MARK, "{}"))
     if not attempt.host.is_shared:
         log.ask(begin)
         return _call(attempt, log, fn, (args, kwargs), decode)

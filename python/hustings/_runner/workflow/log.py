@@ -23,7 +23,7 @@ from .. import preemption
 from ..journal.storage import find_client
 
 if TYPE_CHECKING:
-    from ..._core import _Retries, _Written
+    from ..._core import _Written
 
     Record = tuple[_Written, bytes]
     """An entry, and the description of its call."""
@@ -59,7 +59,7 @@ class Change:
     repeated: bytes = b""
     has_compensated: bool = False
     handler_calls: bytes = b""
-    begin: _Retries | None = None
+    begin: str | None = None
     joined: bytes = b""
     unread: bytes = b""
     seen: int = 0
@@ -170,7 +170,7 @@ class StoredLog(Log):
     def __init__(self, children: Any, stored: StoredTask) -> None:
         super().__init__(Attempt("0" * 32), children)
         run_id, is_stable, entries, level = stored.journal()
-        status = run_id, 0, int(time.time() * 1000), (), False, 0, is_stable, level
+        status = run_id, 0, int(time.time() * 1000), "{}", False, 0, is_stable, level
         self._take(("live", entries, status))
 
     def ask(self, change: Change) -> int:

@@ -12,7 +12,6 @@ use hustings_core::state::journal::entry::{Entry, EntryState, Key};
 use hustings_core::state::journal::workflow_change::WorkflowChange;
 use hustings_core::state::journal::{Journal, MAX_CALLS};
 use hustings_core::state::needs::check_word;
-use hustings_core::task::Declaration;
 use hustings_core::task::{TaskSpec, id_bytes};
 use std::collections::BTreeSet;
 use tonic::Status;
@@ -138,7 +137,7 @@ pub(super) fn status(
         run_level: journal.workflow()?.level,
         next_order: journal.next_order(),
         now_ms: log_ms.saturating_add_signed(state.wall_offset_ms()),
-        retries: Some(Declaration::retries_of(spec)),
+        retries: Some(spec.retries_to_proto()),
         is_sent: spec.function.hash != FunctionHash(0),
         cleanup_grace_ms: state.rules().map_or(0, |rules| rules.cleanup_grace_ms),
     })
