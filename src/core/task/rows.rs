@@ -17,8 +17,9 @@ pub(super) enum Inheritance {
     Retries,
     /// Calls with `own_options`, and those of workflows. [`super::Declaration::to_proto`] must pass it on.
     Calls,
+    /// Only the calls of workflows.
     Workflows,
-    /// Those of workflows, by a rule of its own in [`super::Declaration::fill`].
+    /// Like `Workflows`, by a rule of its own in [`super::Declaration::fill`].
     Custom,
     /// The scheduler decides.
     Scheduler,

@@ -1,8 +1,8 @@
 //! Declares each option of a task once: `name: Unit = field, Inheritance, OnRetry, Feature "words";`.
 //!
-//! `name` is the name in Python, and `field` that in `peer.proto` and in [`TaskSpec`], or `in` a part of it. The unit is
-//! a variant of [`OptionValue`], `Present` for a flag that is a whole message, or `Hidden` for an option that the table
-//! does not show. An option that the first release lacks has a feature, and the words for it in a refusal.
+//! `name` is the name in Python, and `field` that in `peer.proto` and in [`TaskSpec`], or `in` a part of it. The unit
+//! is a variant of [`OptionValue`], `Present` for a flag that is a whole message, or `Hidden` if the table does not
+//! show the option. An option that the first release lacks has a feature, and the words for it in a refusal.
 //!
 //! Descriptions and stored tasks list options in the order of the rows.
 
