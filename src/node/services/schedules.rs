@@ -7,7 +7,7 @@ use crate::proto as pb;
 use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
 use hustings_core::feature::Feature;
-use hustings_core::ids::{BlobRef, TaskId};
+use hustings_core::ids::BlobRef;
 use hustings_core::scheduler::extensions::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
 use hustings_core::state::schedules::Schedule;
@@ -52,10 +52,9 @@ pub async fn change(
 ) -> Result<(), Status> {
     // Whether the level suffices is checked with the change.
     let _ = await_feature(state, Feature::Schedules).await;
-    let is_written = is_written(&change);
-    let asked = driver.ask(|answer| Request::ChangeSchedule(change, answer)).await;
+    let asked = driver.ask(|answer| Request::ChangeSchedule(change.clone(), answer)).await;
     asked.map_err(unavailable)?.map_err(Status::invalid_argument)?;
-    match state.wait(WRITTEN, is_written).await {
+    match state.wait(WRITTEN, |state| is_written(state, &change)).await {
         true => Ok(()),
         false => Err(Status::unavailable("the change of the schedule is not committed yet")),
     }
@@ -67,39 +66,28 @@ pub(super) async fn await_feature(state: &Replica, feature: Feature) -> bool {
     state.wait(RISE, |state| state.supports(feature)).await
 }
 
-/// Returns a check that is true once the state contains the change.
-fn is_written(change: &ScheduleChange) -> Box<dyn Fn(&ClusterState) -> bool + Send + Sync> {
+/// True once the state contains the change.
+fn is_written(state: &ClusterState, change: &ScheduleChange) -> bool {
+    let schedules = state.schedules();
     match change {
-        ScheduleChange::Put(wanted, _) => {
-            let (name, wanted) = (wanted.name.clone(), wanted.clone());
-            Box::new(move |state| {
-                // The hash is not compared, since the leader may choose another version of the function.
-                state.schedules().get(&name).is_some_and(|known| {
-                    let known = &known.schedule;
-                    // The leader removes the bundle of a registered function.
-                    let is_kept = |blob: &BlobRef| {
-                        known.task.bundle.is_some() || Some(*blob) != wanted.task.bundle_blob()
-                    };
-                    known.pace == wanted.pace
-                        && (known.catch_up, known.overlap) == (wanted.catch_up, wanted.overlap)
-                        && known.task.payload == wanted.task.payload
-                        && known.task.blobs().eq(wanted.task.blobs().filter(is_kept))
-                        && known.task.function.name == wanted.task.function.name
-                })
-            })
-        }
-        ScheduleChange::Remove(name) => {
-            let name = name.clone();
-            Box::new(move |state| !state.schedules().contains_key(&name))
-        }
+        // The hash is not compared, since the leader may choose another version of the function.
+        ScheduleChange::Put(wanted, _) => schedules.get(&wanted.name).is_some_and(|known| {
+            let known = &known.schedule;
+            // The leader removes the bundle of a registered function.
+            let is_kept = |blob: &BlobRef| {
+                known.task.bundle.is_some() || Some(*blob) != wanted.task.bundle_blob()
+            };
+            known.pace == wanted.pace
+                && (known.catch_up, known.overlap) == (wanted.catch_up, wanted.overlap)
+                && known.task.payload == wanted.task.payload
+                && known.task.blobs().eq(wanted.task.blobs().filter(is_kept))
+                && known.task.function.name == wanted.task.function.name
+        }),
+        ScheduleChange::Remove(name) => !schedules.contains_key(name),
         ScheduleChange::Pause(name, paused) => {
-            let (name, paused) = (name.clone(), *paused);
-            Box::new(move |state| state.schedules().get(&name).is_none_or(|s| s.paused == paused))
+            schedules.get(name).is_none_or(|s| s.paused == *paused)
         }
-        ScheduleChange::Run(_, task) => {
-            let task: TaskId = *task;
-            Box::new(move |state| state.knows(task))
-        }
+        ScheduleChange::Run(_, task) => state.knows(*task),
     }
 }
 
