@@ -112,7 +112,7 @@ impl Client {
     /// Routes the call of an admin. With TLS only voters forward it: the key of a worker must not be enough for it.
     async fn route_admin(&self, metadata: &MetadataMap) -> Result<Route, Status> {
         if let Caller::Known(them) = access::caller() {
-            let voters = self.consensus.as_ref().map(|c| c.voters()).unwrap_or_default();
+            let voters = self.status.view.voters();
             if !voters.contains_key(&self.forwarder.me.id) {
                 let text = "this node does not vote, and passes on no call of an admin";
                 return Err(Status::with_details(Code::Unavailable, text, ASK_A_VOTER.into()));

@@ -1,7 +1,7 @@
 //! Forwards a client's calls to the leader if this node does not lead.
 
 use super::client_streams::StreamPermit;
-use super::{Answers, Reply};
+use super::{Answers, Reply, until_broken};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle};
 use crate::net::access::FORWARDED;
@@ -13,7 +13,7 @@ use crate::platform::lock;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::raft::Replica;
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use hustings_core::feature::FIRST_LEVEL;
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
@@ -274,10 +274,4 @@ impl Forwarder {
 async fn unreachable(way: &Way) -> Status {
     tokio::time::sleep(CONNECT).await;
     Status::unavailable(format!("the leader, {}, does not answer", way.node))
-}
-
-/// The client's messages until the stream ends or fails.
-fn until_broken<T: Send + 'static>(requests: Streaming<T>) -> impl Stream<Item = T> + Send + Unpin {
-    use std::future::ready;
-    requests.take_while(|r| ready(r.is_ok())).filter_map(|r| ready(r.ok()))
 }

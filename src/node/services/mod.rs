@@ -28,6 +28,8 @@ pub(crate) mod summary;
 use crate::driver::{DriverHandle, Input, Request};
 use crate::raft::Consensus;
 use crate::raft::Replica;
+use futures::future::ready;
+use futures::{Stream, StreamExt};
 use hustings_core::error::Error;
 use hustings_core::state::ClusterState;
 use std::sync::Arc;
@@ -55,6 +57,11 @@ async fn commit(
 /// The status for an error after which the caller should try again, here or elsewhere.
 fn unavailable(error: Error) -> Status {
     Status::unavailable(error.to_string())
+}
+
+/// The caller's messages until the stream ends or fails.
+fn until_broken<T>(requests: impl Stream<Item = Result<T, Status>>) -> impl Stream<Item = T> {
+    requests.take_while(|r| ready(r.is_ok())).filter_map(|r| ready(r.ok()))
 }
 
 /// Raft on a node that is asked to act as the leader.

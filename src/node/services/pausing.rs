@@ -1,5 +1,6 @@
 //! Pauses and resumes a function, on the leader.
 
+use super::schedules::await_feature;
 use crate::driver::{DriverHandle, Request};
 use crate::platform::background::aside;
 use crate::proto as pb;
@@ -7,11 +8,8 @@ use crate::raft::{Replica, State};
 use hustings_core::config::did_you_mean;
 use hustings_core::feature::Feature;
 use hustings_core::state::command::Command;
-use std::time::Duration;
 use tonic::Status;
 
-/// A cluster that was just founded reaches its feature level within this time.
-const RAISED: Duration = Duration::from_secs(2);
 /// Maximum number of paused functions.
 const MAX_PAUSED: usize = 1_000;
 
@@ -22,7 +20,7 @@ pub(super) async fn change(
     request: pb::PauseFunctionRequest,
 ) -> Result<(), Status> {
     let pb::PauseFunctionRequest { function_name: name, paused } = request;
-    state.wait(RAISED, |state: &State| state.supports(Feature::Pausing)).await;
+    await_feature(state, Feature::Pausing).await;
     let (is_known, live) = {
         let state = state.lock();
         (state.meaning(&name).is_some(), state.live().clone())

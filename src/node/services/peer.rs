@@ -1,7 +1,6 @@
 //! Serves `peer.proto`: checks the envelope and passes the message on.
 
-use super::unavailable;
-use super::{Answers, Reply};
+use super::{Answers, Reply, unavailable, until_broken};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle, upstream};
 use crate::log::names;
@@ -23,7 +22,7 @@ use crate::proto::peer_service_server::PeerService;
 use crate::raft::{Consensus, State};
 use crate::tls::authority::Authority;
 use futures::StreamExt;
-use futures::future::ready;
+use hustings_core::Convert;
 use hustings_core::config::Config;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
@@ -292,8 +291,7 @@ impl PeerService for Peer {
         let back = self.dialler.lazily(&back);
         let back = Arc::new(GrpcLeaderTransport { channel: back, injector: self.injector.clone() });
         // A broken stream ends here.
-        let requests = requests.take_while(|request| ready(request.is_ok()));
-        let requests = requests.filter_map(|request| ready(request.ok()));
+        let requests = until_broken(requests);
         let answers = upstream::follow(
             (self.driver.clone(), self.config.limits.clone()),
             &hello,
@@ -360,9 +358,7 @@ impl Peer {
         let me = self.admission.introduce();
         let known = |id: &NodeId| pb::Member { id: id.0, ..Default::default() };
         Ok(pb::MeetResponse {
-            cluster_id: me
-                .cluster
-                .map_or_else(Default::default, |id| wire::id_bytes(id.to_bytes())),
+            cluster_id: me.cluster.map(|id| id.write()).unwrap_or_default(),
             me: Some(me.member.to_proto()),
             founders: me.addresses,
             met: me.met.iter().map(known).collect(),
@@ -376,8 +372,7 @@ impl Peer {
     /// a voter, or the cluster began with one node. Any other founder would become one more voter, and a mistyped list
     /// could cost the cluster its quorum.
     fn may_differ(&self, ours: &[String], theirs: &[String], member: &Member) -> bool {
-        let voters = self.view.consensus.as_ref().map(|consensus| consensus.voters());
-        let has_seat = voters.unwrap_or_default().iter().any(|(id, voter)| {
+        let has_seat = self.view.voters().iter().any(|(id, voter)| {
             *id == member.id || voter.name == member.name || voter.address == member.address
         });
         ours.len() == 1 || theirs.is_empty() || has_seat
@@ -390,9 +385,8 @@ impl Peer {
         access::check_name(&member.name)?;
         self.check_worker(&member)?;
         self.hear_address(&member);
-        let cluster = self.view.cluster();
         let mut response = pb::JoinResponse {
-            cluster_id: cluster.map_or_else(Default::default, |id| wire::id_bytes(id.to_bytes())),
+            cluster_id: self.view.cluster_bytes(),
             node: self.view.me.id.0,
             address: self.view.me.address.clone(),
             ..Default::default()
