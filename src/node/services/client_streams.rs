@@ -102,22 +102,16 @@ impl ClientStreams {
         let stream = self.driver.number_stream();
         let mut open: Option<SessionId> = None;
         loop {
-            let request = match requests.next().await {
-                Some(Ok(request)) => request,
-                None => {
-                    // The client sends no more tasks. The task loop ends the stream after the last answer.
-                    if let Some(session) = open {
-                        self.driver.tell(Input::SubmitHalfClosed(session, stream));
-                    }
-                    return;
+            let Some(request) = requests.next().await else {
+                // The client sends no more tasks. The task loop ends the stream after the last answer.
+                if let Some(session) = open {
+                    self.driver.tell(Input::SubmitHalfClosed(session, stream));
                 }
-                Some(Err(status)) => {
-                    let _ = outbox.try_send(Err(status));
-                    break;
-                }
+                return;
             };
-            let session = match wire::session_id(&request.session_id) {
-                Ok(session) => session,
+            let read = request.and_then(|it| Ok((wire::session_id(&it.session_id)?, it)));
+            let (session, request) = match read {
+                Ok(read) => read,
                 Err(status) => {
                     let _ = outbox.try_send(Err(status));
                     break;
