@@ -36,19 +36,23 @@ pub struct LinkFault {
 impl LinkFault {
     /// Returns an error if a value is out of bounds.
     pub fn check(&self) -> Result<()> {
-        if !(0.0..=1.0).contains(&self.drop_ratio) {
-            let problem = format!("{} is out of bounds; it must lie in [0, 1]", self.drop_ratio);
-            return Err(Error::config("drop_ratio", problem));
-        }
-        for (field, value) in [("delay_s", self.delay), ("jitter_s", self.jitter)] {
-            if value > MAX_DELAY {
-                let (value, most) = (value.as_secs_f64(), MAX_DELAY.as_secs());
-                let problem = format!("{value} is out of bounds; it must lie in [0, {most}]");
-                return Err(Error::config(field, problem));
-            }
-        }
-        Ok(())
+        check_bounds("drop_ratio", self.drop_ratio, (0.0, 1.0))?;
+        check_delay("delay_s", self.delay.as_secs_f64())?;
+        check_delay("jitter_s", self.jitter.as_secs_f64()).map(drop)
     }
+}
+
+/// Converts a delay in seconds, unless it is out of bounds.
+pub(crate) fn check_delay(field: &str, seconds: f64) -> Result<Duration> {
+    check_bounds(field, seconds, (0.0, MAX_DELAY.as_secs_f64())).map(Duration::from_secs_f64)
+}
+
+/// Returns `value`, unless it is out of bounds.
+pub(crate) fn check_bounds(field: &str, value: f64, (least, most): (f64, f64)) -> Result<f64> {
+    if (least..=most).contains(&value) {
+        return Ok(value);
+    }
+    Err(Error::config(field, format!("{value} is out of bounds; it must lie in [{least}, {most}]")))
 }
 
 /// What happens to one message.

@@ -3,7 +3,7 @@
 use crate::clock::{Clock, RATES};
 use crate::log::history::History;
 use crate::net::fault_injector::FaultInjector;
-use crate::net::faults::{LinkFault, MAX_DELAY};
+use crate::net::faults::{LinkFault, check_bounds, check_delay};
 use crate::proto as pb;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::NodeId;
@@ -11,7 +11,6 @@ use hustings_core::record::{Cause, Fields};
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::Status;
 
 pub struct FaultService {
@@ -99,28 +98,15 @@ fn link_in(link: &pb::LinkFault, me: NodeId) -> Result<(NodeId, NodeId, LinkFaul
     let fault = LinkFault {
         cut: link.cut,
         drop_ratio: link.drop_ratio,
-        delay: seconds("delay_s", link.delay_s)?,
-        jitter: seconds("jitter_s", link.jitter_s)?,
+        delay: check_delay("delay_s", link.delay_s)?,
+        jitter: check_delay("jitter_s", link.jitter_s)?,
     };
     fault.check()?;
     Ok((from, to, fault))
 }
 
-fn seconds(field: &str, value: f64) -> Result<Duration> {
-    let most = MAX_DELAY.as_secs_f64();
-    if (0.0..=most).contains(&value) {
-        return Ok(Duration::from_secs_f64(value));
-    }
-    Err(Error::config(field, format!("{value} is out of bounds; it must lie in [0, {most}]")))
-}
-
 fn check_rate(rate: f64) -> Result<f64> {
-    let (least, most) = RATES;
-    if (least..=most).contains(&rate) {
-        return Ok(rate);
-    }
-    let problem = format!("{rate} is out of bounds; it must lie in [{least}, {most}]");
-    Err(Error::config("clock_rate", problem))
+    check_bounds("clock_rate", rate, RATES)
 }
 
 /// The history records for a changed fault on the link to `to`.
@@ -142,6 +128,7 @@ fn changes(before: LinkFault, after: LinkFault, to: NodeId) -> Vec<Record> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::faults::MAX_DELAY;
 
     const ME: NodeId = NodeId(1);
 
