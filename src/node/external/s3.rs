@@ -45,8 +45,7 @@ pub(super) fn connect(bucket: &str) -> Result<AmazonS3, StoreError> {
 
 /// The innermost cause. Of a server's answer only status and code are kept, since the rest may repeat credentials.
 pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let text =
-        std::iter::successors(Some(error), |it| it.source()).last().unwrap_or(error).to_string();
+    let text = crate::net::describe(error);
     let Some(answer) = text.strip_prefix("Server returned ") else { return text };
     let status = answer.trim_start_matches("non-2xx status code: ").split(':').next().unwrap_or("");
     let code = answer.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));

@@ -5,7 +5,7 @@ use super::founding::{FounderTransport, FoundingState};
 use super::lifecycle::{Lifecycle, Reason, Restart};
 use super::view::ClusterView;
 use crate::net::dialling::Dialler;
-use crate::net::wire;
+use crate::net::{describe, wire};
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
 use crate::tls::verify::A_VOTER;
@@ -273,22 +273,11 @@ fn refused(address: &str, status: &Status) -> Refused {
         Code::Aborted => Refused::ForGood(Error::IncarnationMismatch { problem }),
         Code::OutOfRange => Refused::ForGood(Error::BelowLevel { problem }),
         Code::AlreadyExists => Refused::InUse(Error::NodeIdInUse { problem }),
-        _ => Refused::ForNow(format!("{address}: {}", innermost(status))),
+        _ => Refused::ForNow(format!("{address}: {}", describe(status))),
     }
 }
 
 fn endpoint(address: &str) -> Result<Endpoint, Refused> {
     Endpoint::from_shared(format!("http://{address}"))
         .map_err(|e| Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") }))
-}
-
-/// The innermost cause of an error; it is the one that helps the user.
-fn innermost(status: &Status) -> String {
-    let mut cause: Option<&dyn std::error::Error> = std::error::Error::source(status);
-    let mut text = status.message().to_owned();
-    while let Some(inner) = cause {
-        text = inner.to_string();
-        cause = inner.source();
-    }
-    text
 }

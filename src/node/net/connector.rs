@@ -8,7 +8,7 @@ use super::address::{self, relayed_node};
 use super::dialling::{Dialler, UNACKNOWLEDGED};
 use super::progress::{Progress, Silence};
 use super::routes::Route;
-use super::socket::{Socket, Wire, distrusted};
+use super::socket::{Socket, Wire, distrusted, in_words};
 use super::tunnel::{self, Pipe};
 use crate::clock::{Clock, START};
 use crate::net::describe;
@@ -16,7 +16,7 @@ use crate::platform::refusals;
 use crate::platform::sockets;
 use crate::proto as pb;
 use crate::tls::Identity;
-use crate::tls::verify::{End, Expected, explain};
+use crate::tls::verify::Expected;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -232,13 +232,7 @@ where
     Wire: From<TlsStream<S>>,
 {
     let name = ServerName::try_from(host.to_owned())?;
-    let stream = connector.connect(name, stream).await.map_err(|error| {
-        let told = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
-        match told {
-            Some(told) => distrusted(&explain(told, End::Caller)),
-            None => error,
-        }
-    })?;
+    let stream = connector.connect(name, stream).await.map_err(in_words)?;
     let shown = stream.get_ref().1.peer_certificates();
     let them = shown.and_then(|chain| Identity::of(chain.first()?));
     let them = them.ok_or_else(|| distrusted("the node's certificate has no name"))?;

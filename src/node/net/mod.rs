@@ -35,6 +35,7 @@ pub mod wire_raft;
 pub mod worker_transport;
 
 use hustings_core::config::Limits;
+use std::error::Error;
 
 /// Smallest limit for messages between nodes. A log entry of 1 MiB must fit, even if `limits.message_bytes` is lower.
 const MIN_PEER_MESSAGE: usize = 8 << 20;
@@ -44,12 +45,14 @@ pub(crate) fn peer_message_bytes(limits: &Limits) -> usize {
     (limits.message_bytes as usize).max(MIN_PEER_MESSAGE)
 }
 
+/// An error and its causes, the innermost last.
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&it| it.source())
+}
+
 /// The innermost cause of an error, such as "Connection refused"; it is the one that helps the user.
-pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut inner = error;
-    while let Some(source) = inner.source() {
-        inner = source;
-    }
+pub fn describe(error: &(dyn Error + 'static)) -> String {
+    let inner = causes(error).last().unwrap_or(error);
     match error.downcast_ref::<tonic::Status>() {
         Some(status) if std::ptr::addr_eq(inner, error) => status.message().to_string(),
         _ => inner.to_string(),
@@ -59,5 +62,5 @@ pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
 /// True if the other end closed the connection for too many cancelled calls. A node that was frozen or slow to start
 /// finds all those at once that have timed out meanwhile. Unlike a service's refusal, such a status has a source.
 pub(crate) fn is_closed_for_resets(status: &tonic::Status) -> bool {
-    status.code() == tonic::Code::ResourceExhausted && std::error::Error::source(status).is_some()
+    status.code() == tonic::Code::ResourceExhausted && status.source().is_some()
 }

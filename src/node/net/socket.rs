@@ -234,7 +234,7 @@ impl Socket {
 }
 
 /// Explains a TLS error to the user.
-fn in_words(error: io::Error) -> io::Error {
+pub(super) fn in_words(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(told) => distrusted(&explain(told, End::Caller)),
         None => error,
