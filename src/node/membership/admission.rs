@@ -42,18 +42,6 @@ pub enum Refused {
     ForNow(String),
 }
 
-/// The answer to a join request.
-pub(crate) struct Admission {
-    /// The leader accepted the request.
-    pub admitted: bool,
-    /// The leader's address, if another node must be asked.
-    pub leader_address: Option<String>,
-    /// This node was removed from the cluster and must not ask again.
-    pub(crate) removed: bool,
-    /// The leader cannot reach this node at its address.
-    pub(crate) unreachable: bool,
-}
-
 /// Refuses a caller that shares no protocol version with this node. The caller speaks the versions from `oldest` to
 /// `newest`; `oldest` is 0 if there is only one.
 pub(crate) fn check_protocol(newest: u32, oldest: u32) -> Result<(), Status> {
@@ -151,7 +139,11 @@ impl AdmissionCalls {
     }
 
     /// Asks the node at `address` to let this node join. With `probe`, a leader first calls this node.
-    pub(crate) async fn call_join(&self, address: &str, probe: bool) -> Result<Admission, Refused> {
+    pub(crate) async fn call_join(
+        &self,
+        address: &str,
+        probe: bool,
+    ) -> Result<pb::JoinResponse, Refused> {
         let request = pb::JoinRequest {
             envelope: envelope::address(&self.view, NodeId(0)),
             me: Some(self.view.member().to_proto()),
@@ -185,9 +177,7 @@ impl AdmissionCalls {
             answer => answer?,
         };
         self.view.hear_address(NodeId(answer.node), &answer.address);
-        let leader_address = Some(answer.leader_address).filter(|address| !address.is_empty());
-        let pb::JoinResponse { admitted, removed, unreachable, .. } = answer;
-        Ok(Admission { admitted, leader_address, removed, unreachable })
+        Ok(answer)
     }
 
     /// Tells the voter at `address` that this node stops. Only its history depends on that.

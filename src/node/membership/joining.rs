@@ -1,6 +1,6 @@
 //! Founds or joins a cluster, and asks again whenever this node is no member or lacks its voter's seat.
 
-use super::admission::AdmissionCalls;
+use super::admission::{AdmissionCalls, Refused};
 use super::contacts::Contacts;
 use super::envelope;
 use super::lifecycle::{Lifecycle, Reason, Restart};
@@ -8,7 +8,6 @@ use super::view::ClusterView;
 use crate::clock::Clock;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
-use crate::membership::admission::{Admission, Refused};
 use crate::membership::founding::{Founded, Founder, ROUND, SLOW_ROUND};
 use crate::net::address::relayed_node;
 use crate::net::callbacks::Listening;
@@ -386,8 +385,8 @@ impl Joiner {
     ) -> Asked {
         let mut answer = self.admission.call_join(address, probe).await;
         let elsewhere = match &answer {
-            Ok(Admission { admitted: false, removed: false, leader_address, .. }) => {
-                leader_address.clone()
+            Ok(it) if !it.admitted && !it.removed && !it.leader_address.is_empty() => {
+                Some(it.leader_address.clone())
             }
             _ => None,
         };
