@@ -104,7 +104,7 @@ impl AdmissionCalls {
     ) -> Result<Introduction, Refused> {
         let me = self.introduce();
         let request = pb::MeetRequest {
-            envelope: envelope::address(&self.view, NodeId(0)),
+            envelope: envelope::address(&self.view),
             founders: me.addresses,
             me: Some(me.member.to_proto()),
             protocol: *PROTOCOLS.end(),
@@ -145,7 +145,7 @@ impl AdmissionCalls {
         probe: bool,
     ) -> Result<pb::JoinResponse, Refused> {
         let request = pb::JoinRequest {
-            envelope: envelope::address(&self.view, NodeId(0)),
+            envelope: envelope::address(&self.view),
             me: Some(self.view.member().to_proto()),
             protocol: *PROTOCOLS.end(),
             oldest_protocol: *PROTOCOLS.start(),
@@ -183,7 +183,7 @@ impl AdmissionCalls {
     /// Tells the voter at `address` that this node stops. Only its history depends on that.
     pub(super) async fn call_leave(&self, address: &str) {
         let Ok(channel) = self.channel(address) else { return };
-        let request = pb::LeaveRequest { envelope: envelope::address(&self.view, NodeId(0)) };
+        let request = pb::LeaveRequest { envelope: envelope::address(&self.view) };
         let _ = self.bounded(address, LEAVE, PeerServiceClient::new(channel).leave(request)).await;
     }
 

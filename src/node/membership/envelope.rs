@@ -31,12 +31,11 @@ pub(super) fn recovery_in(status: &Status) -> Option<(Recovery, LogOutline, usiz
     Some((Recovery::from_proto(recovery?).ok()?, outline, voters as usize))
 }
 
-/// The envelope of a call to `node`; 0 means any node at the address.
-pub(crate) fn address(view: &ClusterView, node: NodeId) -> Option<pb::Envelope> {
+/// The envelope of a call to any node at an address.
+pub(crate) fn address(view: &ClusterView) -> Option<pb::Envelope> {
     Some(pb::Envelope {
         cluster_id: view.cluster_bytes(),
         from_node: view.me.id.0,
-        to_node: node.0,
         incarnation: view.life.incarnation,
         life: view.life.number,
         ..Default::default()
@@ -67,9 +66,7 @@ impl EnvelopeCheck {
     /// cluster yet joins the cluster of the first caller that knows its id: the leader that added it to the log may be
     /// gone before another node tells it.
     pub(crate) fn check_member(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
-        let Some(envelope) = envelope else {
-            return Err(Status::invalid_argument("envelope: missing"));
-        };
+        let envelope = envelope.ok_or_else(|| Status::invalid_argument("envelope: missing"))?;
         if envelope.to_node != self.view.me.id.0 {
             return Err(self.wrong_node(envelope));
         }
@@ -89,9 +86,7 @@ impl EnvelopeCheck {
 
     /// Refuses calls that name another node or another cluster. Callers without a cluster are allowed.
     pub(crate) fn check_anybody(&self, envelope: Option<&pb::Envelope>) -> Result<(), Status> {
-        let Some(envelope) = envelope else {
-            return Err(Status::invalid_argument("envelope: missing"));
-        };
+        let envelope = envelope.ok_or_else(|| Status::invalid_argument("envelope: missing"))?;
         if envelope.to_node != 0 && envelope.to_node != self.view.me.id.0 {
             return Err(self.wrong_node(envelope));
         }

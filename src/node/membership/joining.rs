@@ -16,7 +16,6 @@ use crate::raft::Consensus;
 use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
 use hustings_core::error::Error;
-use hustings_core::ids::NodeId;
 use hustings_core::messages::Event;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -490,7 +489,7 @@ impl Joiner {
 
     fn listen_at(&self, voter: &str) {
         if self.view.is_relayed.load(Ordering::Acquire) {
-            self.listening.listen_at(voter.to_owned(), envelope::address(&self.view, NodeId(0)));
+            self.listening.listen_at(voter.to_owned(), envelope::address(&self.view));
         }
     }
 
