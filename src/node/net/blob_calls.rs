@@ -79,9 +79,7 @@ impl BlobPeer<'_> {
             let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
             connection.service.put(stream::iter(std::iter::once(first).chain(rest))).await
         };
-        let pb::PutResponse { holders, is_listed } =
-            self.transfer(patience(blob), put).await?.into_inner();
-        Ok(Receipt { holders, is_listed })
+        Ok(self.transfer(patience(blob), put).await?.into_inner())
     }
 
     /// `None`: the content must be sent.
@@ -93,10 +91,8 @@ impl BlobPeer<'_> {
                 return Ok((holders > 0).then_some(Receipt { holders, is_listed }));
             }
             let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
-            match connection.service.put(stream::iter([offer])).await.map(|a| a.into_inner()) {
-                Ok(pb::PutResponse { holders, is_listed }) => {
-                    Ok(Some(Receipt { holders, is_listed }))
-                }
+            match connection.service.put(stream::iter([offer])).await {
+                Ok(receipt) => Ok(Some(receipt.into_inner())),
                 // No error, so that the content takes the same connection. An older node reads an offer as a blob
                 // without content and refuses it.
                 Err(status)

@@ -36,14 +36,8 @@ pub enum StoreRequest {
 /// The object to read or to write. `None`: the value is not in the store, or needs no upload.
 pub type StoreAnswer = Transfer<Option<Object>>;
 
-/// The answer to a [`Put`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Receipt {
-    /// Voters that are known to have the value.
-    pub holders: u32,
-    /// False for a copy, and below feature level 3.
-    pub is_listed: bool,
-}
+/// The answer to a [`Put`]. `is_listed` is false for a copy, and below feature level 3.
+pub use crate::proto::PutResponse as Receipt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferError {

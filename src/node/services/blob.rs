@@ -143,7 +143,7 @@ impl BlobService for Blobs {
         let first = requests.message().await?.unwrap_or_default();
         let head = first.head.ok_or_else(|| Status::invalid_argument("head: missing"))?;
         let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
-        let Receipt { holders, is_listed } = if head.offer {
+        let receipt = if head.offer {
             receipts
                 .during(&self.dialler.blobs, self.take_offer(&head))
                 .await?
@@ -160,7 +160,7 @@ impl BlobService for Blobs {
                 receipts.during(&self.dialler.blobs, self.store(&head, blob, receive)).await;
             stored.map_err(|error| broken.unwrap_or_else(|| error_out(blob, error)))?
         };
-        Ok(Response::new(pb::PutResponse { holders, is_listed }))
+        Ok(Response::new(receipt))
     }
 
     type ShareStream = BoxStream<pb::ShareResponse>;
