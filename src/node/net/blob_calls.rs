@@ -223,26 +223,14 @@ pub(crate) struct GrpcValueTransport {
 }
 
 impl GrpcValueTransport {
-    /// Makes a call to `peer`, unless an injected fault loses it.
-    fn call<T, F>(
-        &self,
-        peer: &Peer,
-        call: impl FnOnce(Dialler, Peer, Bytes) -> F + Send + 'static,
-    ) -> BoxFuture<'static, Transfer<T>>
-    where
-        F: Future<Output = Transfer<T>> + Send,
-    {
-        let (GrpcValueTransport { dialler, injector, cluster }, peer) =
-            (self.clone(), peer.clone());
-        async move {
-            match cluster.get() {
-                Some(cluster) if injector.speak(peer.id).await => {
-                    call(dialler, peer, cluster.clone()).await
-                }
-                _ => Err(TransferError::Unavailable(format!("{} does not answer", peer.address))),
+    /// The way to make a call to `peer`, unless an injected fault loses the call.
+    async fn reach<'a>(&'a self, Peer { id, address }: &'a Peer) -> Transfer<BlobPeer<'a>> {
+        match self.cluster.get() {
+            Some(cluster) if self.injector.speak(*id).await => {
+                Ok(BlobPeer { dialler: &self.dialler, address, cluster, node: *id })
             }
+            _ => Err(TransferError::Unavailable(format!("{address} does not answer"))),
         }
-        .boxed()
     }
 }
 
@@ -254,19 +242,13 @@ impl ValueTransport for GrpcValueTransport {
         content: Option<Bytes>,
         put: Put,
     ) -> BoxFuture<'static, Transfer<Receipt>> {
-        self.call(to, move |dialler, Peer { id, address }, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
-                .put(blob, content, put)
-                .await
-        })
+        let (this, to) = (self.clone(), to.clone());
+        async move { this.reach(&to).await?.put(blob, content, put).await }.boxed()
     }
 
     fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>> {
-        self.call(from, move |dialler, Peer { id, address }, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
-                .get(blob)
-                .await
-        })
+        let (this, from) = (self.clone(), from.clone());
+        async move { this.reach(&from).await?.get(blob).await }.boxed()
     }
 
     fn use_store(
@@ -275,19 +257,12 @@ impl ValueTransport for GrpcValueTransport {
         blob: BlobRef,
         request: StoreRequest,
     ) -> BoxFuture<'static, StoreAnswer> {
-        self.call(leader, move |dialler, Peer { id, address }, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
-                .use_store(blob, request)
-                .await
-        })
+        let (this, leader) = (self.clone(), leader.clone());
+        async move { this.reach(&leader).await?.use_store(blob, request).await }.boxed()
     }
 
     fn is_complete(&self, voter: &Peer, index: LogIndex) -> BoxFuture<'static, Option<bool>> {
-        let asked = self.call(voter, move |dialler, Peer { id, address }, cluster| async move {
-            BlobPeer { dialler: &dialler, address: &address, cluster: &cluster, node: id }
-                .is_complete(index)
-                .await
-        });
-        asked.map(Result::ok).boxed()
+        let (this, voter) = (self.clone(), voter.clone());
+        async move { this.reach(&voter).await.ok()?.is_complete(index).await.ok() }.boxed()
     }
 }
