@@ -5,7 +5,7 @@ use super::found::{Found, Respondent, leader_in, leads, names_leader, own_id, qu
 use super::refused::NOT_ADMITTED;
 use crate::clock::Clock;
 use crate::net::describe;
-use crate::net::dialling::Dialler;
+use crate::net::dialling::{self, Dialler};
 use crate::net::socket::distrust_in;
 use crate::platform::lock;
 use crate::proto::client_service_client::ClientServiceClient;
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 pub(super) type Grpc = ClientServiceClient<Channel>;
 
@@ -51,7 +51,7 @@ pub(super) struct Peers {
     seeds: Mutex<Vec<String>>,
     dialler: Dialler,
     known: Mutex<Known>,
-    channels: Mutex<HashMap<String, Channel>>,
+    channels: Mutex<HashMap<String, Grpc>>,
     /// Nodes that refuse this client, with the reason.
     refusals: Mutex<BTreeMap<String, String>>,
     refused: Notify,
@@ -245,21 +245,30 @@ impl Peers {
     /// A client for `address`. It connects on first use and reconnects after errors.
     pub(crate) fn grpc(&self, address: &str) -> Result<Grpc> {
         let mut channels = lock(&self.channels);
-        if let Some(channel) = channels.get(address) {
-            return Ok(speak(channel.clone()));
+        if let Some(grpc) = channels.get(address) {
+            return Ok(grpc.clone());
         }
         if channels.len() >= 2 * MAX_MEMBERS {
             channels.clear();
         }
-        let channel = self.dialler.lazily(&endpoint(address)?);
-        channels.insert(address.into(), channel.clone());
-        Ok(speak(channel))
+        let grpc = self.separate_grpc(address)?;
+        channels.insert(address.into(), grpc.clone());
+        Ok(grpc)
     }
 
     /// Like [`Peers::grpc`], with a connection that no other call uses. The shared one is not replaced, since the
     /// session's probes must use the connection of its streams.
     pub(crate) fn separate_grpc(&self, address: &str) -> Result<Grpc> {
-        Ok(speak(self.dialler.lazily(&endpoint(address)?)))
+        let endpoint = dialling::endpoint(address).map_err(|error| Error::InvalidAddress {
+            value: address.into(),
+            problem: error.to_string(),
+        })?;
+        let endpoint = endpoint
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
+        Ok(ClientServiceClient::new(self.dialler.lazily(&endpoint))
+            .max_decoding_message_size(MAX_MESSAGE)
+            .max_encoding_message_size(MAX_MESSAGE))
     }
 
     /// The status of the node at `address`.
@@ -480,23 +489,6 @@ fn is_misplaced(address: &str, status: &StatusResponse) -> bool {
     status.me.as_ref().is_some_and(|me| {
         me.address != address && members.any(|other| other.id != me.id && other.address == address)
     })
-}
-
-fn endpoint(address: &str) -> Result<Endpoint> {
-    let uri = format!("http://{address}");
-    let endpoint = Endpoint::from_shared(uri).map_err(|error| Error::InvalidAddress {
-        value: address.into(),
-        problem: error.to_string(),
-    })?;
-    Ok(endpoint
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW))
-}
-
-fn speak(channel: Channel) -> Grpc {
-    ClientServiceClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE)
-        .max_encoding_message_size(MAX_MESSAGE)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::envelope;
 use super::founding::{FounderTransport, FoundingState};
 use super::lifecycle::{Lifecycle, Reason, Restart};
 use super::view::ClusterView;
-use crate::net::dialling::Dialler;
+use crate::net::dialling::{self, Dialler};
 use crate::net::{describe, wire};
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
@@ -268,6 +268,6 @@ fn refused(address: &str, status: &Status) -> Refused {
 }
 
 fn endpoint(address: &str) -> Result<Endpoint, Refused> {
-    Endpoint::from_shared(format!("http://{address}"))
+    dialling::endpoint(address)
         .map_err(|e| Refused::ForGood(Error::InvalidPeers { problem: format!("{address}: {e}") }))
 }

@@ -2,7 +2,7 @@
 
 use super::blob_connection::BlobConnection;
 use super::blob_wire::{self, collect, error_in, pieces};
-use super::dialling::{Dialler, FRAME};
+use super::dialling::{self, Dialler, FRAME};
 use super::fault_injector::FaultInjector;
 use super::progress::Silence;
 use crate::content::region::Region;
@@ -18,7 +18,6 @@ use hustings_core::ids::{BlobRef, LogIndex, NodeId};
 use hustings_core::values::external::Object;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 /// From this size in bytes, a blob is offered before it is sent.
@@ -193,7 +192,7 @@ impl BlobPeer<'_> {
     }
 
     async fn dial(self) -> Result<BlobConnection, Status> {
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
+        let endpoint = dialling::endpoint(self.address)
             .map_err(|error| Status::invalid_argument(error.to_string()))?
             .connect_timeout(CONNECT + self.dialler.way(self.address))
             .initial_stream_window_size(WINDOW)

@@ -138,17 +138,9 @@ impl Dialler {
         endpoint.connect_with_connector(self.connector()).await
     }
 
-    /// A channel to a node that connects on first use. It is closed if it is silent, or its data is not acknowledged.
-    pub(crate) fn between_nodes(&self, endpoint: Endpoint) -> Channel {
-        self.watched(endpoint, SILENCE, true).lazily()
-    }
-
-    /// Like [`Dialler::between_nodes`], but already connected.
-    pub(crate) async fn connect_nodes(
-        &self,
-        endpoint: Endpoint,
-    ) -> Result<Channel, tonic::transport::Error> {
-        self.watched(endpoint, SILENCE, true).connect().await
+    /// Prepares a channel to a node. It is closed if it is silent, or its data is not acknowledged.
+    pub(crate) fn between_nodes(&self, endpoint: Endpoint) -> Watched {
+        self.watched(endpoint, SILENCE, true)
     }
 
     /// A channel of its own for a long transfer. A slow proxy may leave its data unacknowledged for a while.
@@ -194,6 +186,11 @@ impl Watched {
     pub(crate) async fn connect(self) -> Result<Channel, tonic::transport::Error> {
         self.0.connect_with_connector(self.1).await
     }
+}
+
+/// The endpoint at `address` (`host:port`).
+pub(crate) fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
+    Endpoint::from_shared(format!("http://{address}"))
 }
 
 /// Sets the window of one stream to `stream` bytes, and that of the connection to twice as much.

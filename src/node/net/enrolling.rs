@@ -1,6 +1,6 @@
 //! Gets a certificate for a new node that has a token.
 
-use super::dialling::Dialler;
+use super::dialling::{self, Dialler};
 use super::socket::distrust_in;
 use crate::net::address;
 use crate::proto as pb;
@@ -11,7 +11,6 @@ use hustings_core::error::{Error, Result};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 /// Timeout of one attempt.
@@ -26,7 +25,7 @@ pub async fn enrol(address: &str, token: &str, name: &str, out: &Path) -> Result
     let (token, address) = (Token::parse(token)?, address::check(address)?);
     let applicant = Applicant::new()?;
     let dialler = Dialler::fixed(Arc::new(client_config(&token)?));
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+    let endpoint = dialling::endpoint(&address)
         .map_err(|e| Error::config("enrol", format!("{address}: {e}")))?
         .connect_timeout(CALL);
     let mut last = String::new();

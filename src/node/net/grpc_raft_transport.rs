@@ -106,7 +106,7 @@ impl GrpcRaftTransport {
                 if channels.len() >= MAX_CHANNELS {
                     channels.pop_first();
                 }
-                let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint(to)?);
+                let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint(to)?).lazily();
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -150,7 +150,7 @@ impl GrpcRaftTransport {
 }
 
 fn endpoint(to: &Target) -> Result<Endpoint, PeerError> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", to.address));
+    let endpoint = dialling::endpoint(&to.address);
     Ok(dialling::tune(endpoint.map_err(|e| unreachable(to, &e.to_string()))?, STREAM_WINDOW))
 }
 

@@ -1,6 +1,6 @@
 //! Carries the bytes of a connection in a call of `relay.proto`. Each end of the call has a [`Pipe`].
 
-use super::dialling::{Dialler, FRAME};
+use super::dialling::{self, Dialler, FRAME};
 use super::progress::Silence;
 use crate::platform::spawn;
 use crate::proto as pb;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 /// One end of a connection in memory. Dropping it ends the connection.
@@ -36,7 +36,7 @@ pub(crate) fn relay_at(
     dialler: &Dialler,
     address: &str,
 ) -> Result<RelayServiceClient<Channel>, Status> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+    let endpoint = dialling::endpoint(address)
         .map_err(|error| Status::invalid_argument(error.to_string()))?
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)

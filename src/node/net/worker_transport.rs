@@ -14,7 +14,7 @@ use hustings_core::ids::NodeId;
 use hustings_core::messages::{Event, ToLeader};
 use hustings_core::state::command::Member;
 use std::time::Duration;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 /// How long a connection attempt over a cut link takes until it fails.
@@ -174,9 +174,8 @@ pub fn end_of(status: &Status) -> End {
 
 /// Opens a connection. A refused one means that no process listens at the address.
 async fn dial(dialler: &Dialler, address: &str) -> Result<Channel, End> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = dialling::tune(endpoint.map_err(|_| End::Refused)?, WINDOW);
-    dialler.connect_nodes(endpoint).await.map_err(|error| match was_refused(&error) {
+    let endpoint = dialling::tune(dialling::endpoint(address).map_err(|_| End::Refused)?, WINDOW);
+    dialler.between_nodes(endpoint).connect().await.map_err(|error| match was_refused(&error) {
         true => End::Refused,
         false => End::Broken,
     })

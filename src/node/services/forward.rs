@@ -5,7 +5,7 @@ use super::{Answers, Reply, until_broken};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle};
 use crate::net::access::FORWARDED;
-use crate::net::dialling::{Dialler, tune};
+use crate::net::dialling::{self, Dialler, tune};
 use crate::net::fault_injector::FaultInjector;
 use crate::net::succession::{self, LeaderHint};
 use crate::net::{describe, is_closed_for_resets};
@@ -108,7 +108,7 @@ impl Forwarder {
         {
             return Ok(Route::Leader(way.clone()));
         }
-        let channel = self.dialler.between_nodes(tune(self.endpoint(&leader)?, WINDOW));
+        let channel = self.dialler.between_nodes(tune(self.endpoint(&leader)?, WINDOW)).lazily();
         let way = Way { node: leader.node, term: leader.term, channel };
         *kept = Some((leader.address, way.clone()));
         Ok(Route::Leader(way))
@@ -135,8 +135,8 @@ impl Forwarder {
     }
 
     fn endpoint(&self, leader: &LeaderHint) -> Result<Endpoint, Status> {
-        let endpoint = Endpoint::from_shared(format!("http://{}", leader.address))
-            .map_err(|e| Status::internal(e.to_string()))?;
+        let endpoint =
+            dialling::endpoint(&leader.address).map_err(|e| Status::internal(e.to_string()))?;
         Ok(endpoint.connect_timeout(CONNECT + self.dialler.way(&leader.address)))
     }
 
@@ -159,7 +159,7 @@ impl Forwarder {
             return None;
         }
         let member = self.members.at(address).await.filter(|member| member.id != self.me.id)?;
-        let endpoint = Endpoint::from_shared(format!("http://{}", member.address)).ok()?;
+        let endpoint = dialling::endpoint(&member.address).ok()?;
         let within = CONNECT + self.dialler.way(&member.address);
         let dialler = self.dialler.to_member(Some(&member.name));
         let channel = dialler.lazily(&endpoint.connect_timeout(within));

@@ -11,7 +11,7 @@ use crate::membership::renewal;
 use crate::membership::seats::Seats;
 use crate::net::address::{relayed, relayed_node};
 use crate::net::delayed_stream::DelayedStream;
-use crate::net::dialling::Dialler;
+use crate::net::dialling::{self, Dialler};
 use crate::net::fault_injector::{FaultInjector, HELD};
 use crate::net::raft_transport::Lane;
 use crate::net::worker_transport::GrpcLeaderTransport;
@@ -34,7 +34,6 @@ use hustings_core::state::command::Member;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Longest wait until an admission is committed; shorter than the newcomer's wait for the answer.
@@ -286,7 +285,7 @@ impl PeerService for Peer {
     ) -> Reply<Answers<pb::AssignTaskResponse>> {
         let (hello, leader, requests) =
             self.open(request.into_inner(), |hello| hello.envelope.clone()).await?;
-        let back = Endpoint::from_shared(format!("http://{}", hello.leader_address))
+        let back = dialling::endpoint(&hello.leader_address)
             .map_err(|e| Status::invalid_argument(format!("leader_address: {e}")))?;
         let back = self.dialler.lazily(&back);
         let back = Arc::new(GrpcLeaderTransport { channel: back, injector: self.injector.clone() });
