@@ -14,6 +14,7 @@ use rustls::{
     RootCertStore, SignatureScheme,
 };
 use std::sync::Arc;
+use std::time::Duration;
 
 fn refuse() -> Error {
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
@@ -198,20 +199,10 @@ pub(crate) fn explain(error: &Error, end: End) -> String {
     }
 }
 
-/// Formats a time in UTC.
+/// Formats a time of a certificate in UTC. Those end with the year 9999, as the calendar does.
 pub(crate) fn date(at: UnixTime) -> String {
-    let (days, second) = (at.as_secs() / 86_400, at.as_secs() % 86_400);
-    // Count days from 1 March of the year 0 in periods of 400 years, so that leap days are the last day of a year.
-    let since = days + 719_468;
-    let (era, of_era) = (since / 146_097, since % 146_097);
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute) = (second / 3_600, second / 60 % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02} UTC")
+    let at = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(at.as_secs());
+    format!("{} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())
 }
 
 #[cfg(test)]
