@@ -3,7 +3,7 @@
 use super::found::{Respondent, mark_silent, names_leader, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
-    Again, Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
+    Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
     schedule_refused,
 };
 use super::{Client, Grpc, Handle, Phase, ScheduleChange, wire};
@@ -71,7 +71,7 @@ impl Client {
             others.sort_by_key(|found| best(&found.status));
             let answered: Vec<NodeId> = others.iter().map(|found| own_id(&found.status)).collect();
             let Some(found) = others.into_iter().next() else {
-                return Err(Again(format!("no node answers: {silent}")).into());
+                return Err(Attempt::Again(format!("no node answers: {silent}")));
             };
             let mut status = found.status;
             mark_silent(&mut status, &asked, &answered);
@@ -579,7 +579,7 @@ impl Client {
         let look = STATUS_TIMEOUT.min(timeout / LOOKS).max(PAUSE);
         self.within(timeout, what, || async {
             let Some(address) = self.asked_address(&mut lock(&silent)) else {
-                return Err(Again("no node is known".into()).into());
+                return Err(Attempt::Again("no node is known".into()));
             };
             let grpc = self.shared.peers.grpc(&address)?;
             tokio::select! { biased;
@@ -594,7 +594,7 @@ impl Client {
                 },
                 problem = self.falls_silent(&address, look) => {
                     lock(&silent).push(address.clone());
-                    Err(Again(format!("{address}: {problem}")).into())
+                    Err(Attempt::Again(format!("{address}: {problem}")))
                 }
             }
         })

@@ -11,19 +11,11 @@ pub(super) const NOT_ADMITTED: &str = "not admitted: ";
 /// Calls whose absence is no `NoQuorumError`, which released programs expect of the others.
 const NEWER_CALLS: [&str; 2] = ["describe", "inspect"];
 
-/// An attempt failed, but another one may succeed.
-pub(super) struct Again(pub String);
-
 /// The result of a failed attempt.
 pub(super) enum Attempt {
+    /// Another attempt may succeed.
     Again(String),
     Final(Error),
-}
-
-impl From<Again> for Attempt {
-    fn from(again: Again) -> Self {
-        Attempt::Again(again.0)
-    }
 }
 
 impl From<Error> for Attempt {
