@@ -4,7 +4,7 @@ use super::found::{Respondent, mark_silent, names_leader, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
     Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
-    schedule_refused,
+    schedule_refused, wait_for,
 };
 use super::{Client, Grpc, Handle, Phase, ScheduleChange, wire};
 use crate::clock::Clock;
@@ -295,13 +295,8 @@ impl Client {
         handle.on_settled(move || {
             let _ = done.send(());
         })?;
-        match tokio::time::timeout(timeout, settled).await {
-            Ok(_) => Ok(handle.phase()),
-            Err(_) => {
-                let what = format!("the outcome of task {}, which is over", handle.task());
-                Err(Error::WaitTimeout { what, waited: timeout })
-            }
-        }
+        let what = format!("the outcome of task {}, which is over", handle.task());
+        wait_for(what, timeout, settled).await.map(|_| handle.phase())
     }
 
     /// Explains the present state of a task and its history. Without a quorum, describes the state of the quorum.
@@ -343,16 +338,13 @@ impl Client {
         let request = proto::DrainRequest { grace_ms: grace.as_millis() as u64 };
         // The node may use the whole grace period and answers a little later.
         let most = grace + Duration::from_secs(10);
-        match tokio::time::timeout(most, grpc.drain(request)).await {
-            Ok(Ok(response)) => Ok(response.into_inner().handed_back),
-            Ok(Err(status)) if status.code() == tonic::Code::DeadlineExceeded => {
+        match wait_for(format!("the drain of {address}"), most, grpc.drain(request)).await? {
+            Ok(response) => Ok(response.into_inner().handed_back),
+            Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
                 let what = "the tasks that still run on that node; it starts no others".to_owned();
                 Err(Error::WaitTimeout { what, waited: grace })
             }
-            Ok(Err(status)) => Err(from_status("address", &address, &status)),
-            Err(_) => {
-                Err(Error::WaitTimeout { what: format!("the drain of {address}"), waited: most })
-            }
+            Err(status) => Err(from_status("address", &address, &status)),
         }
     }
 
@@ -427,14 +419,9 @@ impl Client {
         A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
         let address = address::check(address)?;
-        match tokio::time::timeout(timeout, call(self.shared.peers.grpc(&address)?)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(from_status("address", &address, &status)),
-            Err(_) => {
-                let what = format!("an answer of {address}");
-                Err(Error::WaitTimeout { what, waited: timeout })
-            }
-        }
+        let call = call(self.shared.peers.grpc(&address)?);
+        let answer = wait_for(format!("an answer of {address}"), timeout, call).await?;
+        Ok(answer.map_err(|status| from_status("address", &address, &status))?.into_inner())
     }
 
     /// Removes a member from the cluster. With `check_only`, only checks whether that is allowed. Returns a warning
@@ -522,19 +509,15 @@ impl Client {
                 answer => answer,
             }
         };
-        match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(status))
+        match wait_for(format!("the fault call to {address}"), timeout, call).await? {
+            Ok(_) => Ok(()),
+            Err(status)
                 if status.code() == tonic::Code::PermissionDenied
                     && !status.message().starts_with(NOT_ADMITTED) =>
             {
                 Err(Error::FaultInjectionDisabled { node: address })
             }
-            Ok(Err(status)) => Err(from_status("faults", &address, &status)),
-            Err(_) => {
-                let what = format!("the fault call to {address}");
-                Err(Error::WaitTimeout { what, waited: timeout })
-            }
+            Err(status) => Err(from_status("faults", &address, &status)),
         }
     }
 

@@ -2,13 +2,13 @@
 
 use super::Client;
 use super::control::rpc;
-use super::refused::from_status;
+use super::refused::{from_status, wait_for};
 
 use crate::proto::{
     DescribeRequest, DescribeResponse, InspectRequest, InspectResponse, SummarizeRequest,
     SummarizeResponse,
 };
-use hustings_core::error::{Error, Result};
+use hustings_core::error::Result;
 use std::time::Duration;
 
 impl Client {
@@ -56,10 +56,8 @@ impl Client {
         request: InspectRequest,
         timeout: Duration,
     ) -> Result<InspectResponse> {
-        let answer =
-            tokio::time::timeout(timeout, self.shared.peers.grpc(address)?.inspect(request)).await;
-        let answer =
-            answer.map_err(|_| Error::WaitTimeout { what: address.to_owned(), waited: timeout })?;
+        let mut grpc = self.shared.peers.grpc(address)?;
+        let answer = wait_for(address.to_owned(), timeout, grpc.inspect(request)).await?;
         Ok(answer.map_err(|status| from_status("inspect", address, &status))?.into_inner())
     }
 }

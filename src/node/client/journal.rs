@@ -1,7 +1,7 @@
 //! Requests about the journals of tasks: those of an attempt, and signals.
 
 use super::control::rpc;
-use super::refused::{Attempt, is_passing, refused};
+use super::refused::{Attempt, is_passing, refused, wait_for};
 use super::{Client, wire};
 use crate::net::describe;
 use crate::platform::lock;
@@ -36,9 +36,8 @@ impl Client {
     ) -> Result<proto::SendSignalResponse> {
         let handle = lock(&self.shared.state).session.future(task).cloned();
         if let Some(handle) = &handle {
-            let what = || format!("the acceptance of task {task}");
-            let answered = tokio::time::timeout(timeout, self.answered(handle)).await;
-            answered.map_err(|_| Error::WaitTimeout { what: what(), waited: timeout })??;
+            wait_for(format!("the acceptance of task {task}"), timeout, self.answered(handle))
+                .await??;
         }
         let task_id = wire::id_bytes(handle.map_or(task, |handle| handle.task()));
         let request = proto::SendSignalRequest { task_id, signal: Some(signal) };

@@ -4,6 +4,7 @@ use super::peers::STATUS_TIMEOUT;
 use crate::net::socket::distrust_in;
 use crate::net::{describe, is_closed_for_resets};
 use hustings_core::error::Error;
+use std::time::Duration;
 
 /// Prefix of the text of [`Error::Auth`].
 pub(super) const NOT_ADMITTED: &str = "not admitted: ";
@@ -67,6 +68,15 @@ pub(super) fn schedule_refused(address: &str, status: &tonic::Status) -> Attempt
         tonic::Code::InvalidArgument => Attempt::Final(Error::config("schedule", status.message())),
         _ => refused("schedule", address, status),
     }
+}
+
+/// Waits at most `waited` for `future`. The error says `what` did not come.
+pub(super) async fn wait_for<F: Future>(
+    what: String,
+    waited: Duration,
+    future: F,
+) -> Result<F::Output, Error> {
+    tokio::time::timeout(waited, future).await.map_err(|_| Error::WaitTimeout { what, waited })
 }
 
 pub(super) fn no_quorum(detail: &str) -> Error {
