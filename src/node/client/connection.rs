@@ -52,7 +52,7 @@ pub(super) async fn run(shared: Arc<Shared>, first: Option<Found>) {
 
 async fn stay_connected(shared: &Arc<Shared>, mut target: Found) {
     loop {
-        shared.heed_rules(target.rules.as_ref());
+        shared.heed_rules(&target);
         shared.handle(Event::Connected { is_in_task: shared.options.door.is_some() });
         let end = serve(shared, &target).await;
         lock(&shared.contact).connected = None;

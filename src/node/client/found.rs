@@ -19,31 +19,8 @@ pub(super) struct Found {
     pub term: u64,
     /// Other nodes say that it leads this term. It may not have won the election or may not be ready yet.
     pub expected: bool,
-    /// `None` if no node reported them.
-    pub rules: Option<ValueRules>,
-}
-
-/// How the cluster takes arguments.
-#[derive(Clone)]
-pub(super) struct ValueRules {
-    /// Maximum size of arguments in the log.
-    pub payload_bytes: u64,
-    /// True if the cluster refuses requests whose large values it does not have.
-    pub lists_uploads: bool,
-    pub wants_receipts: bool,
-    pub external_store: String,
-}
-
-impl From<&StatusResponse> for ValueRules {
-    fn from(status: &StatusResponse) -> Self {
-        let lists_uploads = status.store.is_some_and(|store| store.limit > 0);
-        ValueRules {
-            payload_bytes: status.payload_bytes,
-            lists_uploads,
-            wants_receipts: status.wants_receipts,
-            external_store: status.external_store.clone(),
-        }
-    }
+    /// Tells how the cluster takes arguments. `None` if no node reported that.
+    pub status: Option<Box<StatusResponse>>,
 }
 
 impl Found {
@@ -60,14 +37,14 @@ impl From<&Respondent> for Found {
             node: own_id(status),
             term: status.term,
             expected: false,
-            rules: Some(status.into()),
+            status: Some(Box::new(status.clone())),
         }
     }
 }
 
 impl From<LeaderHint> for Found {
     fn from(LeaderHint { term, node, address }: LeaderHint) -> Self {
-        Found { address, node, term, expected: true, rules: None }
+        Found { address, node, term, expected: true, status: None }
     }
 }
 
@@ -82,7 +59,8 @@ pub(super) fn leader_in(answer: &Respondent, after: Option<u64>) -> Option<Found
     let elsewhere = !leader_address.is_empty() && NodeId(*leader_node) != own_id(&answer.status);
     (news && elsewhere).then(|| {
         let (term, node, address) = (*term, NodeId(*leader_node), leader_address.clone());
-        Found { rules: Some((&answer.status).into()), ..LeaderHint { term, node, address }.into() }
+        let status = Some(Box::new(answer.status.clone()));
+        Found { status, ..LeaderHint { term, node, address }.into() }
     })
 }
 

@@ -204,29 +204,30 @@ impl Shared {
     }
 
     /// Adopts the rules for arguments, if the connected node reported them.
-    fn heed_rules(self: &Arc<Self>, rules: Option<&found::ValueRules>) {
-        let payload_bytes = rules.map(|rules| rules.payload_bytes);
-        if let Some(rules) = rules {
-            self.handle(Event::PayloadLimit(rules.payload_bytes as usize));
-            self.handle(Event::WantsReceipts(rules.wants_receipts));
-            // A task leaves the store to its node.
-            if !rules.external_store.is_empty() && self.options.door.is_none() {
-                self.store.url.get_or_init(|| rules.external_store.clone());
-            }
+    fn heed_rules(self: &Arc<Self>, found: &found::Found) {
+        let Some(status) = &found.status else { return };
+        self.handle(Event::PayloadLimit(status.payload_bytes as usize));
+        self.handle(Event::WantsReceipts(status.wants_receipts));
+        // A task leaves the store to its node.
+        if !status.external_store.is_empty() && self.options.door.is_none() {
+            self.store.url.get_or_init(|| status.external_store.clone());
         }
-        if rules.is_some_and(|rules| rules.lists_uploads) {
+        self.note_listing(status);
+        if status.payload_bytes > 0 {
+            self.payload_limit.store(status.payload_bytes as usize, Ordering::Relaxed);
+        }
+    }
+
+    /// Remembers if the cluster refuses requests whose large values it does not have.
+    fn note_listing(&self, status: &StatusResponse) {
+        if status.store.is_some_and(|store| store.limit > 0) {
             self.lists_uploads.store(true, Ordering::Relaxed);
-        }
-        if let Some(bytes) = payload_bytes.filter(|bytes| *bytes > 0) {
-            self.payload_limit.store(bytes as usize, Ordering::Relaxed);
         }
     }
 
     /// Remembers the state of the quorum if the asked node knows no leader.
     fn note_leader(&self, status: &StatusResponse) {
-        if found::ValueRules::from(status).lists_uploads {
-            self.lists_uploads.store(true, Ordering::Relaxed);
-        }
+        self.note_listing(status);
         let nobody = !found::leads(status) && status.leader_node == 0;
         lock(&self.contact).leaderless = nobody.then(|| found::quorum_of(std::iter::once(status)));
     }
@@ -298,7 +299,7 @@ impl Client {
             () = is_late => return Err(shared.nobody_answers(addresses)),
         };
         lock(&shared.contact).connected = Some(found.address.clone());
-        shared.heed_rules(found.rules.as_ref());
+        shared.heed_rules(&found);
         Ok(Client::start(shared, Some(found)))
     }
 
