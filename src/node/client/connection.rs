@@ -30,7 +30,7 @@ enum End {
     /// The client is closing.
     Closed,
     /// Another node leads.
-    Moved(Box<Found>),
+    Moved(Found),
     /// The node failed or closed the connection.
     Broken(String),
 }
@@ -59,7 +59,7 @@ async fn stay_connected(shared: &Arc<Shared>, mut target: Found) {
         let has_successor = matches!(end, End::Moved(_));
         match end {
             End::Closed => break,
-            End::Moved(found) => target = *found,
+            End::Moved(found) => target = found,
             End::Broken(problem) => {
                 lock(&shared.contact).trouble = format!("{}: {problem}", target.address);
             }
@@ -100,8 +100,8 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
         problem = say(&ids, &shared.ids_ready, || shared.flush_ids()) => End::Broken(problem),
         problem = say(&submit, &shared.tasks_ready, flush_tasks) => End::Broken(problem),
         end = run_timers(shared, target) => end,
-        found = await_successor(shared, target) => End::Moved(Box::new(found)),
-        found = await_successor(shared, target) => End::Moved(Box::new(found)),
+        found = await_successor(shared, target) => End::Moved(found),
+        found = await_successor(shared, target) => End::Moved(found),
         () = flush(shared, target, &submit, &ids) => End::Closed,
     }
 }
@@ -109,7 +109,7 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
 /// Interprets the end of a stream, which may name the next leader.
 fn ended(shared: &Shared, status: &tonic::Status) -> End {
     match named_in(status).filter(|_| !shared.options.pinned) {
-        Some(leader) => End::Moved(Box::new(leader.into())),
+        Some(leader) => End::Moved(leader.into()),
         None => End::Broken(describe(status)),
     }
 }
@@ -120,13 +120,8 @@ async fn hear_outcomes(
     mut grpc: Grpc,
     ids: Request<ReceiverStream<OutcomesRequest>>,
 ) -> End {
-    match shared
-        .peers
-        .dialler()
-        .paths
-        .limit(&target.address, OPEN_TIMEOUT, grpc.outcomes(ids))
-        .await
-    {
+    let paths = &shared.peers.dialler().paths;
+    match paths.limit(&target.address, OPEN_TIMEOUT, grpc.outcomes(ids)).await {
         Ok(Ok(response)) => hear(shared, "Outcomes", response.into_inner(), Event::Outcomes).await,
         Ok(Err(status)) => ended(shared, &status),
         Err(most) => End::Broken(format!("no Outcomes stream within {most:.1?}")),
@@ -238,9 +233,8 @@ async fn run_timers(shared: &Arc<Shared>, target: &Found) -> End {
         }
         let Some(Control::Probe { is_silent }) = shared.handle(Event::TimerFired) else { continue };
         let problem = match probe(shared, target, is_silent).await {
-            Probe::Leader(found) => return End::Moved(found),
-            Probe::Fine => None,
-            Probe::Missed(problem) => Some(problem),
+            Ok(Some(leader)) => return End::Moved(leader),
+            answer => answer.err(),
         };
         let control = shared.handle(Event::Probed { has_answered: problem.is_none() });
         if control == Some(Control::Disconnect) {
@@ -249,13 +243,8 @@ async fn run_timers(shared: &Arc<Shared>, target: &Found) -> End {
     }
 }
 
-enum Probe {
-    Fine,
-    Leader(Box<Found>),
-    Missed(String),
-}
-
-async fn probe(shared: &Shared, target: &Found, silent: bool) -> Probe {
+/// The leader, if it is another node. The error says why the connected node did not answer.
+async fn probe(shared: &Shared, target: &Found, silent: bool) -> Result<Option<Found>, String> {
     let here = shared.peers.status(&target.address, STATUS_TIMEOUT);
     // A frozen leader does not answer, but its followers know the new one.
     let there = async {
@@ -277,13 +266,10 @@ async fn probe(shared: &Shared, target: &Found, silent: bool) -> Probe {
         if let Ok(status) = shared.peers.status(&address, STATUS_TIMEOUT).await
             && leads(&status)
         {
-            return Probe::Leader(Box::new((&Respondent { address, status }).into()));
+            return Ok(Some((&Respondent { address, status }).into()));
         }
     }
-    match here {
-        Ok(_) => Probe::Fine,
-        Err(problem) => Probe::Missed(problem),
-    }
+    here.map(|_| None)
 }
 
 /// Returns once the client closes and everything queued was sent, or after [`FLUSH`].
