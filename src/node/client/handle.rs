@@ -317,23 +317,15 @@ impl Handle {
     /// short.
     pub fn on_settled(&self, f: impl FnOnce() + Send + 'static) -> Result<()> {
         self.set_awaited(true);
-        match self.watch(|| Watcher::Call(Box::new(f))) {
-            Ok(None) => Ok(()),
-            Ok(Some(watcher)) => {
-                notify(watcher);
-                Ok(())
-            }
-            Err(error) => Err(error),
-        }
+        self.watch(Watcher::Call(Box::new(f)))
     }
 
     /// Calls `f` when the cluster has accepted or refused the task: at once if it has, otherwise on the thread that
     /// receives the answer.
     pub(crate) fn on_answered(&self, f: impl FnOnce() + Send + 'static) -> Result<()> {
         self.expect_answer();
-        if let Some(watcher) = self.watch(|| Watcher::Answer(Box::new(f)))? {
-            notify(watcher);
-        } else if self.is_answered() {
+        self.watch(Watcher::Answer(Box::new(f)))?;
+        if self.is_answered() {
             self.tell_answered();
         }
         Ok(())
@@ -341,23 +333,20 @@ impl Handle {
 
     pub(super) fn enqueue_on_settled(&self, slot: Slot) -> Result<()> {
         self.set_awaited(true);
-        if let Some(watcher) = self.watch(|| Watcher::Queue(slot))? {
-            notify(watcher);
-        }
-        Ok(())
+        self.watch(Watcher::Queue(slot))
     }
 
-    /// Registers the watcher that `make` creates, or returns it if the handle is already settled.
-    fn watch(&self, make: impl FnOnce() -> Watcher) -> Result<Option<Watcher>> {
+    /// Registers the watcher, or notifies it if the handle is already settled.
+    fn watch(&self, watcher: Watcher) -> Result<()> {
         let mut watchers = lock(&self.watchers);
         if self.settled.get().is_some() {
             drop(watchers);
-            let watcher = make();
             // As in `settle`. The script's callback runs on another thread, perhaps after its next flush.
             if matches!(watcher, Watcher::Call(_)) {
                 self.known.fetch_or(TOLD, Ordering::AcqRel);
             }
-            return Ok(Some(watcher));
+            notify(watcher);
+            return Ok(());
         }
         // Dropped queues leave dead entries behind; remove them before there are many.
         let len = watchers.list.len();
@@ -370,8 +359,8 @@ impl Handle {
                 format!("task {} has {MAX_WATCHERS} already; wait for it once instead", self.id),
             ));
         }
-        watchers.list.push(make());
-        Ok(None)
+        watchers.list.push(watcher);
+        Ok(())
     }
 
     /// A majority has stored the task, or the one that it `joined` by its key.
