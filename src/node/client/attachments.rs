@@ -82,23 +82,19 @@ pub(super) async fn upload_again(shared: Arc<Shared>, id: TaskId) {
     // One task at a time: many may share a part, and only the first has to send it.
     let _turn = shared.uploading_again.lock().await;
     let mut done = 0;
-    let failure = loop {
+    let result = 'attempt: loop {
         let Some(uploads) = shared.awaited_uploads(id) else { return };
-        let mut error = None;
-        for (upload, lease) in &uploads[done.min(uploads.len())..] {
-            error =
-                shared.upload(upload, (Purpose::Argument, *lease), || Duration::ZERO).await.err();
-            if error.is_some() {
-                break;
+        for (upload, lease) in uploads.iter().skip(done) {
+            match shared.upload(upload, (Purpose::Argument, *lease), || Duration::ZERO).await {
+                Ok(()) => done += 1,
+                Err(Error::QueueFull { .. } | Error::NoQuorum { .. }) => {
+                    tokio::time::sleep(RETRY).await;
+                    continue 'attempt;
+                }
+                failed => break 'attempt failed,
             }
-            done += 1;
         }
-        match error {
-            Some(Error::QueueFull { .. } | Error::NoQuorum { .. }) => {
-                tokio::time::sleep(RETRY).await
-            }
-            other => break other,
-        }
+        break Ok(());
     };
-    shared.handle(Event::Uploaded { task: id, result: failure.map_or(Ok(()), Err) });
+    shared.handle(Event::Uploaded { task: id, result });
 }

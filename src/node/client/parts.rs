@@ -107,14 +107,9 @@ pub(super) async fn uncache_dropped(shared: Arc<Shared>) {
             _ = shared.closing.acquire() => true,
             () = dropped => false,
         };
-        let unused: Vec<BlobRef> = {
-            let mut uses = lock(&shared.parts.uses);
-            let (unused, used): (BTreeMap<_, _>, _) = std::mem::take(&mut *uses)
-                .into_iter()
-                .partition(|(_, count)| is_closed || *count == 0);
-            *uses = used;
-            unused.into_keys().collect()
-        };
+        let is_unused = |_: &BlobRef, count: &mut usize| is_closed || *count == 0;
+        let unused: Vec<BlobRef> =
+            lock(&shared.parts.uses).extract_if(.., is_unused).map(|(blob, _)| blob).collect();
         if let Some(address) = shared.peers.candidates().first() {
             for some in unused.chunks(PER_MESSAGE) {
                 // If this fails, the parts stay cached until their time is over or the room is needed.

@@ -18,7 +18,7 @@ use crate::content::naming::link;
 use crate::platform::{lock, spawn};
 use crate::proto::{self, TaskState};
 use bytes::Bytes;
-use hustings_core::client::Backoff;
+use hustings_core::client::{Backoff, stopped};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use hustings_core::state::command::{Codec, Payload};
@@ -316,7 +316,7 @@ async fn read_on(shared: Arc<Shared>, inner: Arc<Inner>) {
     };
     tokio::select! { biased;
         () = inner.wait_over() => {}
-        _ = shared.closing.acquire() => inner.fail(Error::Stopped { what: "client".into() }),
+        _ = shared.closing.acquire() => inner.fail(stopped()),
         _ = work => {}
     }
 }
@@ -325,25 +325,15 @@ async fn read_on(shared: Arc<Shared>, inner: Arc<Inner>) {
 async fn locate(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
     let mut backoff = Backoff::default();
     loop {
-        let found = look(shared, inner.handle.task()).await;
-        let wait = match found {
-            Some(place) => {
-                whereabouts.set(place);
-                let open = *lock(&whereabouts.open);
-                if open {
-                    backoff.reset();
-                    LOOK_AGAIN
-                } else {
-                    SLOWER * backoff.step()
-                }
+        if let Some(place) = look(shared, inner.handle.task()).await {
+            whereabouts.set(place);
+            if *lock(&whereabouts.open) {
+                backoff.reset();
+                let _ = tokio::time::timeout(LOOK_AGAIN, whereabouts.lost.notified()).await;
+                continue;
             }
-            None => SLOWER * backoff.step(),
-        };
-        if wait == LOOK_AGAIN {
-            let _ = tokio::time::timeout(wait, whereabouts.lost.notified()).await;
-        } else {
-            tokio::time::sleep(wait).await;
         }
+        tokio::time::sleep(SLOWER * backoff.step()).await;
     }
 }
 
@@ -402,11 +392,10 @@ async fn fetch(shared: &Shared, inner: &Inner, whereabouts: &Whereabouts) {
                 }
                 continue;
             }
-            Ok(_) => {}
             Err(status) if is_final(status.code()) => {
                 return inner.fail(problem(status.message()));
             }
-            Err(_) => {}
+            Ok(_) | Err(_) => {}
         }
         whereabouts.lose();
         inner.set_open(false);

@@ -182,27 +182,21 @@ fn note_read(shared: &Shared, address: &str) {
 
 /// Watches all members, including new ones, until the client closes.
 pub(super) async fn watch_members(shared: Arc<Shared>) {
-    let watched = Arc::new(Mutex::new(Vec::<String>::new()));
+    let watched = Arc::new(Mutex::new(BTreeSet::new()));
     let mut is_wanted = shared.is_history_wanted.receiver();
     loop {
         let most = if *is_wanted.value() { MAX_WATCHED } else { FEW };
         for address in shared.peers.candidates().into_iter().take(most) {
-            let new = {
-                let mut list = lock(&watched);
-                let new = !list.contains(&address) && list.len() < MAX_WATCHED;
-                if new {
-                    list.push(address.clone());
-                }
-                new
-            };
-            if new {
+            // Only this loop adds addresses, so the room cannot be taken in between.
+            let has_room = lock(&watched).len() < MAX_WATCHED;
+            if has_room && lock(&watched).insert(address.clone()) {
                 let (shared, watched) = (shared.clone(), watched.clone());
                 spawn(async move {
                     tokio::select! { biased;
                         _ = shared.closing.acquire() => {}
                         () = watch_member(&shared, &address) => {}
                     }
-                    lock(&watched).retain(|other| *other != address);
+                    lock(&watched).remove(&address);
                     shared.histories_read.modify(|read| read.remove(&address));
                 });
             }
