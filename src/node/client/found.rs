@@ -6,6 +6,7 @@ use hustings_core::election::lease::why_no_leader;
 use hustings_core::ids::NodeId;
 
 /// A node that answered.
+#[derive(Clone)]
 pub(super) struct Respondent {
     pub address: String,
     pub status: StatusResponse,

@@ -219,23 +219,19 @@ impl Peers {
         if status.leader_node != 0 {
             known.led = Some(self.clock.now());
         }
-        let members = status.members.iter().filter_map(|m| m.member.as_ref());
-        let mut members: Vec<_> = members.filter(|member| !member.address.is_empty()).collect();
+        let mut members: Vec<_> = status.members.iter().filter_map(|m| m.member.as_ref()).collect();
         // Voters first: one of them leads, and the others learn of it early.
         members.sort_by_key(|member| !member.voter);
-        let members: Vec<String> =
-            members.iter().take(MAX_MEMBERS).map(|member| member.address.clone()).collect();
-        if !members.is_empty() {
-            known.members = members;
+        let addresses = members.iter().map(|member| &member.address).filter(|it| !it.is_empty());
+        let addresses: Vec<String> = addresses.take(MAX_MEMBERS).cloned().collect();
+        if !addresses.is_empty() {
+            known.members = addresses;
         }
         if !status.members.is_empty() {
             // If two members claim an address, a voter has it.
-            let mut named: Vec<_> =
-                status.members.iter().filter_map(|m| m.member.as_ref()).collect();
-            named.sort_by_key(|member| member.voter);
-            let name =
-                |member: &proto::Member| (member.address.clone(), member.name.as_str().into());
-            self.dialler.routes().name(named.into_iter().map(name).collect());
+            members.sort_by_key(|member| member.voter);
+            let names = members.iter().map(|it| (it.address.clone(), it.name.as_str().into()));
+            self.dialler.routes().name(names.collect());
         }
         if !status.leader_address.is_empty() {
             known.leader = Some(status.leader_address.clone());
@@ -350,11 +346,10 @@ impl Peers {
     /// that did not answer.
     pub(crate) async fn ask_all(&self) -> (Option<Respondent>, Vec<Respondent>, String) {
         let ask = |address: String| async move { self.status(&address, STATUS_TIMEOUT).await };
-        let pick = |answer: &Respondent| leads(&answer.status).then_some(());
+        let pick = |answer: &Respondent| leads(&answer.status).then(|| answer.clone());
         // A leader answers later than the others, since it asks its quorum first.
         let stragglers = |found: &[Respondent]| (!names_leader(found)).then_some(STATUS_TIMEOUT);
-        let (leader, others, silent) = self.gather(ask, stragglers, pick).await;
-        (leader.map(|((), answer)| answer), others, silent)
+        self.gather(ask, stragglers, pick).await
     }
 
     /// Searches for a leader like [`Peers::ask_all`], but faster: once most nodes have answered, the others have little
@@ -366,9 +361,7 @@ impl Peers {
                 None => self.status(&address, STATUS_TIMEOUT).await,
             }
         };
-        let pick = |answer: &Respondent| leader_in(answer, after);
-        let (leader, others, silent) = self.gather(ask, |_| Some(STRAGGLERS), pick).await;
-        (leader.map(|(found, _)| found), others, silent)
+        self.gather(ask, |_| Some(STRAGGLERS), |answer| leader_in(answer, after)).await
     }
 
     /// Asks all nodes until `pick` accepts an answer. Once most have answered, `stragglers` may limit the wait for
@@ -378,7 +371,7 @@ impl Peers {
         ask: impl Fn(String) -> F,
         stragglers: impl Fn(&[Respondent]) -> Option<Duration>,
         pick: impl Fn(&Respondent) -> Option<T>,
-    ) -> (Option<(T, Respondent)>, Vec<Respondent>, String)
+    ) -> (Option<T>, Vec<Respondent>, String)
     where
         F: Future<Output = Result<StatusResponse, String>>,
     {
@@ -399,7 +392,7 @@ impl Peers {
                     let respondent = Respondent { address, status };
                     match pick(&respondent) {
                         Some(picked) => {
-                            return (Some((picked, respondent)), found, silent.join("; "));
+                            return (Some(picked), found, silent.join("; "));
                         }
                         None => found.push(respondent),
                     }
@@ -460,7 +453,7 @@ impl Shared {
 
     /// Searches for the leader once. Sets `term` to the highest term in the answers.
     async fn find_leader(&self, patient: bool, term: &mut Option<u64>) -> Result<Found, String> {
-        let (leader, mut found, silent) = self.peers.ask_hastily(*term).await;
+        let (leader, found, silent) = self.peers.ask_hastily(*term).await;
         *term = found.iter().map(|f| f.status.term).max();
         let is_led = leader.is_some() || names_leader(&found);
         lock(&self.contact).leaderless =
@@ -473,12 +466,10 @@ impl Shared {
         let elsewhere = |f: &Respondent| {
             f.status.leader_node != 0 && !answered.contains(&NodeId(f.status.leader_node))
         };
-        let choice =
-            found.iter().position(|f| !patient && elsewhere(f)).or((!patient).then_some(0));
-        match choice.filter(|&i| i < found.len()) {
-            Some(i) => Ok((&found.swap_remove(i)).into()),
-            None if found.is_empty() => Err(silent),
-            None => Err(format!("{} nodes answer, none leads; {silent}", found.len())),
+        match found.iter().find(|f| elsewhere(f)).or(found.first()) {
+            None => Err(silent),
+            Some(node) if !patient => Ok(node.into()),
+            Some(_) => Err(format!("{} nodes answer, none leads; {silent}", found.len())),
         }
     }
 }
