@@ -4,7 +4,7 @@ use super::client_streams::ClientStreams;
 use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
-use super::{Answers, Reply};
+use super::{Answers, Reply, until_broken};
 use super::{backup, failed, journal, leading, pausing, schedules, stream_service, unavailable};
 use crate::blobs::Values;
 use crate::driver::leadership::LeaderTracker;
@@ -146,7 +146,9 @@ impl ClientService for Client {
         self.streams.refuse_when_stopping()?;
         let permit = self.streams.take_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            return self.forwarder.submit(way, request.into_inner(), permit).await;
+            let call = |mut leader: Leader, request| async move { leader.submit(request).await };
+            let requests = until_broken(request.into_inner());
+            return self.forwarder.stream(way, requests, permit, call).await;
         }
         let (outbox, answers) = mpsc::channel(OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
@@ -167,7 +169,9 @@ impl ClientService for Client {
     ) -> Reply<Answers<pb::OutcomesResponse>> {
         let permit = self.streams.take_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
-            return self.forwarder.outcomes(way, request.into_inner(), permit).await;
+            let call = |mut leader: Leader, request| async move { leader.outcomes(request).await };
+            let requests = until_broken(request.into_inner());
+            return self.forwarder.stream(way, requests, permit, call).await;
         }
         let (outbox, answers) = mpsc::channel(OUTCOMES_OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));

@@ -1,19 +1,19 @@
 //! Forwards a client's calls to the leader if this node does not lead.
 
 use super::client_streams::StreamPermit;
-use super::{Answers, Reply, until_broken};
+use super::{Answers, Reply};
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle};
 use crate::net::access::FORWARDED;
+use crate::net::delayed_stream::DelayedStream;
 use crate::net::dialling::{self, Dialler, tune};
 use crate::net::fault_injector::FaultInjector;
 use crate::net::succession::{self, LeaderHint};
 use crate::net::{describe, is_closed_for_resets};
 use crate::platform::lock;
-use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::raft::Replica;
-use futures::StreamExt;
+use futures::{Stream, StreamExt};
 use hustings_core::feature::FIRST_LEVEL;
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
@@ -214,46 +214,23 @@ impl Forwarder {
         }
     }
 
-    /// Forwards a Submit stream in both directions until one end closes.
-    pub(crate) async fn submit(
+    /// Forwards a stream in both directions until one end closes, and counts it until it is dropped. Errors of the
+    /// leader become `Unavailable`, so that the client tries again.
+    pub(crate) async fn stream<S: Stream + Unpin, T: Send + 'static, F>(
         &self,
         way: Way,
-        requests: Streaming<pb::SubmitRequest>,
+        requests: S,
         permit: StreamPermit,
-    ) -> Reply<Answers<pb::SubmitResponse>> {
+        call: impl FnOnce(ClientServiceClient<Channel>, Request<DelayedStream<S>>) -> F,
+    ) -> Reply<Answers<T>>
+    where
+        F: Future<Output = Reply<Streaming<T>>>,
+    {
         if self.injector.is_cut(way.node) {
             return Err(unreachable(&way).await);
         }
-        let term = way.term;
-        let requests = self.injector.spoken(way.node, until_broken(requests));
-        let answers = self.client(way.channel).submit(self.mark(requests)).await?.into_inner();
-        Ok(Response::new(self.hold(term, answers, permit)))
-    }
-
-    /// Forwards an Outcomes stream in both directions until one end closes.
-    pub(crate) async fn outcomes(
-        &self,
-        way: Way,
-        requests: Streaming<pb::OutcomesRequest>,
-        permit: StreamPermit,
-    ) -> Reply<Answers<pb::OutcomesResponse>> {
-        if self.injector.is_cut(way.node) {
-            return Err(unreachable(&way).await);
-        }
-        let term = way.term;
-        let requests = self.injector.spoken(way.node, until_broken(requests));
-        let answers = self.client(way.channel).outcomes(self.mark(requests)).await?.into_inner();
-        Ok(Response::new(self.hold(term, answers, permit)))
-    }
-
-    /// Counts the client's stream until it is dropped. Errors of the leader become `Unavailable`, so that the client
-    /// tries again.
-    fn hold<T: Send + 'static>(
-        &self,
-        term: u64,
-        answers: Streaming<T>,
-        permit: StreamPermit,
-    ) -> Answers<T> {
+        let (term, requests) = (way.term, self.injector.spoken(way.node, requests));
+        let answers = call(self.client(way.channel), self.mark(requests)).await?.into_inner();
         // A frozen leader does not end its stream, so this also ends the stream when there is a newer leader.
         let leader = self.leader.clone();
         let replaced = Box::pin(async move { leader.wait_newer_leader(term, FOR_EVER).await });
@@ -267,7 +244,7 @@ impl Forwarder {
         });
         // If the leader closes the stream normally, the client must look for the next leader as well.
         let end = futures::stream::once(async { Err(succession::moved(None)) });
-        Box::pin(answers.take_until(replaced).chain(end))
+        Ok(Response::new(Box::pin(answers.take_until(replaced).chain(end))))
     }
 }
 
