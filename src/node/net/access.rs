@@ -12,7 +12,6 @@ use std::task::{Context, Poll};
 use tokio::task::futures::TaskLocalFuture;
 use tonic::Status;
 use tonic::codegen::{Service, http};
-use tower_layer::Layer;
 
 /// The other end of a connection.
 #[derive(Clone, Debug)]
@@ -39,7 +38,7 @@ pub(crate) enum Grant {
 pub struct Row {
     /// The path of the call without the leading slash.
     pub rpc: &'static str,
-    /// Permissions in the order of [`Role::ALL`]: peer, worker, client, admin.
+    /// Permissions in the order of the variants of [`Role`]: peer, worker, client, admin.
     pub(crate) grants: [Grant; 4],
 }
 
@@ -135,13 +134,7 @@ pub(crate) const ASK_A_VOTER: &[u8] = b"ask a voter";
 
 /// True if `role` may make this call. `passed_on` is true for a forwarded call.
 pub fn granted(role: Role, rpc: &str, passed_on: bool) -> bool {
-    let column = match role {
-        Role::Peer => 0,
-        Role::Worker => 1,
-        Role::Client => 2,
-        Role::Admin => 3,
-    };
-    match TABLE.iter().find(|row| row.rpc == rpc).map(|row| row.grants[column]) {
+    match TABLE.iter().find(|row| row.rpc == rpc).map(|row| row.grants[role as usize]) {
         Some(Always) => true,
         Some(PassedOn) => passed_on,
         Some(Never) | None => false,
@@ -309,23 +302,11 @@ impl PeerIdentities {
     }
 }
 
-/// Adds the access check to all services of a listener.
-#[derive(Clone, Debug)]
-pub(crate) struct GateLayer(pub Entrance);
-
-impl<S> Layer<S> for GateLayer {
-    type Service = Gatekeeper<S>;
-
-    fn layer(&self, inner: S) -> Gatekeeper<S> {
-        Gatekeeper { inner, entrance: self.0.clone() }
-    }
-}
-
 /// The service that checks access before the inner service.
 #[derive(Clone, Debug)]
 pub(crate) struct Gatekeeper<S> {
-    inner: S,
-    entrance: Entrance,
+    pub inner: S,
+    pub entrance: Entrance,
 }
 
 type Answered<R, E> = Ready<Result<http::Response<R>, E>>;

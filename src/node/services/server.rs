@@ -5,7 +5,7 @@ use super::client::Client;
 use super::peer::Peer;
 use super::relay::Relay;
 use crate::net::acceptor::{Acceptor, TlsSource};
-use crate::net::access::{Entrance, GateLayer};
+use crate::net::access::{Entrance, Gatekeeper};
 use crate::net::dialling::FRAME;
 use crate::net::progress::{NO_PING_TIMEOUT, Progress, Silence};
 use crate::net::socket::Socket;
@@ -24,6 +24,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
+use tower_layer::layer_fn;
 
 /// HTTP/2 window of one stream in bytes.
 const WINDOW: u32 = 2 << 20;
@@ -110,7 +111,7 @@ async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, e
         .http2_keepalive_timeout(Some(NO_PING_TIMEOUT))
         .http2_max_pending_accept_reset_streams(Some(HASTY_RESETS))
         .http2_max_local_error_reset_streams(Some(FAULTY_RESETS))
-        .layer(GateLayer(entrance))
+        .layer(layer_fn(move |inner| Gatekeeper { inner, entrance: entrance.clone() }))
         .add_service(health)
         .add_optional_service(reflection().build_v1().ok())
         // Python's client of reflection speaks only this version.
