@@ -12,9 +12,10 @@ use rcgen::{KeyPair, PublicKeyData};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::{NoServerSessionStorage, WantsServerCert, WebPkiClientVerifier};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, WantsVerifier};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -182,8 +183,8 @@ fn load(folder: &Path) -> Result<Material> {
         .build()
         .map_err(|e| unusable(&e))?;
     let callers = Arc::new(Callers { signed, cluster: me.cluster.clone() });
-    let server = serving(|builder| builder.with_client_cert_verifier(callers), sent);
-    let enrolling = serving(|builder| builder.with_no_client_auth(), sent_whole);
+    let server = serving(callers, sent);
+    let enrolling = serving(WebPkiClientVerifier::no_client_auth(), sent_whole);
     let authority_expires_s = authorities.iter().filter_map(Terms::of).map(|t| t.expires_s).max();
     Ok(Material {
         expires_s: me.terms.expires_s.min(authority_expires_s.unwrap_or(u64::MAX)),
@@ -270,14 +271,12 @@ fn certified(
 
 /// Session resumption is off, so that every connection is checked.
 fn serving(
-    callers: impl FnOnce(
-        ConfigBuilder<ServerConfig, WantsVerifier>,
-    ) -> ConfigBuilder<ServerConfig, WantsServerCert>,
+    callers: Arc<dyn ClientCertVerifier>,
     sent: Arc<SingleCertAndKey>,
 ) -> std::result::Result<ServerConfig, rustls::Error> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?;
-    let mut config = callers(builder).with_cert_resolver(sent);
+    let mut config = builder.with_client_cert_verifier(callers).with_cert_resolver(sent);
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
