@@ -133,22 +133,12 @@ fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTa
         task.payload = failed.spec.payload.clone();
     }
     let result = match &finished.outcome {
-        Outcome::Failure(failure) => {
-            let long = failure.message.chars().nth(SHORT).is_some();
-            let message = match long && !whole {
-                true => failure.message.chars().take(SHORT).collect(),
-                false => failure.message.clone(),
-            };
-            let traceback = if whole { failure.traceback.clone() } else { String::new() };
-            let (type_name, pickled) = (failure.type_name.clone(), Bytes::new());
-            pb::outcome::Result::Failure(pb::Failure {
-                type_name,
-                message,
-                traceback,
-                pickled,
-                ..pb::Failure::default()
-            })
-        }
+        Outcome::Failure(failure) => pb::outcome::Result::Failure(pb::Failure {
+            type_name: failure.type_name.clone(),
+            message: failure.message.chars().take(if whole { usize::MAX } else { SHORT }).collect(),
+            traceback: if whole { failure.traceback.clone() } else { String::new() },
+            ..pb::Failure::default()
+        }),
         outcome => outcome.write(),
     };
     pb::FailedTask {
