@@ -91,14 +91,12 @@ fn departed(member: &Member) -> Value {
     json!({"id": node_text(member.id), "name": member.name, "x": member.x, "y": member.y})
 }
 
-fn load(load: Option<&Load>) -> Value {
-    load.map_or(Value::Null, |load| {
-        json!({
-            "cpu_available": number(load.cpu_available),
-            "memory_available": number(load.memory_available),
-            "uptime_s": number(load.uptime_s),
-            "synthetic": load.synthetic,
-        })
+fn load(load: &Load) -> Value {
+    object!(load => {
+        cpu_available: number(load.cpu_available),
+        memory_available: number(load.memory_available),
+        uptime_s: number(load.uptime_s),
+        synthetic,
     })
 }
 
@@ -129,7 +127,7 @@ fn member(status: &MemberStatus) -> Value {
         assignments,
         certificate_expires_at: Some(status.certificate_expires_s).filter(|s| *s > 0),
         synthetic: status.synthetic || status.load.is_some_and(|load| load.synthetic),
-        load: load(status.load.as_ref()),
+        load: status.load.as_ref().map(load),
     });
     [fields, rest].iter().filter_map(Value::as_object).flat_map(Map::clone).collect()
 }
@@ -147,8 +145,7 @@ fn refusals(refusals: &Refusals) -> Value {
     })
 }
 
-fn steals(steals: Option<&Steals>) -> Value {
-    let Some(steals) = steals else { return Value::Null };
+fn steals(steals: &Steals) -> Value {
     let refused = steals.refused.iter().map(|r| (r.reason.clone(), json!(r.count)));
     object!(steals => {
         asked, granted,
@@ -242,7 +239,7 @@ pub fn status(status: &StatusResponse) -> Value {
         leader_address: text(&status.leader_address),
         leader_ready,
         score: number(status.score),
-        load: load(status.load.as_ref()),
+        load: status.load.as_ref().map(load),
         last_log_index, applied_index,
         members: status.members.iter().map(member).collect::<Vec<_>>(),
         voters, voters_reachable,
@@ -255,7 +252,7 @@ pub fn status(status: &StatusResponse) -> Value {
         removed,
         problem: text(&status.problem),
         refusals: refusals(status.refusals.as_ref().unwrap_or(&Refusals::default())),
-        steals: steals(status.steals.as_ref()),
+        steals: status.steals.as_ref().map(steals),
         limits: status.limits.iter().map(limit).collect::<Vec<_>>(),
         limited_keys,
         missing_functions: waiting(&status.missing_functions),
