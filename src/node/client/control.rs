@@ -306,18 +306,16 @@ impl Client {
         let task = lock(&self.shared.state).session.known_as(id);
         let request = proto::ExplainRequest { task_id: wire::id_bytes(task) };
         let explained = self.ask(timeout, "the explanation", rpc!(explain, request)).await;
-        let sentence = match (explained, sending) {
-            (Err(Error::NoQuorum { detail }), _) => detail,
+        let (kind, sentence) = match (explained, sending) {
+            (Err(Error::NoQuorum { detail }), _) => {
+                ("no_quorum", format!("no leader with a majority answers: {detail}"))
+            }
             (Ok(told), Some(trouble)) if told.kind == "unknown" => {
-                let kind = "sending".to_owned();
-                let sentence = format!("it is on its way to the cluster{trouble}");
-                return Ok(proto::ExplainResponse { kind, sentence, ..Default::default() });
+                ("sending", format!("it is on its way to the cluster{trouble}"))
             }
             (other, _) => return other,
         };
-        let kind = "no_quorum".to_owned();
-        let sentence = format!("no leader with a majority answers: {sentence}");
-        Ok(proto::ExplainResponse { kind, sentence, ..Default::default() })
+        Ok(proto::ExplainResponse { kind: kind.to_owned(), sentence, ..Default::default() })
     }
 
     /// If the cluster has not answered for the task yet, returns the last connection error; otherwise `None`.

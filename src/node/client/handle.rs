@@ -46,16 +46,13 @@ pub enum Phase {
 impl Phase {
     fn of(settled: &Settled) -> Phase {
         match settled {
-            Settled::Outcome { outcome: Outcome::Value(_), .. } => Phase::Succeeded,
-            Settled::Outcome { outcome: Outcome::Failure(_) | Outcome::TimedOut(_), .. } => {
-                Phase::Failed
-            }
-            Settled::Outcome { outcome: Outcome::Cancelled, .. } => Phase::Cancelled,
-            Settled::Outcome {
-                outcome: Outcome::NeverStarted(_) | Outcome::PastDeadline(_),
-                ..
-            } => Phase::Expired,
-            Settled::Outcome { outcome: Outcome::Lost(_), .. } => Phase::Quarantined,
+            Settled::Outcome { outcome, .. } => match outcome {
+                Outcome::Value(_) => Phase::Succeeded,
+                Outcome::Failure(_) | Outcome::TimedOut(_) => Phase::Failed,
+                Outcome::Cancelled => Phase::Cancelled,
+                Outcome::NeverStarted(_) | Outcome::PastDeadline(_) => Phase::Expired,
+                Outcome::Lost(_) => Phase::Quarantined,
+            },
             Settled::Failed(
                 Error::TaskNotFound { .. } | Error::TaskForgotten { .. } | Error::ValueLost { .. },
             ) => Phase::Lost,

@@ -305,9 +305,6 @@ impl Joiner {
             let contacts = self.known_contacts(given.iter().chain(&named).cloned().collect()).await;
             let address = self.next_contact(&contacts, turn);
             turn += 1;
-            if address.is_none() {
-                self.view.set_trouble(NO_CONTACT.to_owned());
-            }
             if let Some(address) = address {
                 let probe = !was_reached && !self.view.member().voter;
                 let asked =
@@ -356,6 +353,8 @@ impl Joiner {
                         }
                     }
                 }
+            } else {
+                self.view.set_trouble(NO_CONTACT.to_owned());
             }
             tokio::select! {
                 biased;

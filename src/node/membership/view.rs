@@ -168,12 +168,10 @@ impl ClusterView {
 
     /// True if this node will vote once it has a seat: there is room for it, or its seat is not committed yet.
     pub(crate) fn awaits_seat(&self) -> bool {
-        let has_room = |consensus: &Arc<Consensus>| consensus.voters().len() < MAX_VOTERS;
-        let is_early = |consensus: &Arc<Consensus>| {
-            consensus.voters().contains_key(&self.me.id) && consensus.is_being_seated(self.me.id)
-        };
-        (self.lacks_seat() && self.consensus.as_ref().is_some_and(has_room))
-            || self.consensus.as_ref().is_some_and(is_early)
+        let Some(consensus) = &self.consensus else { return false };
+        let me = self.me.id;
+        (self.lacks_seat() && consensus.voters().len() < MAX_VOTERS)
+            || (consensus.voters().contains_key(&me) && consensus.is_being_seated(me))
     }
 
     /// True if this node wants to vote but has no seat, or its seat has another address. The leader may have failed to
