@@ -431,10 +431,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<String> {
         let request = proto::RemoveMemberRequest { node: node.0, check_only };
-        let refused = |at: &str, said: &tonic::Status| change_refused("the removal", at, said);
-        let response =
-            self.ask_or(timeout, "the removal", rpc!(remove_member, request), refused).await?;
-        Ok(response.warning)
+        let call = rpc!(remove_member, request);
+        Ok(self.ask_or(timeout, "the removal", call, change_refused).await?.warning)
     }
 
     /// Sets the position of a member.
@@ -446,8 +444,7 @@ impl Client {
     ) -> Result<()> {
         let Position { x, y } = position;
         let request = proto::MoveMemberRequest { node: node.0, x, y };
-        let refused = |at: &str, said: &tonic::Status| change_refused("the move", at, said);
-        self.ask_or(timeout, "the move", rpc!(move_member, request), refused).await.map(|_| ())
+        self.ask_or(timeout, "the move", rpc!(move_member, request), change_refused).await.map(drop)
     }
 
     /// Creates, changes, runs or removes a schedule.
@@ -541,7 +538,7 @@ impl Client {
         F: Fn(Grpc) -> A,
         A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
-        self.ask_or(timeout, what, call, |address, status| refused(what, address, status)).await
+        self.ask_or(timeout, what, call, refused).await
     }
 
     /// Like [`Client::ask`], but `refused` decides about each error.
@@ -550,7 +547,7 @@ impl Client {
         timeout: Duration,
         what: &str,
         call: F,
-        refused: impl Fn(&str, &tonic::Status) -> Attempt,
+        refused: impl Fn(&str, &str, &tonic::Status) -> Attempt,
     ) -> Result<T>
     where
         F: Fn(Grpc) -> A,
@@ -570,7 +567,7 @@ impl Client {
                         if status.details() == ASK_A_VOTER {
                             lock(&silent).push(address.clone());
                         }
-                        Err(refused(&address, &status))
+                        Err(refused(what, &address, &status))
                     }
                 },
                 problem = self.falls_silent(&address, look) => {

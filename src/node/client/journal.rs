@@ -21,9 +21,8 @@ impl Client {
     /// Writes to the journal of an attempt, or reads a part of it. Returns once a majority has the change.
     pub async fn journal(&self, request: proto::StepsRequest) -> Result<proto::StepsResponse> {
         let call = rpc!(steps, request);
-        let refused =
-            |address: &str, status: &tonic::Status| write_refused("step", address, status);
-        self.ask_or(FOR_EVER, "the journal", call, refused).await
+        self.ask_or(FOR_EVER, "the journal", call, |_, at, said| write_refused("step", at, said))
+            .await
     }
 
     /// Sends a signal to a task, after this client's own submission of that task. `finished` in the answer is true only
@@ -43,8 +42,7 @@ impl Client {
         let request = proto::SendSignalRequest { task_id, signal: Some(signal) };
         let calls = AtomicU32::new(0);
         let call = rpc!(send_signal, request, calls);
-        let refused =
-            |address: &str, status: &tonic::Status| write_refused("signal", address, status);
+        let refused = |_: &str, at: &str, said: &tonic::Status| write_refused("signal", at, said);
         let answer = self.ask_or(timeout, "the signal", call, refused).await?;
         // The leader that was asked first may have stored it before it died.
         let finished = answer.missed || (answer.finished && calls.into_inner() == 1);

@@ -63,7 +63,7 @@ pub(super) fn change_refused(what: &str, address: &str, status: &tonic::Status) 
 }
 
 /// Converts the refusal of a change to a schedule. Temporary refusals are tried again.
-pub(super) fn schedule_refused(address: &str, status: &tonic::Status) -> Attempt {
+pub(super) fn schedule_refused(_: &str, address: &str, status: &tonic::Status) -> Attempt {
     match status.code() {
         tonic::Code::InvalidArgument => Attempt::Final(Error::config("schedule", status.message())),
         _ => refused("schedule", address, status),
