@@ -81,8 +81,7 @@ impl FaultInjector {
 
     /// Waits for the delay of a message to `to`. Returns false if the message is lost; the sender must not learn that.
     pub(crate) async fn speak(&self, to: NodeId) -> bool {
-        let direction = Direction { from: self.me, to, speaks: true };
-        match self.draw(direction) {
+        match self.passage(to) {
             Passage::After(delay) if delay.is_zero() => true,
             Passage::After(delay) => {
                 tokio::time::sleep(delay).await;

@@ -181,10 +181,8 @@ impl BlobService for Blobs {
 
     async fn get(&self, request: Request<pb::GetRequest>) -> Reply<BoxStream<pb::GetResponse>> {
         let request = request.into_inner();
-        let (blob, values) = (
-            self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?,
-            &self.values,
-        );
+        let blob = self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?;
+        let values = &self.values;
         let is_read = values.peek(blob).is_none()
             && (values.local.holds(blob) || values.object_of(blob).is_some());
         let room = if is_read { take(&self.room.giving, blob).await } else { None };

@@ -344,8 +344,7 @@ pub(super) async fn serve(
         None if is_read => consensus.confirm().await.map_err(unavailable)?,
         None => {}
     }
-    let answer = request.answer(&state.lock(), log_ms, limits.message_bytes as usize / 2);
-    Ok(answer)
+    Ok(request.answer(&state.lock(), log_ms, limits.message_bytes as usize / 2))
 }
 
 /// Serves a signal on this node, which leads. Returns once a majority has stored it.
@@ -365,8 +364,7 @@ pub(super) async fn signal(
     if let Some(change) = change {
         commit(driver, change).await?;
     }
-    let answer = request.answer(&state.lock(), was_proposed);
-    Ok(answer)
+    Ok(request.answer(&state.lock(), was_proposed))
 }
 
 async fn commit(
