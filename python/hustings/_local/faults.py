@@ -12,7 +12,8 @@ from .._base.numbers import number
 from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError
 from ..history.members import ClockFault, LinkFault, Member, Snapshot
 from .injector import FailureInjector as FailureInjector
-from .resolver import AnyNode, OwnNode, OwnNodes, resolve, unknown_node as unknown_node
+from .nodes import LocalNode
+from .resolver import AnyNode, resolve, unknown_node as unknown_node
 
 
 class NodeAccess(Protocol):
@@ -52,9 +53,10 @@ class LinkFaults:
     ``allow_faults=True``. Links between scripts and nodes are never broken.
     """
 
-    def __init__(self, client: NodeAccess, local: OwnNodes | None) -> None:
+    def __init__(self, client: NodeAccess, local: Sequence[LocalNode]) -> None:
         self._client = client
         self._local = local
+        """The nodes that this process has started; none for a connection."""
         self._wanted: dict[tuple[str, str], LinkFault] = {}
         """Active link faults by node names. They are applied again to a restarted node."""
         self._rates: dict[str, float] = {}
@@ -235,7 +237,7 @@ class LinkFaults:
             if name in pair and all(end in ids for end in pair)
         ]
 
-    def reapply(self, node: OwnNode) -> None:
+    def reapply(self, node: LocalNode) -> None:
         """Apply the active faults again after a node has returned, possibly with a new id."""
         with self._lock:
             concerned = {pair: f for pair, f in self._wanted.items() if node.name in pair}
@@ -244,7 +246,7 @@ class LinkFaults:
                 self._tell(name, concerned, quiet=True)
             rate = self._rates.get(node.name)
             links = self._links(node.name, concerned)
-            self._inject(str(node.address), links, heal=True, clock_rate=rate, quiet=True)
+            self._inject(node.address, links, heal=True, clock_rate=rate, quiet=True)
 
     def _inject(self, address: str, links: Any = (), **options: Any) -> None:
         try:
@@ -283,24 +285,24 @@ class LinkFaults:
 
     def _ids(self) -> dict[str, tuple[str, str]]:
         """Id and address of every node by its name."""
-        return {n.name: (n.id, str(n.address)) for n in self._nodes()}
+        return {n.name: (n.id, n.address) for n in self._nodes()}
 
-    def _nodes(self) -> Sequence[OwnNode | Member]:
+    def _nodes(self) -> Sequence[LocalNode | Member]:
         """Return one node for each name, since faults are kept by name."""
-        if self._local is not None:
-            return self._local.nodes
+        if self._local:
+            return self._local
         members = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
         return list({m.name: m for m in members}.values())
 
     def _gone(self) -> set[str]:
         """Return the members of another script's cluster that its leader has given up."""
-        if self._local is not None:
+        if self._local:
             return set()
         now = Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S))
         return {member.name for member in now.members if now.leader and not member.alive}
 
     def _is_up(self, name: str) -> bool:
         """Return True if the node can answer, as far as this script knows."""
-        if self._local is None:
+        if not self._local:
             return True
-        return any(n.name == name and n.state == "running" for n in self._local.nodes)
+        return any(n.name == name and n.state == "running" for n in self._local)

@@ -1,11 +1,9 @@
 """The process of one node of an isolated local cluster: ``python -m hustings._local.node_main FD``,
 driven over stdin.
 
-One JSON line in (options), one out on FD (``address``, ``id``, ``pid``, or ``error``), a second
-one in (whom to found
-or join). Then failed tasks go out on FD, and
-stdin is a tether: when the parent goes away, however it does, this process
-goes too.
+One JSON line in (a ``NodeSpec``), one out on FD (``address``, ``id``, ``pid``, or ``error``), a
+second one in (whom to found or join). Then failed tasks go out on FD, and stdin is a tether: when
+the parent goes away, however it does, this process goes too.
 """
 
 from __future__ import annotations
@@ -37,18 +35,20 @@ def main() -> int:
     from .._base import logs
     from .._platform.signals import SignalWaiter
     from ..errors import HustingsError
-    from .node_spec import bind_local_node
+    from .node_spec import NodeSpec, create_native, start_scoring
 
     _core.share_arenas()
     waiter = SignalWaiter()
-    grace_s = float(options.pop("grace_s", 30.0))
     # This process is the node and nothing else, so what it uses itself is no load.
     options["load"] = options.get("load") or {"kind": "measured", "own_process": True}
     options["position"] = tuple(options.get("position", (0.0, 0.0)))
     try:
         packed = options.pop("score_fn", None)
         score_fn = pickle.loads(base64.b64decode(packed)) if packed else None
-        node = bind_local_node(score_fn=score_fn, **options)
+        spec = NodeSpec(**options, score_fn=score_fn)
+        node = create_native(spec)
+        node.bind()
+        start_scoring(node, spec)
     except (HustingsError, ValueError, TypeError, OSError) as error:
         _answer({"error": {"type": type(error).__name__, "message": str(error)}})
         return 2
@@ -60,17 +60,13 @@ def main() -> int:
     logs.listeners.append(_pass_on_failures)
     _hold_tether(node)
     signal.signal(signal.SIGUSR1, lambda *_: _end_with_runners(node))
-    node.enter(
-        founders=[str(a) for a in entry.get("founders", [])],
-        join=[str(a) for a in entry.get("join", [])],
-        voter=bool(entry.get("voter", False)),
-    )
+    node.enter(**entry)
     node.notify_failure(waiter.descriptor)
     if waiter.wait() == 0:  # the node ended by itself
-        print(f"hustings: node {options['name']}: {node.failure}", file=sys.stderr, flush=True)
+        print(f"hustings: node {spec.name}: {node.failure}", file=sys.stderr, flush=True)
         return 1
     waiter.on_next(lambda: _end_at_once(node))
-    whole = node.stop(grace_s)
+    whole = node.stop()
     waiter.finish()
     return 0 if whole else 3
 

@@ -1,20 +1,22 @@
-"""Describes a native node, and starts those of local clusters."""
+"""Describes a native node, and makes one from its description."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from .. import _core
 from .._client.registry import declare_schedules, import_tasks, register
 from .scoring import ScoreFn, keep_scoring
 
+ANY_PORT = "127.0.0.1:0"
+
 
 @dataclass(frozen=True, kw_only=True)
 class NodeSpec:
-    """The arguments of ``_core.Node``.
+    """The arguments of ``_core.Node``, and the modules whose ``tasks`` it has from the start.
 
     ``clients``: where a listener for clients alone is, and where they reach it, if elsewhere.
     ``tls``: the folder with its certificate; ``http_tls``: that of a client's, with which the
@@ -30,7 +32,7 @@ class NodeSpec:
     """
 
     name: str
-    listen: str = "127.0.0.1:0"
+    listen: str = ANY_PORT
     advertise: str | None = None
     clients: tuple[str, str | None] | None = None
     position: tuple[float, float] = 0.0, 0.0
@@ -41,11 +43,11 @@ class NodeSpec:
     allow_threads: bool = False
     allow_faults: bool = False
     load: Mapping[str, Any] | None = None
-    config: Mapping[str, float | str] | None = None
+    config: Mapping[str, float | str] = field(default_factory=dict)
     may_vote: bool = True
-    data_dir: str | os.PathLike[str] | None = None
+    data_dir: str | None = None
     runner_argv: Sequence[str] = ()
-    runner_env: Mapping[str, str] | None = None
+    runner_env: Mapping[str, str] = field(default_factory=dict)
     metrics: tuple[str, bool] | None = None
     http: tuple[str, bool] | None = None
     http_tls: str | os.PathLike[str] | None = None
@@ -55,19 +57,25 @@ class NodeSpec:
     tls: str | os.PathLike[str] | None = None
     enrolment: tuple[str, str | os.PathLike[str]] | None = None
     otlp: str | None = None
-    own_score: bool = False
+    tasks: Sequence[str] = ()
+    score_fn: ScoreFn | None = None
+
+    @property
+    def own_score(self) -> bool:
+        """True if the node is told its score."""
+        return self.score_fn is not None
 
 
-def bind_local_node(
-    tasks: Sequence[str] = (), score_fn: ScoreFn | None = None, **fields: Any
-) -> _core.Node:
-    """Return a listening node with the tasks of these modules."""
-    functions, spec = import_tasks(tasks), NodeSpec(**fields, own_score=score_fn is not None)
-    node = _core.Node(spec)
+def create_native(spec: NodeSpec) -> _core.Node:
+    """Return a node in this process that does not listen yet."""
+    functions, node = import_tasks(spec.tasks), _core.Node(spec)
     for name, reference in functions.items():
         register(node, name, reference)
     declare_schedules(node, functions, spec.allow_pickle)
-    node.bind()
-    if score_fn is not None:
-        keep_scoring(node, score_fn, fields["config"]["election.score_period_s"])
     return node
+
+
+def start_scoring(node: _core.Node, spec: NodeSpec) -> None:
+    """Call the ``score_fn`` of a listening node, if it has one, until the node ends."""
+    if spec.score_fn is not None:
+        keep_scoring(node, spec.score_fn, float(spec.config["election.score_period_s"]))

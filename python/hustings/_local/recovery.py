@@ -10,12 +10,12 @@ import contextlib
 import threading
 import time
 import weakref
-from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Protocol
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from .. import _core
 from ..errors import HustingsError
+from .nodes import LocalNode
 
 _POLL_S = 0.1
 _CONNECT_S = 1.0
@@ -23,34 +23,12 @@ FOUNDING_S = 15.0
 """How long voters that all run without a log may take to found a cluster."""
 
 
-@dataclass(frozen=True)
-class KnownNode:
-    """The name, address and state of a node, as its owner has recorded them."""
-
-    name: str
-    address: str
-    """For clients."""
-    state: str
-    votes: bool
-    has_disk: bool
-
-
-class RecoverableNodes(Protocol):
-    """The nodes of a local cluster or of a group."""
-
-    def known_nodes(self) -> list[KnownNode]:
-        """Return all of them, in whatever state."""
-
-    def note_ids(self, ids: Mapping[str, str]) -> None:
-        """Take the present ids by address. A node gets a new one when it joins again."""
-
-
 class Recovery:
     """Watches a cluster from the restart of a node until all running nodes follow one leader."""
 
-    def __init__(self, owner: RecoverableNodes) -> None:
+    def __init__(self, get_states: Callable[[], dict[LocalNode, str]]) -> None:
         # A weak reference, since nodes that nobody refers to end.
-        self._owner = weakref.ref(owner)
+        self._get_states = weakref.WeakMethod(get_states)
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
         self._stopped = threading.Event()
@@ -96,30 +74,32 @@ class Recovery:
     def _look(self) -> tuple[bool, bool]:
         """Recover the cluster if it needs that. Return whether the watch is over, and whether the
         cluster is stuck."""
-        if (owner := self._owner()) is None:
+        if (get_states := self._get_states()) is None:
             return True, False
-        restarts, nodes = self._restarts, owner.known_nodes()
-        voters = [node for node in nodes if node.votes]
-        running = [node for node in nodes if node.state == "running"]
-        if any(node.state == "frozen" for node in nodes):
+        restarts, states = self._restarts, get_states()
+        voters = [node for node in states if node.voter]
+        running = [node for node, state in states.items() if state == "running"]
+        if "frozen" in states.values():
             return False, False
-        if 2 * sum(node.votes for node in running) <= len(voters):
+        if 2 * sum(node.voter for node in running) <= len(voters):
             return True, False
         # A dead voter with a data directory may return with a later log than all others have.
-        lost = [node.name for node in voters if node not in running and not node.has_disk]
-        addresses = [node.address for node in running]
+        lost = [node.name for node in voters if node not in running and not node.spec.data_dir]
+        addresses = [str(node.core.client_address) for node in running]
         client = _core.Client(addresses, timeout=_CONNECT_S, watch=False)
         try:
             survey = client.survey(lost)
             names = {node["name"] for node in survey["nodes"]}
-            is_own = names <= {node.name for node in nodes}
+            is_own = names <= {node.name for node in states}
             if survey["diagnosis"] == "force" and is_own:
                 client.survey(lost, force=True)
         finally:
             client.close()
         # The answer of a node that has been replaced meanwhile must not name its successor.
-        if restarts == self._restarts and nodes == owner.known_nodes():
-            owner.note_ids({node["address"]: node["id"] for node in survey["nodes"]})
+        if restarts == self._restarts and states == get_states():
+            ids = {node["address"]: node["id"] for node in survey["nodes"]}
+            for node in running:
+                node.note_id(ids.get(node.address))
         is_complete = all(node in running for node in voters)
         return _is_settled(survey, running), is_own and self._is_stuck(survey, is_complete)
 
@@ -129,7 +109,7 @@ class Recovery:
         return survey["diagnosis"] in ("waiting", "unrelated") and not is_complete
 
 
-def _is_settled(survey: Mapping[str, Any], running: list[KnownNode]) -> bool:
+def _is_settled(survey: Mapping[str, Any], running: list[LocalNode]) -> bool:
     answers = {node["name"]: node for node in survey["nodes"]}
     return len({node["cluster_id"] for node in answers.values()}) == 1 and all(
         node.name in answers and answers[node.name]["has_leader"] for node in running

@@ -24,18 +24,6 @@ class OwnNode(Protocol):
     def address(self) -> str | None:
         """Where the other nodes reach it."""
 
-    @property
-    def state(self) -> str:
-        """``"running"``, ``"frozen"``, ``"killed"`` or ``"stopped"``."""
-
-
-class OwnNodes(Protocol):
-    """The nodes of a local cluster or of a group."""
-
-    @property
-    def nodes(self) -> Sequence[OwnNode]:
-        """All of them, in whatever state."""
-
 
 AnyNode: TypeAlias = "OwnNode | Leader | Member | str"
 N = TypeVar("N", bound="OwnNode | Member")

@@ -6,23 +6,25 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from .. import _core
 from ..errors import HustingsError
-from .nodes import LocalNode, node_dir
+from .node_spec import NodeSpec
+from .plan import node_dir
 
 
-def with_stored_voters(nodes: list[LocalNode], folder: str | None) -> list[LocalNode]:
+def with_stored_voters(specs: list[NodeSpec], folder: str | None) -> list[NodeSpec]:
     """Let the nodes vote that did before, and add the missing voters, without slots."""
     if folder is None:
-        return nodes
-    pattern, by_name = nodes[0].options, {node.name: node for node in nodes}
-    is_shared = bool(pattern["config"]["limits.shared_data_dir"])
-    for name in _stored(folder, [x.name for x in nodes if x.voter], is_shared=is_shared):
-        own = {"name": name, "slots": 0, "data_dir": node_dir(folder, name)}
-        options = {**pattern, **own, "labels": None, "resources": None}
-        by_name.setdefault(name, nodes[0].like(options, voter=True)).voter = True
+        return specs
+    by_name = {spec.name: spec for spec in specs}
+    spare = replace(specs[0], slots=0, labels=None, resources=None)
+    is_shared = bool(spare.config["limits.shared_data_dir"])
+    for name in _stored(folder, [x.name for x in specs if x.may_vote], is_shared=is_shared):
+        spec = by_name.get(name, spare)
+        by_name[name] = replace(spec, name=name, data_dir=node_dir(folder, name), may_vote=True)
     return list(by_name.values())
 
 

@@ -17,8 +17,9 @@ from .. import _core
 from .._client.registry import check_modules, import_tasks
 from .._launch.node_options import free_ports
 from .._launch.records import state_dir as state_dir
-from .._local.nodes import FIRST_LOOK_S, node_dir, plan_voters, refuse_incomplete
+from .._local.plan import node_dir, plan_voters
 from .._local.runners import package_env, runner_argv
+from .._local.startup import FIRST_LOOK_S, refuse_incomplete
 from .._platform.processes import start_time
 from ..config import Config
 from ..errors import ConfigError, HustingsError

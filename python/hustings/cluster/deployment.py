@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
-from .._local.controller import FaultController
 from .._local.nodes import LocalNode
+from .._local.supervisor import Supervisor
 from ..history.members import Member
 
 if TYPE_CHECKING:
@@ -27,11 +27,11 @@ class Deployment:
     def __init__(
         self,
         client: _core.Client,
-        faults: FaultController[Any] | None = None,
+        supervisor: Supervisor[Any] | None = None,
         data_dir: str | None = None,
     ) -> None:
-        self._client = client
-        self.faults: FaultController[LocalNode] = faults or FaultController(client, None)
+        self.client = client
+        self.supervisor: Supervisor[LocalNode] = supervisor or Supervisor(client, (), lambda x: x)
         self.data_dir = data_dir
         """The directory in which unfinished tasks outlast the nodes."""
 
@@ -46,19 +46,19 @@ class Deployment:
 
     def why_lost(self) -> str:
         """Return why no task can finish any more; empty unless that is certain."""
-        own = self.faults.own
-        return "" if own is None or own.has_majority() else "a majority of its voters is gone"
+        is_lost = self.supervisor.nodes and not self.supervisor.has_majority()
+        return "a majority of its voters is gone" if is_lost else ""
 
     def wait_restarted(self, node: LocalNode) -> None:
         """Wait until a restarted node counts as before. A connection does not wait."""
 
     def forget(self, node: LocalNode | Member) -> None:
         """Release what is kept for a removed member."""
-        self.faults.links.forget(node.name)
+        self.supervisor.links.forget(node.name)
 
     def describe(self) -> str:
         """Return the state of the nodes, for ``repr``."""
-        return f"connected to {self._client.connected_to or 'nobody'}"
+        return f"connected to {self.client.connected_to or 'nobody'}"
 
     def close(self) -> None:
         """Stop the nodes that the cluster owns. A connection owns none."""

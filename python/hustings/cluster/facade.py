@@ -15,66 +15,55 @@ import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._client import current, parent, retries, selection
-from .._client.cache import LocalRunners, initializer_key
 from .._client.option_types import CallOptions, Unpack
-from .._client.registry import check_modules, reporting_wait, warn_of_undeclared
+from .._client.registry import check_modules, warn_of_undeclared
 from .._client.stream import Stream
 from .._client.submission import BaseCluster
 from .._local.arguments import (
+    PerNode,
     Position,
     check_data_dir,
     check_position,
     check_slots,
-    cores,
     local_limits,
-    share_cores,
 )
-from .._local.controller import FaultController, FaultMethods
-from .._local.nodes import (
-    InProcessNode,
-    LocalNode,
-    LocalNodes,
-    PerNode,
-    ProcessNode,
-    node_dir,
-    plan_places,
-    plan_voters,
-    share_gpus,
-)
-from .._local.resolver import AnyNode, resolve_member
-from .._local.runners import pack_initializer, runner_env, runner_settings
+from .._local.node_spec import ANY_PORT, NodeSpec
+from .._local.nodes import LocalNode
+from .._local.plan import LocalPlan, plan_nodes, plan_voters, with_place
+from .._local.resolver import AnyNode, find, resolve_member
+from .._local.runners import runner_argv, runner_settings
 from .._local.scoring import ScoreFn, check_score_fn
-from .._local.stored_voters import with_stored_voters
-from .._platform import HAS_PROCESSES, LOCAL_ONLY, require_processes
+from .._local.supervisor import FaultMethods, Supervisor
+from .._platform import require_processes
 from .._serialization import edits
 from .._serialization.portable import refuse_import
-from ..certs import check_folder
 from ..config import Config, with_store
 from ..errors import (
     ConfigError,
     HustingsError,
     HustingsWarning,
     LaunchError,
-    NoQuorumError,
     StoppedError,
     WaitTimeoutError,
 )
 from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
 from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
-from ..loads import LoadsArgument, LoadSource, choose_load, resolve, source_of
-from ..options import check_labels, check_resources, suffix_of, task_id_bytes
+from ..loads import LoadsArgument, LoadSource, choose_load, source_of
+from ..options import suffix_of, task_id_bytes
 from . import connections
 from .deployment import Deployment, LaunchedDeployment
 from .events import EventBuffer
-from .local import LocalDeployment, start_nodes
+from .local import LocalDeployment
 from .shutdown import Shutdown, close_with_process
+from .startup import claim_name, make_shipment, open_client, parse_addresses
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -110,7 +99,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     :meth:`connect`."""
 
     if not TYPE_CHECKING:
-        _client, _events, _deployment, _faults, _shutdown = (
+        _client, _events, _deployment, _supervisor, _shutdown = (
             connections.Reconnecting() for _ in connections.PER_PROCESS
         )
 
@@ -120,55 +109,51 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         name: str,
         *,
         allow_pickle: bool,
-        local: LocalNodes | None = None,
-        isolated: bool = False,
         on_exit: str = "finish",
         close_timeout: float = CLOSE_TIMEOUT_S,
-        data_dir: str | None = None,
         is_listed: bool = True,
-        launched: Attachment | None = None,
         _deployment: Deployment | None = None,
+        _shipment: Shipment | None = None,
+        _origin: connections.Origin | None = None,
     ) -> None:
         self.name = name
-        self._client = client
-        self._allow_pickle = allow_pickle
-        self._events = EventBuffer(client)
-        if local is not None:
-            _deployment = LocalDeployment(client, local, data_dir, isolated=isolated)
-        elif launched is not None:
-            _deployment = LaunchedDeployment(launched)
-        self._deployment = _deployment or Deployment(client, data_dir=data_dir)
-        self._faults = self._deployment.faults
-        self._shutdown = Shutdown(self, self._deployment, on_exit, close_timeout)
-        self._local = local  # for dashboards
-        self._is_local = local is not None
-        self._open = True
+        self._allow_pickle, self._shipping = allow_pickle, _shipment
         self._serial, self._close_timeout = next(_serials), close_timeout
+        self._use(_deployment or Deployment(client), on_exit)
+        self._open = True
         self._entries = 0
         self._thread = threading.get_ident()
         """The thread that made the cluster."""
-        self._pid = os.getpid()
-        self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
-        self._streamed: list[_core.Future[Any]] = []
+        if isinstance(_deployment, LocalDeployment):
+            plan, self._is_local = _deployment.plan, True
+            self._script, self._local_runners = plan.script, plan.runners
+            self._initializer_key = plan.initializer_key
         if is_listed:
             close_with_process()
             with current.lock:
                 current.open_clusters[name] = self
                 current.kept.add(self)
+        # These may block, and so come when the end of the script would close the cluster.
+        if _origin is not None:
+            connections.note_opened(self, _origin)
+        if self._is_local and self._deployment.data_dir is not None:
+            self._earlier_work = self._shutdown.report_earlier_work()
+
+    def _use(self, deployment: Deployment, on_exit: str) -> None:
+        """Make all that belongs to one process."""
+        self._pid = os.getpid()
+        self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
+        self._streamed: list[_core.Future[Any]] = []
+        self._client, self._events = deployment.client, EventBuffer(deployment.client)
+        self._deployment, self._supervisor = deployment, deployment.supervisor
+        self._shutdown = Shutdown(self, deployment, on_exit, self._close_timeout)
 
     def _reconnect(self, client: _core.Client) -> None:
         """Give a connection that a forked child has inherited a client of its own."""
-        self._pid, self._streams, self._streamed = os.getpid(), weakref.WeakSet(), []
         vars(self).pop("_project_code", None)
         if self._shipping is not None:
             self._shipping.send_again()
-        self._client, self._events, self._deployment = (
-            client,
-            EventBuffer(client),
-            Deployment(client),
-        )
-        self._faults = self._deployment.faults
-        self._shutdown = Shutdown(self, self._deployment, "finish", self._close_timeout)
+        self._use(Deployment(client), "finish")
         close_with_process()
 
     def __del__(self) -> None:
@@ -233,70 +218,26 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         config = with_store(config, external_store)
         if on_exit not in ON_EXIT:
             raise ConfigError(f"on_exit={on_exit!r}: give one of {', '.join(map(repr, ON_EXIT))}")
-        names = [f"n{i + 1}" for i in range(count)]
-        places = plan_places(names, positions, labels, resources)
         if check_score_fn(score_fn):
             config._warn_unused(has_score_fn=True)
-        modules = check_modules(tasks)
         settings = runner_settings(config.resolved(), max_tasks_per_runner, memory)
-        settings = local_limits(settings, shares_cores=slots is None)
-        shares = share_cores(count) if slots is None else [check_slots(slots)] * count
-        prepared = runner_env(
-            modules,
-            cores=cores() / sum(shares),
-            initializer=pack_initializer(initializer, initargs, with_script=True),
-        )
-        prepared[edits.SINCE] = str(edits.accept())
-        folder, data_dir, script = prepared.get("HUSTINGS_FOLDER"), check_data_dir(data_dir), None
-        if HAS_PROCESSES:
-            from .._client.script_process import VARIABLE, ScriptProcess
-
-            script = ScriptProcess(folder)
-            prepared[VARIABLE] = script.file.path
-        else:
-            prepared[LOCAL_ONLY] = "1"
-        nodes: list[LocalNode] = []
-        for i, load in enumerate(resolve(choose_load("loads", idle, loads), names)):
-            options: dict[str, Any] = {
-                "name": names[i],
-                "listen": "127.0.0.1:0",
-                "slots": shares[i],
-                **places[i],
-                "tasks": modules,
-                "allow_pickle": True,
-                "allow_threads": True,
-                "allow_faults": True,
-                "load": load,
-                "score_fn": score_fn,
-                "config": settings,
-                "data_dir": node_dir(data_dir, names[i]),
-                "runner_env": prepared,
-            }
-            options = share_gpus(options, nodes)
-            nodes.append((ProcessNode if isolated else InProcessNode)(options, voter=i < voting))
-        name = _free_name(name) if name == UNNAMED else name
-        _close_namesake(name)
-        local, client = start_nodes(with_stored_voters(nodes, data_dir))
-        made = cls(
-            client,
-            name,
+        shared = NodeSpec(
+            name="",
+            tasks=check_modules(tasks),
             allow_pickle=True,
-            local=local,
-            isolated=isolated,
-            on_exit=on_exit,
-            data_dir=data_dir,
+            allow_threads=True,
+            allow_faults=True,
+            config=local_limits(settings, shares_cores=slots is None),
+            runner_argv=runner_argv(),
+            score_fn=score_fn,
         )
-        own = [*prepared, "CUDA_VISIBLE_DEVICES"]
-        made._local_runners = LocalRunners(folder or "", own, data_dir)
-        made._script = script
-        if data_dir is not None:
-            made._earlier_work = made._shutdown.report_earlier_work()
-        elif config.external_store:
-            from .._local import external_store as store
-
-            made._shutdown.cleanups.append(functools.partial(store.erase, *store.find_part(client)))
-        made._initializer_key = initializer_key(initializer, initargs)
-        warn_of_undeclared(modules)
+        loads = choose_load("loads", idle, loads)
+        specs = plan_nodes(shared, count, voting, slots, positions, labels, resources, loads)
+        plan = LocalPlan(specs, check_data_dir(data_dir), initializer, initargs)
+        name = claim_name(name, is_default=name == UNNAMED)
+        nodes = LocalDeployment(plan, isolated=isolated)
+        made = cls(nodes.client, name, allow_pickle=True, on_exit=on_exit, _deployment=nodes)
+        warn_of_undeclared(shared.tasks)
         if config.faults is not None:
             made.fail_randomly(config.faults)
         return made
@@ -331,15 +272,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         answers.
         """
         refuse_import()
-        named = os.environ.get("HUSTINGS_CONNECT", "")
-        if not all(isinstance(address, str) for address in addresses):
-            raise TypeError('connect: give each address as text, e.g. connect(*["host:7400"])')
-        addresses = addresses or tuple(named.replace(",", " ").split())
-        addresses = tuple(one for address in addresses for one in address.split(","))
-        if not addresses:
-            raise ConfigError(
-                'connect: give at least one address, e.g. "127.0.0.1:7400", or set HUSTINGS_CONNECT'
-            )
+        addresses = parse_addresses(addresses)
         timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
         if current.is_in_test():
             warnings.warn(
@@ -350,23 +283,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             )
         if files and not allow_pickle:
             raise ConfigError("files: nodes take them only with pickle; give allow_pickle=True")
-        shipment = _shipment(files, ship_code, has_script=False) if allow_pickle else None
-        try:
-            with reporting_wait(addresses):
-                client = _core.Client(
-                    addresses,
-                    allow_pickle=allow_pickle,
-                    timeout=timeout,
-                    tls=check_folder(tls),
-                    wait=wait,
-                )
-        except NoQuorumError as error:
-            raise NoQuorumError(
-                f"{error}; does a node run there? Any will do, and several may be named"
-            ) from None
-        name = f"connected-{uuid.uuid4().hex[:8]}"
-        made = cls(client, name, allow_pickle=allow_pickle, close_timeout=close_timeout)
-        made._shipping = shipment
+        shipment = make_shipment(files, ship_code, has_script=False) if allow_pickle else None
         again = functools.partial(
             cls.connect,
             *addresses,
@@ -378,8 +295,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ship_code=ship_code,
             wait=wait,
         )
-        connections.note_opened(made, connections.Origin(addresses, again))
-        return made
+        return cls(
+            open_client(addresses, tls, allow_pickle=allow_pickle, timeout=timeout, wait=wait),
+            f"connected-{uuid.uuid4().hex[:8]}",
+            allow_pickle=allow_pickle,
+            close_timeout=close_timeout,
+            _shipment=shipment,
+            _origin=connections.Origin(addresses, again),
+        )
 
     @classmethod
     def ssh(
@@ -561,14 +484,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         from .._launch import attachment
 
         refuse_import()
-        shipment = _shipment(files, ship_code, has_script=True)
+        shipment = make_shipment(files, ship_code, has_script=True)
         launched = attachment.attach(name, _seconds(timeout))
-        made = cls(
-            launched.client, f"{name}-{uuid.uuid4().hex[:8]}", allow_pickle=True, launched=launched
-        )
-        made._shipping = shipment
-        shipment.has_shared_files = launched.launcher.has_shared_files
-        return made
+        return cls._of_launcher(launched, f"{name}-{uuid.uuid4().hex[:8]}", shipment)
 
     @classmethod
     def _launch(
@@ -584,14 +502,17 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         refuse_import()
         if (found := parent.task.module_cluster()) is not None:
             return found
-        (name, keep), shipment = naming, _shipment(*shipping, has_script=True)
-        own_name = name if isinstance(name, str) else _free_name(kind)
-        _close_namesake(own_name)
+        (name, keep), shipment = naming, make_shipment(*shipping, has_script=True)
+        is_named = isinstance(name, str)
+        own_name = claim_name(str(name) if is_named else kind, is_default=not is_named)
         launched = attachment.launch(kind, plan, name, keep=bool(keep), timeout=timeout)
-        made = cls(launched.client, own_name, allow_pickle=True, launched=launched)
-        made._shipping = shipment
+        return cls._of_launcher(launched, own_name, shipment)
+
+    @classmethod
+    def _of_launcher(cls, launched: Attachment, name: str, shipment: Shipment) -> Cluster:
         shipment.has_shared_files = launched.launcher.has_shared_files
-        return made
+        nodes = LaunchedDeployment(launched)
+        return cls(nodes.client, name, allow_pickle=True, _deployment=nodes, _shipment=shipment)
 
     def fetch(self, into: str | os.PathLike[str] | None = None) -> list[Path]:
         """Copy the files that tasks have written on SSH hosts, also after the cluster has ended.
@@ -631,9 +552,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         if not self._open:
             raise StoppedError(f"cluster {self.name!r} is closed; start or connect a new one")
 
-    def _open_faults(self) -> FaultController[LocalNode]:
+    def _open_faults(self) -> Supervisor[LocalNode]:
         self._check_open()
-        return self._faults
+        return self._supervisor
 
     def _status(self, timeout: float = 5.0) -> dict[str, Any]:
         """Return the leader's status; after the end of the nodes, the last one."""
@@ -944,18 +865,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         given = choose_load("load", idle, load)
         if given is not None and not isinstance(given, Mapping):
             given = source_of("idle", given).for_node(len(local.local_nodes()))
-        options: dict[str, Any] = {
-            "name": name,
-            "data_dir": node_dir(local.data_dir, name),
-            "listen": "127.0.0.1:0",
-            "position": check_position(position),
-            "labels": check_labels(labels),
-            "resources": check_resources(resources, cpu=False),
-            "load": given,
-        }
-        if slots is not None:
-            options["slots"] = check_slots(slots)
-        fresh = local.add(options, voter)
+        spec = with_place(local.local_nodes()[0].spec, position, labels, resources)
+        slots = spec.slots if slots is None else check_slots(slots)
+        spec = replace(spec, name=name, listen=ANY_PORT, may_vote=voter, slots=slots, load=given)
+        fresh = local.add(spec)
         local.wait_member(fresh, _seconds(timeout))
         return fresh
 
@@ -1012,7 +925,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     def restart(self, node: AnyNode | None) -> LocalNode:
         """Start a killed or stopped node again. Without a data directory it starts empty, under a
         new id; a voter then returns when it votes again, unless faults prevent that."""
-        fresh = super().restart(node)
+        fresh = self._open_faults().restart(node)
         self._deployment.wait_restarted(fresh)
         return fresh
 
@@ -1137,7 +1050,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def _resolve(self, node: AnyNode) -> LocalNode | Member:
         """Look among this script's nodes first, which needs no leader."""
-        return self._faults.find(node) or resolve_member(node, self.members())
+        return find(node, self._supervisor.nodes) or resolve_member(node, self.members())
 
     def _address_of(self, node: AnyNode) -> str:
         return str((self._resolve(node) if isinstance(node, str) else node).address)
@@ -1238,35 +1151,13 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             leads = now.leader is not None and m.id == now.leader.id
             role = "leader" if leads else "voter" if m.voter else "worker"
             state = "alive" if m.alive else "gone"
-            state = "cut off" if not m.alive and self._faults.links.is_cut(m.name) else state
+            state = "cut off" if not m.alive and self._supervisor.links.is_cut(m.name) else state
             rows.append((m.name, role, state, m.score_text, m.queued, m.running, m.address))
         broken = [str(fault) for fault in self.faults()]
         rows += [("", "", "fault", text, "", "", "") for text in broken[:MAX_SHOWN]]
         if len(broken) > MAX_SHOWN:
             rows.append(("", "", "fault", f"... and {len(broken) - MAX_SHOWN} more", "", "", ""))
         return html_table(f"Cluster {self.name}: term {now.term}, {now.quorum}", header, rows)
-
-
-def _shipment(files: object, ship_code: bool, *, has_script: bool) -> Shipment:
-    from .._serialization.shipping.shipment import Shipment
-
-    return Shipment(files, ship_code=bool(ship_code), has_script=has_script)
-
-
-def _close_namesake(name: str) -> None:
-    with current.lock:
-        namesake = current.open_clusters.get(name)
-    if namesake is not None:
-        namesake.close()
-
-
-def _free_name(name: str) -> str:
-    """Return ``name`` for an unnamed cluster, with a number if a cluster in use has it."""
-    me = threading.get_ident()
-    with current.lock:
-        used = {x.name for x in current.open_clusters.values() if x._entries or x._thread != me}
-    others = (f"{name}-{number}" for number in itertools.count(2))
-    return next(found for found in itertools.chain([name], others) if found not in used)
 
 
 def _seconds(timeout: Duration, name: str = "timeout") -> float:

@@ -2,66 +2,53 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 import warnings
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
 
-from .. import _core
+from .._local import external_store
 from .._local.arguments import MAX_VOTERS
-from .._local.controller import FaultController
 from .._local.faults import CALL_TIMEOUT_S
 from .._local.injector import fault_row
-from .._local.nodes import MAX_NODES, POLL_S, LocalNode, LocalNodes, wait_admitted
+from .._local.node_spec import NodeSpec
+from .._local.nodes import LocalNode, running_addresses
+from .._local.plan import MAX_NODES, LocalPlan, allocate
 from .._local.seats import wait_seat
-from .._local.stored_voters import mark_removed
+from .._local.startup import POLL_S, start_nodes, stop_nodes
+from .._local.stored_voters import mark_removed, with_stored_voters
+from .._local.supervisor import Supervisor
 from ..errors import ConfigError, HustingsError, HustingsWarning, StoppedError, WaitTimeoutError
 from ..history.members import Member, Snapshot
 from .deployment import STATUS_TIMEOUT_S, Deployment
-
-if TYPE_CHECKING:
-    pass
-
-
-def start_nodes(nodes: list[LocalNode]) -> tuple[LocalNodes, _core.Client]:
-    """Start the nodes, connect, and wait until all are members. On failure, stop them."""
-    local = LocalNodes(nodes)
-    local.start()
-    try:
-        with contextlib.ExitStack() as on_failure:
-            client = _core.Client(local.addresses(), allow_pickle=True)
-            on_failure.callback(client.close)
-            wait_admitted(client, nodes)
-            on_failure.pop_all()
-    except BaseException:
-        local.close()
-        raise
-    return local, client
 
 
 class LocalDeployment(Deployment):
     """Nodes in this process or in child processes."""
 
-    def __init__(
-        self,
-        client: _core.Client,
-        local: LocalNodes,
-        data_dir: str | None,
-        *,
-        isolated: bool,
-    ) -> None:
-        super().__init__(client, FaultController(client, local, self._note_fault), data_dir)
-        self._local, self._isolated = local, isolated
-        local.on_new_id = self.faults.links.reapply
+    def __init__(self, plan: LocalPlan, *, isolated: bool) -> None:
+        """Start the nodes, and wait until all are members."""
+        specs = with_stored_voters(plan.specs, plan.data_dir)
+        nodes = [LocalNode(spec, isolated=isolated) for spec in specs]
+        must_erase = specs[0].config["external_store"] and plan.data_dir is None
+        with start_nodes(nodes) as client:
+            self._stored = external_store.find_part(client) if must_erase else None
+        supervisor = Supervisor(client, nodes, lambda x: x, self._note_fault)
+        super().__init__(client, supervisor, plan.data_dir)
+        self.plan, self._nodes, self._isolated = plan, supervisor.nodes, isolated
+        for node in nodes:
+            self._supervise(node)
+
+    def _supervise(self, node: LocalNode) -> None:
+        node.on_links_reset = self.supervisor.links.reapply
+        node.on_entered = self.supervisor.recovery.watch
 
     @property
     def owns_nodes(self) -> bool:
         return True
 
     def local_nodes(self) -> list[LocalNode]:
-        return list(self._local.nodes)
+        return list(self._nodes)
 
     def wait_restarted(self, node: LocalNode) -> None:
         wait_seat(node.name, lambda: self._may_get_seat(node) and not self._is_seated(node))
@@ -69,22 +56,29 @@ class LocalDeployment(Deployment):
     def forget(self, node: LocalNode | Member) -> None:
         super().forget(node)
         if isinstance(node, LocalNode):
-            self._local.dismiss(node)
-            mark_removed(node.options["data_dir"])
+            node.kill()
+            node.state = "stopped"
+            self._nodes.remove(node)
+            mark_removed(node.spec.data_dir)
 
     def describe(self) -> str:
-        alive = sum(node.alive for node in self._local.nodes)
+        alive = sum(node.alive for node in self._nodes)
         kind = "isolated" if self._isolated else "in this process"
-        broken = f", {self.faults.links.count} links broken" if self.faults.links.count else ""
-        return f"{alive} of {len(self._local.nodes)} nodes alive, {kind}{broken}"
+        broken = f", {count} links broken" if (count := self.supervisor.links.count) else ""
+        return f"{alive} of {len(self._nodes)} nodes alive, {kind}{broken}"
 
     def close(self) -> None:
-        self._local.close()
+        try:
+            self.supervisor.recovery.stop()
+        finally:
+            stop_nodes(self._nodes)
+        if self._stored is not None:
+            external_store.erase(*self._stored)
 
     def name_new_node(self, name: str | None) -> str:
         """Return ``name``, or else the next free one. Raises ``ConfigError`` if the name is in use
         or the cluster is full."""
-        nodes = self._local.nodes
+        nodes = self._nodes
         if len(nodes) >= MAX_NODES:
             raise ConfigError(f"add_node: {len(nodes)} nodes are the limit of a local cluster")
         taken = {node.name for node in nodes}
@@ -95,11 +89,19 @@ class LocalDeployment(Deployment):
             taken.update(os.listdir(self.data_dir))
         return name or next(n for i in range(1, len(taken) + 2) if (n := f"n{i}") not in taken)
 
-    def add(self, options: Mapping[str, Any], voter: bool) -> LocalNode:
+    def add(self, spec: NodeSpec) -> LocalNode:
         """Start one more node and let it join."""
-        if voter:
-            self._check_seat(options["name"])
-        return self._local.add(options, voter, before_enter=self.faults.links.reapply)
+        if spec.may_vote:
+            self._check_seat(spec.name)
+        spec = allocate(spec, self.data_dir, [node.spec for node in self._nodes])
+        fresh, join = LocalNode(spec, isolated=self._isolated), running_addresses(self._nodes)
+        fresh.founders = self._nodes[0].founders
+        fresh.listen()
+        self._supervise(fresh)
+        self._nodes.append(fresh)
+        self.supervisor.links.reapply(fresh)
+        fresh.enter([], join)
+        return fresh
 
     def _check_seat(self, name: str) -> None:
         voters = sum(m.voter for m in self._members())
@@ -118,14 +120,14 @@ class LocalDeployment(Deployment):
     def _is_seated(self, node: LocalNode) -> bool:
         """Return True if the node votes and has the large values, so that another voter may die."""
         try:
-            status = self._client.status(node.address, STATUS_TIMEOUT_S)
+            status = self.client.status(node.address, STATUS_TIMEOUT_S)
         except HustingsError:  # it is asked again
             return False
         return bool(status["seated"] and status["leader_node"])
 
     def _may_get_seat(self, node: LocalNode) -> bool:
         is_empty_voter = node.voter and node.answers() and self.data_dir is None
-        return is_empty_voter and self._local.has_majority() and not self.faults.links
+        return is_empty_voter and self.supervisor.has_majority() and not self.supervisor.links
 
     def wait_member(self, node: LocalNode, timeout: float) -> None:
         """Wait until a new node is a member, and a new voter until it votes."""
@@ -148,16 +150,16 @@ class LocalDeployment(Deployment):
 
     def _problem(self, node: LocalNode) -> str:
         try:
-            return str(self._client.status(node.address, STATUS_TIMEOUT_S)["problem"] or "")
+            return str(self.client.status(node.address, STATUS_TIMEOUT_S)["problem"] or "")
         except HustingsError:
             return ""
 
     def _members(self) -> Sequence[Member]:
-        return Snapshot.from_status(self._client.status(None, CALL_TIMEOUT_S)).members
+        return Snapshot.from_status(self.client.status(None, CALL_TIMEOUT_S)).members
 
     def _note_fault(self, node: LocalNode, what: str) -> None:
-        witnesses = [x.address for x in self._local.nodes if x.voter and x.state == "running"]
-        self._client.note_fault(fault_row(node.id, node.name, what), witnesses)
+        witnesses = running_addresses([x for x in self._nodes if x.voter])
+        self.client.note_fault(fault_row(node.id, node.name, what), witnesses)
         if what == "restarted":
             # A client follows a cluster that was founded anew only at given addresses.
-            self._client.set_addresses([x.address for x in self._local.nodes])
+            self.client.set_addresses([x.address for x in self._nodes])

@@ -22,6 +22,7 @@ from .._client.callbacks import after_callbacks
 from .._client.earlier_work import EarlierWork
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._client.stream import Stream
+from .._local.nodes import running_addresses
 from .._serialization import repeated
 from ..errors import HustingsError, UnacceptedError
 from .deployment import STATUS_TIMEOUT_S, Deployment
@@ -56,7 +57,7 @@ class Shutdown:
         self._owner = weakref.ref(cluster)
         self._client = cluster._client
         self._deployment = deployment
-        self._faults, self._data_dir = deployment.faults, deployment.data_dir
+        self._supervisor, self._data_dir = deployment.supervisor, deployment.data_dir
         self._on_exit, self._close_timeout = on_exit, close_timeout
         self._closing = threading.RLock()
         self._is_script_over = False
@@ -102,7 +103,7 @@ class Shutdown:
             with current.lock:
                 if current.open_clusters.get(self._cluster.name) is self._cluster:
                     del current.open_clusters[self._cluster.name]
-            self._faults.stop()
+            self._supervisor.stop()
             try:
                 if self._deployment.owns_nodes:
                     self.keep_last_state()
@@ -142,13 +143,13 @@ class Shutdown:
 
     def keep_last_state(self) -> None:
         """Read what a script may want to see after the nodes have ended."""
-        own = self._faults.own
-        running = [None] if own is None else [x.address for x in own.nodes if x.state == "running"]
-        if not running or self._is_script_over or not self._deployment.needs_last_state:
+        own = self._supervisor.nodes
+        running = running_addresses(own)
+        if (own and not running) or self._is_script_over or not self._deployment.needs_last_state:
             return
         with contextlib.suppress(HustingsError):
             # Without a majority the client would search for a leader until its time is up.
-            is_led = own is None or own.has_majority()
+            is_led = not own or self._supervisor.has_majority()
             self.last_status = self._client.status(None if is_led else running[0], _LAST_LOOK_S)
             if self.last_status["leader_ready"]:
                 self.kept_tasks = KeptTasks(self._client.latest_tasks(MAX_KEPT, _LAST_LOOK_S))
@@ -251,7 +252,7 @@ class Shutdown:
     def finish(self, limit_s: float = math.inf) -> str:
         """Wait for all tasks but the delayed ones, and for their done callbacks. Return the reason
         if the wait ends early."""
-        self._faults.repair()
+        self._supervisor.repair()
         began, cluster = time.monotonic(), self._cluster
         while True:
             cluster._has_submitted = False

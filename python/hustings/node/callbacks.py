@@ -21,7 +21,7 @@ from ..errors import HustingsError
 from ..future import Deadline
 from ..history.members import quorum_text
 from .leadership import SLICE_S, Callback, Leadership, wait_once
-from .loops import Loops, running_loop
+from .loops import running_loop
 from .single import SingleNode
 
 LATE_S = 5.0
@@ -88,7 +88,7 @@ class Callbacks:
         self._wait_until = 0.0
         self._check_at, self._unheld = 0.0, (0, 0)
         """The term in which the node leads without a leadership, and how many checks found that."""
-        self.loops = Loops()
+        self._loops = node.loops
 
     def add(self, kind: str, fn: Callback) -> None:
         """Register a callback. One that a notebook's cell defines again replaces its namesake."""
@@ -148,7 +148,7 @@ class Callbacks:
 
     def _has_blocked_loop(self) -> bool:
         every = [*self._listed("on_elected"), *self._listed("on_deposed")]
-        loops = (self.loops.of_script(x.loop) for x in every if x.is_async)
+        loops = (self._loops.of_script(x.loop) for x in every if x.is_async)
         return any(x is running_loop() or not x.is_running() for x in loops if x is not None)
 
     def _finish_at_exit(self) -> None:
@@ -233,7 +233,7 @@ class Callbacks:
         try:
             if inspect.iscoroutine(result := callback.fn(lead)):
                 callback.is_async = True
-                self.loops.run(result, callback.loop)
+                self._loops.run(result, callback.loop)
             callback.delay_s = 0.0
         except BaseException as error:  # also SystemExit, which would end only this thread
             then = ""

@@ -37,11 +37,11 @@ from .._local.arguments import (
     cores as cores,
 )
 from .._local.injector import check_live
+from .._local.node_spec import NodeSpec
 from .._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
 from .._local.scoring import ScoreFn, check_score_fn
 from .._local.seats import wait_seat
 from .._platform import require_processes
-from .._serialization.portable import refuse_import
 from ..config import Config, with_store
 from ..errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..future import Results
@@ -53,7 +53,6 @@ from .blocking import call_blocking
 from .callbacks import Callbacks
 from .group import NodeGroup, started_alone
 from .leadership import Callback, Leadership as Leadership, LeadershipRequest
-from .loops import running_loop
 from .single import DOWN, ENDED, SingleNode
 
 if TYPE_CHECKING:
@@ -243,9 +242,8 @@ class Node(FixedIdle):
         score_fn: ScoreFn | None = None,
     ) -> None:
         self._inherited = {key: x for key, x in locals().items() if key in _INHERITED.split()}
-        self._join = _addresses(join)
-        self._founders = check_founders(self._join, voters)
-        self._voter, self._alone = voter, not self._join and voters is None
+        join = _addresses(join)
+        founders = check_founders(join, voters)
         tls = certs.check_folder(tls)
         modules = check_modules(tasks)
         functions = import_tasks(modules)
@@ -256,10 +254,10 @@ class Node(FixedIdle):
         config._warn_unused(has_score_fn=check_score_fn(score_fn) is not None)
         if config.faults is not None:
             check_live(config.faults)
-        options = dict(
+        spec = NodeSpec(
             name=name,
             listen=listen,
-            advertise=_as_listed(listen, self._founders) if advertise is None else advertise,
+            advertise=_as_listed(listen, founders) if advertise is None else advertise,
             clients=_check_clients(listen_clients, advertise_clients),
             position=check_position(_own_position(name, position)),
             slots=places,
@@ -287,10 +285,11 @@ class Node(FixedIdle):
             tls=tls,
             enrolment=_check_admission(admit, ca),
             otlp=_check_otlp(otlp),
+            score_fn=score_fn,
         )
-        self._single = SingleNode(options, score_fn, config.faults, self._join)
+        self._single = SingleNode(spec, config.faults, join, founders, voter)
         weakref.finalize(self, self._single.release)
-        self._has_replaced = self._is_started_alone = self._is_starting = False
+        self._is_started_alone = self._is_starting = False
         self._callbacks = Callbacks(self._single)
         self._registrations: dict[str, Registration] = {}
         for function, reference in functions.items():
@@ -300,10 +299,6 @@ class Node(FixedIdle):
     @property
     def _node(self) -> _core.Node:
         return self._single.core
-
-    @property
-    def _state(self) -> str:
-        return self._single.state
 
     def _register(self, name: str, source: str | bytes, declared: object = None) -> None:
         self._single.set_up(name, lambda node: register(node, name, source, declared))
@@ -355,7 +350,7 @@ class Node(FixedIdle):
     def cluster(self) -> Cluster:
         """This node's connection to its cluster, which ends with :meth:`stop`. ``task.submit`` uses
         it while there is no other cluster or group."""
-        if self._state == "new":
+        if self.state == "new":
             raise StoppedError(f"node {self.name!r} is new; start() it first")
         return self._group.cluster
 
@@ -390,7 +385,7 @@ class Node(FixedIdle):
 
     def _keep_for_jobs(self) -> None:
         """A node that was started by itself runs its jobs on when nothing refers to it any more."""
-        if self._is_started_alone and self._state == "running" and self._callbacks.has_jobs:
+        if self._is_started_alone and self.state == "running" and self._callbacks.has_jobs:
             self._single.keep()
 
     def on_deposed(self, fn: C) -> C:
@@ -414,14 +409,10 @@ class Node(FixedIdle):
         return LeadershipRequest(self._single, timeout)
 
     def _require_vote(self, what: str) -> None:
-        if not self._votes:
+        if not self._single.voter:
             raise ConfigError(
                 f"{what}: node {self.name!r} is a worker and never leads; give it voter=True"
             )
-
-    @property
-    def _votes(self) -> bool:
-        return bool(self._alone or self._founders or self._voter)
 
     def start(self, timeout: Duration = 30.0, *, wait: bool = True) -> Node:
         """Listens, founds, joins or resumes, and waits until a leader is known. A node that has
@@ -464,24 +455,25 @@ class Node(FixedIdle):
             ...     nodes.leader.name in "abc"
             True
         """
-        group, end = NodeGroup(nodes), time.monotonic() + as_seconds("timeout", timeout)
-        if not group or not all(isinstance(node, Node) for node in group):
+        nodes, end = list(nodes), time.monotonic() + as_seconds("timeout", timeout)
+        if not nodes or not all(isinstance(node, Node) for node in nodes):
             raise ConfigError("start_all: give a list of nodes, [hs.Node('a'), hs.Node('b'), ...]")
+        group = NodeGroup(nodes)
         for node in group:
-            node._require_ended()
+            node._single.require_ended()
         if len({node.name for node in group}) < len(group):
             raise ConfigError("start_all: give each node a name of its own")
-        together = [node for node in group if node._alone]
+        together = [node._single for node in group if node._single.is_alone]
         if together:
             check_voters(len(together), MAX_VOTERS)
         try:
             for node in group:
-                node._has_replaced = node._single.abort_namesake()
+                node._single.kill_namesake()
             for node in group:
                 node.bind()
-            founders = sorted(str(node.address) for node in together)
-            for node in together:
-                node._alone, node._founders = False, founders
+            founders = sorted(single.address for single in together)
+            for single in together:
+                single.is_alone, single.founders = False, founders
             for node in group:
                 node.enter()
             for node in group:
@@ -507,19 +499,19 @@ class Node(FixedIdle):
         try:
             yield
         except WaitTimeoutError as error:
-            if len(self._founders) > 1 and not self.founded:
+            if (count := len(self._single.founders)) > 1 and not self.founded:
                 error.args = (
-                    f"{error}. Nobody leads before all {len(self._founders)} founders run; to "
+                    f"{error}. Nobody leads before all {count} founders run; to "
                     "start them from one thread, use start(wait=False) or hs.Node.start_all(nodes)",
                 )
             raise
 
     def _begin(self) -> None:
-        if self._is_starting and self._state in ("running", *DOWN) and self.failure is None:
+        if self._is_starting and self.state in ("running", *DOWN) and self.failure is None:
             return
-        is_new = self._state == "new"
+        is_new = self.state == "new"
         address = self.bind()
-        if is_new and self._alone and not self._node.founded:
+        if is_new and self._single.is_alone and not self._node.founded:
             warnings.warn(
                 f"node {self.name!r} founds a cluster of its own at {address}; to found one "
                 "together give every founder the same voters= and join=, to enter one give join=",
@@ -539,38 +531,11 @@ class Node(FixedIdle):
 
         Raises ``BindError``, ``StorageError``, ``CorruptLogError``, ``DataDirLockedError``.
         """
-        refuse_import()
-        self._require_ended()
-        if self._state == "killed" or self.failure is not None:
-            self._single.abort()
-        self._has_replaced |= self._single.abort_namesake()
         return self._single.bind()
-
-    def _require_ended(self) -> None:
-        if self._state not in ("new", "stopped", "killed") and self.failure is None:
-            raise StoppedError(f"node {self.name!r} was started before and is {self._state}")
 
     def enter(self) -> None:
         """Founds or joins the cluster it was made for; returns at once."""
-        address = self.address
-        founders = [address] if self._alone and address else self._founders
-        if self._founders and address and address not in self._founders and self._node.founded:
-            # It comes back with its data at another address, and founds nothing.
-            founders = [*self._founders, address]
-        elif self._founders and address not in self._founders:
-            raise InvalidPeersError(
-                f"join: {address} is not among {', '.join(self._founders)}; a founder's own listen "
-                "address must be in the list, the same list on every founder. If the others reach "
-                "it at another one, give that as advertise="
-            )
-        self._callbacks.loops.of_start = running_loop() or self._callbacks.loops.of_start
-        has_replaced, self._has_replaced = self._has_replaced, False
-        self._single.enter(
-            has_replaced=has_replaced,
-            founders=founders,
-            join=[] if founders else self._join,
-            voter=bool(founders) or self._voter,
-        )
+        self._single.enter_cluster()
 
     def wait_ready(self, timeout: Duration = 30.0) -> None:
         """Blocks until this node is a member and knows a leader. A founder that has come back
@@ -581,7 +546,7 @@ class Node(FixedIdle):
         self._wait_seat(end - time.monotonic())
 
     def _wait_seat(self, timeout: float) -> None:
-        if self._founders:
+        if self._single.founders:
             wait_seat(self.name, self._single.awaits_seat, timeout)
 
     def stop(self, grace: float = 30.0) -> bool:
@@ -637,7 +602,7 @@ class Node(FixedIdle):
 
     def abort(self) -> None:
         """Ends at once, as a crash would, and kills its runners."""
-        self._single.abort()
+        self._single.kill()
 
     def drain(self, timeout: float | None = None) -> bool:
         """Hands leadership and unstarted work over and finishes what runs; the node stays up,
@@ -659,15 +624,15 @@ class Node(FixedIdle):
         if hears:
             signal.signal(signal.SIGTERM, lambda *_: gone.set())
         try:
-            is_ready = self._state != "new"
+            is_ready = self.state != "new"
             if not is_ready:
                 self._begin()
                 self._is_starting = False
-            while self._state in ("running", *DOWN) and not gone.wait(0.5 if is_ready else 0):
+            while self.state in ("running", *DOWN) and not gone.wait(0.5 if is_ready else 0):
                 if self.failure is not None:
                     raise self.failure
                 is_ready = is_ready or self._becomes_ready(0.2)
-            if self._state != "bound":
+            if self.state != "bound":
                 self.stop()
         except KeyboardInterrupt:
             self.stop()
@@ -731,7 +696,7 @@ class Node(FixedIdle):
     def state(self) -> str:
         """``"new"``, ``"bound"``, ``"running"`` or ``"stopped"``; during a fault ``"frozen"``, or
         ``"killed"`` if that is a random failure."""
-        return self._state
+        return self._single.state
 
     @property
     def role(self) -> str:
@@ -782,7 +747,7 @@ class Node(FixedIdle):
     def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
         """Tasks as this node knows them, as ``Cluster.tasks`` has them: a follower may be behind,
         and a node that does not vote knows none. One that does not run has its latest 5 000."""
-        if self._state in ENDED:
+        if self.state in ENDED:
             return self._kept_tasks.tasks(state, limit)
         return self._node.tasks(state, limit)
 
@@ -791,23 +756,23 @@ class Node(FixedIdle):
         return dict(self.snapshot().counters)
 
     def __enter__(self) -> Node:
-        return self if self._state in ("running", *DOWN) else self.start()
+        return self if self.state in ("running", *DOWN) else self.start()
 
     def __exit__(self, *_: object) -> None:
         self.stop()
 
     async def __aenter__(self) -> Node:
-        return self if self._state in ("running", "frozen") else await self.start_async()
+        return self if self.state in ("running", "frozen") else await self.start_async()
 
     async def __aexit__(self, *_: object) -> None:
         await self.stop_async()
 
     def __repr__(self) -> str:
-        return f"Node({self.name!r}, {self._state}, {self.address or 'not listening'})"
+        return f"Node({self.name!r}, {self.state}, {self.address or 'not listening'})"
 
     def _repr_html_(self) -> str:
-        rows = [("id", self.id), ("address", self.address or "-"), ("state", self._state)]
-        if self._state == "running" or (self._state in ENDED and self.load):
+        rows = [("id", self.id), ("address", self.address or "-"), ("state", self.state)]
+        if self.state == "running" or (self.state in ENDED and self.load):
             score = score_text(self.score, self.load["synthetic"])
             rows += [("role", self.role), ("term", str(self.term)), ("score", score)]
             rows += [("fault", str(fault)) for fault in self.snapshot().faults]

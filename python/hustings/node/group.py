@@ -13,7 +13,6 @@ import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Iterable, Sequence
-from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
@@ -21,10 +20,11 @@ from .._base.durations import Duration
 from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
-from .._local.controller import FaultController, FaultMethods
 from .._local.faults import LinkFaults
+from .._local.nodes import LocalNode
 from .._local.resolver import AnyNode
 from .._local.seats import wait_seat
+from .._local.supervisor import FaultMethods, Supervisor
 from ..errors import (
     ConfigError,
     HustingsError,
@@ -66,6 +66,8 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     def __init__(self, nodes: Iterable[Node]) -> None:
         self._nodes = list(nodes)
         self._access = GroupAccess(self._nodes)
+        singles = (node._single for node in self._nodes)
+        self._supervisor = Supervisor(self._access, singles, self._access.node_of)
         self._connection: Cluster | None = None
         self._connecting = threading.Lock()
         self._is_superseded = False
@@ -94,10 +96,8 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         return any(x.name == leader.name and x.id != leader.id for x in self._nodes)
 
     def _is_cut_off(self, leader: Leader) -> bool:
-        if "_faults" not in vars(self):
-            return False
-        voters = [node.name for node in self._nodes if node._votes]
-        cut = sum(self._faults.links.are_cut(leader.name, voter) for voter in voters)
+        voters = [node.name for node in self._nodes if node._single.voter]
+        cut = sum(self._supervisor.links.are_cut(leader.name, voter) for voter in voters)
         return cut > 0 and 2 * cut >= len(voters)
 
     def wait_leader(self, timeout: Duration = 30.0) -> Leader:
@@ -105,7 +105,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         deadline = Deadline(timeout)
         while (leader := self.leader) is None:
             if deadline.passed():
-                advice = "" if self._access.has_majority() else _NO_MAJORITY
+                advice = "" if self._supervisor.has_majority() else _NO_MAJORITY
                 raise WaitTimeoutError(f"no leader is known after {timeout} s: {self!r}{advice}")
             time.sleep(_POLL_S)
         return leader
@@ -192,7 +192,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             if self._connection is None or not self._connection._open:
                 if not self._is_alive():
                     raise StoppedError(f"no node runs: {self!r}; start them again")
-                self._connection = GroupConnection(self._access, self._faults)
+                self._connection = GroupConnection(self._access, self._open_faults())
             return self._connection
 
     def _is_alive(self) -> bool:
@@ -214,12 +214,16 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
 
     # --- members and faults
 
-    @cached_property
-    def _faults(self) -> FaultController[Node]:  # type: ignore[override]
-        faults = FaultController(self._access, self._access)
-        for node in self._nodes:
-            _keep_faults(faults.links, node)
-        return faults
+    def _open_faults(self) -> Supervisor[Node]:
+        # Not before, since a node is also in the groups that only read its events.
+        for node in self._supervisor.nodes:
+            _keep_faults(self._supervisor.links, node)
+        return self._supervisor
+
+    def _recover_with(self, node: Node) -> None:
+        """Have the cluster recovered, if it needs that, whenever this node starts again."""
+        if self._supervisor.may_recover:
+            node._single.on_entered = self._supervisor.recovery.watch
 
     def handover(self, to: AnyNode | None = None, timeout: Duration | None = None) -> str:
         """``Cluster.handover``: moves the leadership, and returns the new leader's id."""
@@ -228,10 +232,10 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     def restart(self, node: AnyNode | None) -> Node:
         """Start a killed or stopped node again. Without a data directory it starts empty, under a
         new id; a voter then returns when it votes again, unless faults prevent that."""
-        fresh = super().restart(node)
-        if fresh._votes and not self._faults.links:
+        fresh = self._open_faults().restart(node)
+        if fresh._single.voter and not self._supervisor.links:
             single = fresh._single
-            wait_seat(fresh.name, lambda: self._access.has_majority() and single.awaits_seat())
+            wait_seat(fresh.name, lambda: self._supervisor.has_majority() and single.awaits_seat())
         return fresh
 
     def add_node(
@@ -273,8 +277,9 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             fresh.abort()
             raise
         self._nodes.append(fresh)
-        self._access.recover_with(fresh)
-        _keep_faults(self._faults.links, fresh)
+        self._supervisor.nodes.append(fresh._single)
+        self._recover_with(fresh)
+        _keep_faults(self._supervisor.links, fresh._single)
         return fresh
 
     def _lists_as_voter(self, node: Node) -> bool:
@@ -301,9 +306,8 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             self._stop_nodes(0.0 if is_own else grace)
 
     def _stop_nodes(self, grace: float) -> None:
-        if "_faults" in vars(self):
-            self._faults.stop()
-        self._access.recovery.stop()
+        self._supervisor.stop()
+        self._supervisor.recovery.stop()
         if self._access.running():
             self._last_status = self._access.status(None)
         leader = self.leader
@@ -341,7 +345,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         """Tasks go here from now on, and never again to an earlier group of the same names."""
         names = {node.name for node in self._nodes}
         for node in self._nodes:
-            self._access.recover_with(node)
+            self._recover_with(node)
         for group in _groups():
             if names <= {node.name for node in group}:
                 group._is_superseded = True
@@ -402,15 +406,15 @@ def _warn_of_leftovers(names: set[str]) -> None:
         )
 
 
-def _keep_faults(links: LinkFaults, node: Node) -> None:
+def _keep_faults(links: LinkFaults, node: LocalNode) -> None:
     """Have the faults of a node's links set again whenever it starts, in whichever way."""
+    faults = weakref.ref(links)  # since a node that nobody refers to ends
 
-    # Weak references, since a node that nobody refers to ends.
-    def reapply(faults: weakref.ref[LinkFaults], whose: weakref.ref[Node]) -> None:
-        if (found := faults()) and (node := whose()) is not None:
-            found.reapply(node)
+    def reapply(started: LocalNode) -> None:
+        if found := faults():
+            found.reapply(started)
 
-    node._single.on_links_reset = partial(reapply, weakref.ref(links), weakref.ref(node))
+    node.on_links_reset = reapply
 
 
 def _groups() -> list[NodeGroup]:
@@ -437,4 +441,4 @@ def _end_with_script() -> None:
     for group in [*_groups(), *(node._group for node in _lone_nodes())]:
         if group._connection is not None:
             group._connection._end_with_script()
-        group._access.recovery.stop()
+        group._supervisor.recovery.stop()

@@ -6,7 +6,7 @@ import os
 from typing import Any
 
 from .. import _core
-from .._local.controller import FaultController
+from .._local.supervisor import Supervisor
 from ..cluster import Cluster
 from ..cluster.deployment import Deployment
 from .group_access import GroupAccess
@@ -15,21 +15,21 @@ from .group_access import GroupAccess
 class GroupConnection(Cluster):
     """If the group has all voters, the tasks end with it, as those of a local cluster do."""
 
-    def __init__(self, group: GroupAccess, faults: FaultController[Any]) -> None:
-        options = [node._single.options for node in group.nodes]
-        allow_pickle = all(x["allow_pickle"] for x in options)
+    def __init__(self, group: GroupAccess, supervisor: Supervisor[Any]) -> None:
+        specs = [node.spec for node in supervisor.nodes]
+        allow_pickle = all(x.allow_pickle for x in specs)
         addresses = [str(node.client_address) for node in group.nodes]
         if len(group.nodes) == 1:  # it may be down at the moment
             members = group.status(None).get("members", ())
             addresses += [x["address"] for x in members if x["voter"] and x["address"]]
-        client = _core.Client(addresses, allow_pickle=allow_pickle, tls=options[0]["tls"])
-        folders = [os.path.abspath(x["data_dir"]) for x in options if x["data_dir"] is not None]
+        client = _core.Client(addresses, allow_pickle=allow_pickle, tls=specs[0].tls)
+        folders = [x.data_dir for x in specs if x.data_dir is not None]
         data_dir = os.path.commonpath(folders) if folders else None
         super().__init__(
             client,
             ", ".join(node.name for node in group.nodes),
             allow_pickle=allow_pickle,
-            _deployment=_GroupDeployment(client, faults, data_dir, group),
+            _deployment=_GroupDeployment(client, supervisor, data_dir, group),
             is_listed=False,
         )
 
@@ -42,18 +42,18 @@ class _GroupDeployment(Deployment):
     def __init__(
         self,
         client: _core.Client,
-        faults: FaultController[Any],
+        supervisor: Supervisor[Any],
         data_dir: str | None,
         group: GroupAccess,
     ) -> None:
-        super().__init__(client, faults, data_dir)
+        super().__init__(client, supervisor, data_dir)
         self._group = group
 
     @property
     def owns_nodes(self) -> bool:
-        nodes = self._group.nodes
+        nodes = [node._single for node in self._group.nodes]
         members = self._group.status(None).get("members", ())
         if voters := {member["name"] for member in members if member["voter"]}:
             return voters <= {node.name for node in nodes}
         # A node that has just joined knows no members, and must not end the tasks of others.
-        return any(node._alone or 0 < len(node._founders) <= len(nodes) for node in nodes)
+        return any(node.is_alone or 0 < len(node.founders) <= len(nodes) for node in nodes)

@@ -6,19 +6,21 @@ import contextlib
 import threading
 import time
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from .. import _core
 from .._base.random_failures import RandomFailures
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._local.injector import FailureInjector, fault_row
-from .._local.node_spec import NodeSpec
-from .._local.release import IN_USE, bind_when_released
-from .._local.scoring import ScoreFn, keep_scoring
-from ..errors import HustingsError, StoppedError, WaitTimeoutError
+from .._local.node_spec import NodeSpec, create_native
+from .._local.nodes import IN_USE, LocalNode
+from .._serialization.portable import refuse_import
+from ..errors import HustingsError, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..history.members import Snapshot
 from .blocking import call_blocking
+from .loops import Loops, running_loop
 
 RELEASE_TIMEOUT_S = 5.0
 """How long a node of this process may take to release its port and its data directory."""
@@ -49,39 +51,55 @@ _kept: set[SingleNode] = set()
 def count_running(name: str) -> int:
     """Return how many nodes of this name run in this process."""
     with _lock:
-        return sum(x.core.name == name and x.state == "running" for x in _nodes)
+        return sum(x.name == name and x.state == "running" for x in _nodes)
 
 
-class SingleNode:
-    """The native nodes that have run under one name, one after another."""
+class SingleNode(LocalNode):
+    """The native nodes that have run under one name, one after another. It keeps their history, and
+    so records its faults itself."""
+
+    core: _core.Node
 
     def __init__(
         self,
-        options: dict[str, Any],
-        score_fn: ScoreFn | None,
+        spec: NodeSpec,
         failures: RandomFailures | None,
         join: Sequence[str],
+        founders: list[str],
+        voter: bool,
     ) -> None:
-        self._options, self._score_fn, self._failures = options, score_fn, failures
-        folder = options["data_dir"]
-        self._asked = (options["listen"], folder, *join) if join or folder else None
-        """Identifies a node that listens at any free port."""
         self._setup: dict[object, Callable[[_core.Node], object]] = {}
-        self._entry: dict[str, Any] = {}
+        super().__init__(spec)
+        self._failures, self._join, self.founders = failures, join, founders
+        self.is_alone = not join
+        """It founds a cluster of its own."""
+        self.voter = bool(self.is_alone or founders or voter)
+        self._asked = (spec.listen, spec.data_dir, *join) if join or spec.data_dir else None
+        """Identifies a node that listens at any free port."""
+        self._entered_with: list[str] = []
+        """The founders of its last start."""
         self._status: dict[str, Any] = {}
         self._injector: FailureInjector | None = None
-        self._is_cut_off = self._has_entered = self._has_met_old = False
+        self._is_cut_off = self._has_entered = self._has_met_old = self._has_replaced = False
         self._old_peers: list[weakref.ref[SingleNode]] = []
         """The other founders of the node that this one has replaced."""
         self._kept_tasks: KeptTasks | None = None
-        self.on_links_reset: Callable[[], None] = lambda: None
-        """Called when the node has lost the faults of its links, so that its group sets them."""
-        self.on_entered: Callable[[], None] = lambda: None
-        """Called when the node begins to look for its cluster, so that its group watches that."""
         self.may_defer = False
         """Its starter does not wait, and so may replace more nodes."""
-        self.state = "new"
-        self.core = self._create()
+        self.loops = Loops()
+
+    @property
+    def id(self) -> str:
+        return self.core.id
+
+    @property
+    def known_state(self) -> str:
+        return self.state if self.core.failure is None else "stopped"
+
+    def note_id(self, reported: str | None) -> None:
+        if self.answers() and self.id not in NAMES:
+            NAMES[self.id] = self.name
+            self.on_links_reset(self)
 
     def set_up(self, key: object, action: Callable[[_core.Node], object]) -> None:
         """Register something with the native node, now and after each restart."""
@@ -90,56 +108,63 @@ class SingleNode:
             self._setup[key] = action
 
     @property
-    def options(self) -> Mapping[str, Any]:
-        """The arguments of its native nodes."""
-        return self._options
-
-    @property
     def functions(self) -> dict[str, Callable[[_core.Node], object]]:
         """The action that registers each function of this node, by name."""
         return {key: action for key, action in self._setup.items() if isinstance(key, str)}
 
-    def abort_namesake(self) -> bool:
-        """End this process's node of the same name and address. Return True if there was one."""
+    def kill_namesake(self) -> None:
+        """End this process's node of the same name and address, if there is one."""
         global _replaced_at
         with _lock:
-            found = [x for x in _nodes if x.state != "stopped" and self._replaces(x)]
-            for other in found:
-                other.abort()
-                _replaced_at = time.monotonic()
+            for other in [x for x in _nodes if x.state != "stopped" and self._replaces(x)]:
+                other.kill()
+                _replaced_at, self._has_replaced = time.monotonic(), True
                 self._old_peers += [weakref.ref(x) for x in other._cofounders()]
-                if self._options["listen"].endswith(":0"):  # its peers know it by the old port
-                    self._options["listen"] = other._options["listen"]
+                if self.spec.listen.endswith(":0"):  # its peers know it by the old port
+                    self.spec = replace(self.spec, listen=other.spec.listen)
                     self.core = self.core if self.state == "stopped" else self._create()
-        return bool(found)
 
     def _replaces(self, other: SingleNode) -> bool:
-        places = (self._options["listen"], other._options["listen"]), (self._asked, other._asked)
-        return self.core.name == other.core.name and any(a and a == b for a, b in places)
+        places = (self.spec.listen, other.spec.listen), (self._asked, other._asked)
+        return self.name == other.name and any(a and a == b for a, b in places)
 
     def _cofounders(self) -> list[SingleNode]:
         """Return the other nodes of this process that have entered with the same founders."""
-        founders = self._entry.get("founders")
+        founders = self._entered_with
         others = [x for x in _nodes if x is not self and x.state in ("running", *DOWN)]
-        return [
-            x for x in others if founders and x._has_entered and x._entry["founders"] == founders
-        ]
+        return [x for x in others if founders and x._has_entered and x._entered_with == founders]
+
+    def require_ended(self) -> None:
+        """Raise ``StoppedError`` unless it can start."""
+        if self.known_state not in ("new", "stopped", "killed"):
+            raise StoppedError(f"node {self.name!r} was started before and is {self.state}")
 
     def bind(self) -> str:
         """Listen, and return the address. A node that has run before begins a new life."""
+        refuse_import()
+        self.require_ended()
+        if self.state == "killed" or self.core.failure is not None:
+            self.kill()
+        self.kill_namesake()
         with _lock:
-            address = self._renew() if self.state == "stopped" else self._bind()
-            if self._options["advertise"] is None and self._options["listen"].endswith(":0"):
-                self._options["listen"] = address
-            _names[address] = _names[self._options["listen"]] = self.core.name
+            if self.state == "stopped":
+                self._renew()
+            else:
+                self._bind_own()
+            if self.spec.advertise is None and self.spec.listen.endswith(":0"):
+                self.spec = replace(self.spec, listen=self.address)
+            _names[self.address] = _names[self.spec.listen] = self.name
             _nodes.add(self)
             self.state = "bound"
-        return address
+        return self.address
 
-    def enter(self, *, has_replaced: bool, **entry: Any) -> None:
+    def enter_cluster(self) -> None:
         """Found or join the cluster, and begin to fail at random."""
+        founders = self._choose_founders()
+        self.loops.of_start = running_loop() or self.loops.of_start
         with _lock:
-            self._entry = entry
+            self._entered_with = founders
+            has_replaced, self._has_replaced = self._has_replaced, False
             if self.may_defer and self._must_defer():
                 threading.Thread(
                     target=self._enter_later, name="hustings-enter", daemon=True
@@ -148,6 +173,19 @@ class SingleNode:
                 self._enter(has_replaced)
             self.state = "running"
         self.on_entered()
+
+    def _choose_founders(self) -> list[str]:
+        address, founders = self.core.address, self.founders
+        if not founders or address in founders:
+            return [address] if self.is_alone and address else founders
+        if address and self.founded:
+            # It comes back with its data at another address, and founds nothing.
+            return [*founders, address]
+        raise InvalidPeersError(
+            f"join: {address} is not among {', '.join(founders)}; a founder's own listen address "
+            "must be in the list, the same list on every founder. If the others reach it at "
+            "another one, give that as advertise="
+        )
 
     def _must_defer(self) -> bool:
         """Return True while a loop may be about to replace the other founders too. This node must
@@ -168,11 +206,15 @@ class SingleNode:
     def _enter(self, has_replaced: bool) -> None:
         if has_replaced:
             self._refound_if_lost()
-        self.on_links_reset()
-        self.core.enter(**self._entry)
-        self._has_entered, self._has_met_old = True, self._has_old_peers()
+        self._enter_core()
+        self._has_met_old = self._has_old_peers()
         if self._failures is not None:
-            self._injector = FailureInjector(self, self._failures, [self.core.name])
+            self._injector = FailureInjector(self, self._failures, [self.name])
+
+    def _enter_core(self) -> None:
+        self.on_links_reset(self)
+        self.enter(self._entered_with, [] if self._entered_with else self._join)
+        self._has_entered = True
 
     def wait_ready(self, timeout: float) -> None:
         """Block until it is a member and knows a leader, in this life or a later one."""
@@ -192,7 +234,7 @@ class SingleNode:
 
     def awaits_seat(self) -> bool:
         """Return True if it runs and does not vote yet."""
-        return self.state == "running" and self.core.failure is None and not self.has_seat
+        return self.answers() and not self.has_seat
 
     def keep(self) -> None:
         """Let it run until it is stopped."""
@@ -207,7 +249,7 @@ class SingleNode:
         """From now on it counts as stopped, and fails no more. Return its state before."""
         with _lock:
             if is_orderly and (self.state == "frozen" or self._is_cut_off):
-                self._up(self.core.name, "freeze" if self.state == "frozen" else "partition")
+                self._up(self.name, "freeze" if self.state == "frozen" else "partition")
             self._remember()
             is_deferred = self.state == "running" and not self._has_entered
             before, self.state = "bound" if is_deferred else self.state, "stopped"
@@ -216,8 +258,8 @@ class SingleNode:
                 self._injector.cancel()
         return before
 
-    def abort(self) -> None:
-        """End it at once."""
+    def kill(self) -> None:
+        """End it at once. It counts as stopped, since only a random failure ends by itself."""
         with _lock:
             before = self.leave(is_orderly=False)
             if before in ("running", "frozen"):
@@ -228,30 +270,20 @@ class SingleNode:
     def end_last(self) -> None:
         """End the last node of its cluster after :meth:`leave`. Nobody is left to hand over to."""
         self.core.close_runners()
-        row = fault_row(self.core.id, self.core.name, "stopped", ())
+        row = fault_row(self.id, self.name, "stopped", ())
         self.core.note_fault({**row, "kind": "node_stopped", "cause": "", "detail": ""})
         self.core.abort()
 
     def freeze(self) -> None:
-        """Suspend it, but not its runners."""
         with _lock:
-            self._require("running")
             self._remember()
-            self.core.freeze()
-            self.state = "frozen"
+            super().freeze()
             self._note("frozen")
 
     def resume(self) -> None:
-        """Resume it."""
         with _lock:
-            self._require("frozen")
-            self.core.resume()
-            self.state = "running"
+            super().resume()
             self._note("resumed")
-
-    def _require(self, state: str) -> None:
-        if self.state != state:
-            raise StoppedError(f"node {self.core.name} is {self.state}, not {state}")
 
     def _remember(self) -> None:
         """Read what a script may want to see while the node is down."""
@@ -285,53 +317,49 @@ class SingleNode:
 
     # --- restarts
 
+    def listen_again(self) -> SingleNode:
+        """Listen again at its address. It is its own successor."""
+        self.may_defer = False
+        self.bind()
+        return self
+
+    def enter_again(self, others: Sequence[LocalNode]) -> None:
+        self.enter_cluster()
+
     def _create(self) -> _core.Node:
-        core = _core.Node(NodeSpec(**self._options, own_score=self._score_fn is not None))
+        core = create_native(self.spec)
         for action in self._setup.values():
             action(core)
         return core
 
-    def _try_bind(self, earlier: _core.Node | None) -> str:
+    def _bind_own(self, earlier: _core.Node | None = None) -> None:
+        was_here = _names.get(self.spec.listen) == self.name
         try:
-            return self.core.bind(earlier)
-        except IN_USE:
-            self.core = self._create()  # so that the start can be tried again
-            raise
-
-    def _bind(self, earlier: _core.Node | None = None) -> str:
-        was_here = _names.get(self._options["listen"]) == self.core.name
-        try:
-            address = bind_when_released(
-                lambda: self._try_bind(earlier), RELEASE_TIMEOUT_S if was_here else 0.0
-            )
+            self._bind(RELEASE_TIMEOUT_S if was_here else 0.0, earlier)
         except IN_USE as error:
             error.args = (f"{error}{self._holder()}",)
             raise
-        NAMES[self.core.id] = self.core.name
-        if self._score_fn is not None:
-            period_s = self._options["config"]["election.score_period_s"]
-            keep_scoring(self.core, self._score_fn, period_s)
-        return address
+        NAMES[self.id] = self.name
 
     def _holder(self) -> str:
         """Return advice if a node of this process has the address."""
         live = (x for x in _nodes if x is not self and x.state != "stopped")
-        same = [x.core.name for x in live if x._options["listen"] == self._options["listen"]]
+        same = [x.name for x in live if x.spec.listen == self.spec.listen]
         advice = "stop it, or start a node of the same name, which replaces it"
         return f". This process's node {same[0]!r} listens there: {advice}" if same else ""
 
-    def _kill(self) -> None:
-        if self.state != "killed":
+    def _crash(self) -> None:
+        if self.alive:
             self._remember()
             self._note("killed")
-            self.core.abort()
-            self.state, self._is_cut_off = "killed", False
+            super().kill()
+            self._is_cut_off = False
 
-    def _renew(self) -> str:
-        """Replace the native node that has ended by one that listens, and return its address."""
+    def _renew(self) -> None:
+        """Replace the native node that has ended by one that listens."""
         old, self.core = self.core, self._create()
         try:
-            address = self._bind(old)
+            self._bind_own(old)
         except BaseException:
             self.core = old
             raise
@@ -341,19 +369,16 @@ class SingleNode:
         for other in _nodes:
             if other._is_cut_off and other.state == "running":
                 other._cut_links()  # this node may have a new id
-        return address
 
     def _restart(self) -> None:
         self._renew()
         self.state, self._has_entered = "running", True
-        self.on_links_reset()
-        self.core.enter(**self._entry)
+        self._enter_core()
 
     def _refound_if_lost(self) -> None:
         """A slow loop may replace founders just so that their cluster loses its majority and cannot
         go on. Then the others start anew, so that all found a new one."""
-        founders = self._entry["founders"]
-        if self._options["data_dir"] is not None or not all(map(_names.get, founders)):
+        if self.spec.data_dir is not None or not all(map(_names.get, self._entered_with)):
             return
         others = [x for x in self._cofounders() if not x.core.failure]
         if not any(x._has_met_old for x in others):
@@ -362,7 +387,7 @@ class SingleNode:
         voters = [x["voters"] for x in statuses if x["role"] not in (*_NOT_VOTING, "killed")]
         if not voters or 2 * len(voters) <= max(voters):
             for other in others:
-                other._kill()
+                other._crash()
             for other in others:
                 other._restart()
 
@@ -381,16 +406,16 @@ class SingleNode:
             own = self.status()
             is_needed = 2 * (own["voters_reachable"] - 1) <= own["voters"]
             if is_needed and own["role"] not in _NOT_VOTING:
-                return {self.core.name}
-            down = {x.core.name for x in self._peers() if x.state in DOWN or x._is_cut_off}
-            return {self.core.name, *(member["name"] for member in own["members"])} - down
+                return {self.name}
+            down = {x.name for x in self._peers() if x.state in DOWN or x._is_cut_off}
+            return {self.name, *(member["name"] for member in own["members"])} - down
 
     def _down(self, name: str, kind: str) -> None:
         with _lock:
             if self.state != "running":
                 return
             if kind == "kill":
-                self._kill()
+                self._crash()
             elif kind == "freeze":
                 self.freeze()
             else:
@@ -405,16 +430,16 @@ class SingleNode:
                 self._restart()
             elif kind == "freeze" and self.state == "frozen":
                 self.resume()
-                self.on_links_reset()
+                self.on_links_reset(self)
             elif self._is_cut_off:
                 self.core.isolate([])
-                self.on_links_reset()
+                self.on_links_reset(self)
                 self._is_cut_off = False
                 self._note("healed")
 
     def _cut_links(self) -> None:
         known = {member["id"] for member in self._status["members"]}
-        self.core.isolate(list((known | {other.core.id for other in _nodes}) - {self.core.id}))
+        self.core.isolate(list((known | {other.id for other in _nodes}) - {self.id}))
         self._is_cut_off = True
 
     def _peers(self) -> list[SingleNode]:
@@ -429,6 +454,6 @@ class SingleNode:
 
     def _note(self, what: str, *groups: list[str]) -> None:
         """The other founders in this process report it too, since this node may never return."""
-        row = fault_row(self.core.id, self.core.name, what, groups)
+        row = fault_row(self.id, self.name, what, groups)
         for node in (self, *self._cofounders()):
             node.core.note_fault(row)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from typing import Any
 
-from ..._local.controller import ALIVE
 from ..._local.nodes import LocalNode
 from ...errors import ConfigError, HustingsError
 from .source import DashboardSource
@@ -20,7 +19,7 @@ class Controls:
 
     def __init__(self, cluster: DashboardSource) -> None:
         self._cluster = cluster
-        self._killed = "stopped" if cluster._local is None else "killed"
+        self._killed = "killed" if cluster._is_local else "stopped"
         """The state of a node after the button. That of a group's node is "stopped"."""
         self._places = threading.BoundedSemaphore(MAX_WAITING + 1)
         self._turn = threading.Lock()
@@ -29,7 +28,7 @@ class Controls:
     @classmethod
     def of(cls, cluster: DashboardSource) -> Controls | None:
         """Return the controls of a local cluster or a group, or ``None`` for a connection."""
-        return None if cluster._faults.own is None else cls(cluster)
+        return cls(cluster) if cluster._supervisor.nodes else None
 
     def state(self) -> dict[str, Any]:
         """The nodes by name, and which of them are cut off."""
@@ -37,7 +36,7 @@ class Controls:
             "nodes": {
                 x.name: "killed" if x.state == self._killed else x.state for x in self._nodes()
             },
-            "apart": self._cluster._faults.links.apart(),
+            "apart": self._cluster._supervisor.links.apart(),
         }
 
     def act(self, action: object, name: object) -> str:
@@ -64,7 +63,7 @@ class Controls:
         node = self._find(name)
         if action == "heal":
             return f"{node.name} {self._heal(node) or 'is well'}"
-        if node.state not in ALIVE:
+        if not node.alive:
             raise ConfigError(f"{node.name} is {node.state}; heal it first")
         if action == "kill":
             self._cluster.kill(node)
@@ -74,12 +73,11 @@ class Controls:
         if action == "freeze":
             self._cluster.freeze(node)
             return f"{node.name} is frozen"
-        self._cluster._faults.links.isolate(node.name)
+        self._cluster._supervisor.links.isolate(node.name)
         return f"{node.name} is cut off from all others"
 
     def _nodes(self) -> list[LocalNode]:
-        local = self._cluster._faults.own
-        return [] if local is None else list(local.nodes)
+        return list(self._cluster._supervisor.nodes)
 
     def _find(self, name: object) -> LocalNode:
         for node in self._nodes():
@@ -97,8 +95,8 @@ class Controls:
         elif node.state == self._killed:
             self._cluster.restart(node)
             done.append("was started again")
-        if node.name in self._cluster._faults.links.apart():
-            self._cluster._faults.links.rejoin(node.name)
+        if node.name in self._cluster._supervisor.links.apart():
+            self._cluster._supervisor.links.rejoin(node.name)
             done.append("is connected again")
         return " and ".join(done)
 
@@ -111,8 +109,8 @@ class Controls:
                     healed.append(node.name)
                 except HustingsError as error:  # the others are healed all the same
                     problems.append(f"{node.name}: {error}")
-        healed += [name for name in self._cluster._faults.links.apart() if name not in healed]
-        if self._cluster._faults.links:
+        healed += [name for name in self._cluster._supervisor.links.apart() if name not in healed]
+        if self._cluster._supervisor.links:
             self._cluster.heal()
         if problems:
             raise HustingsError("; ".join(problems))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, Protocol
 
 from ... import _core
-from ..._local.controller import FaultController
-from ..._local.nodes import LocalNode, LocalNodes
+from ..._local.nodes import LocalNode
+from ..._local.supervisor import Supervisor
 from ...history.members import Snapshot
 
 
@@ -14,8 +14,8 @@ class DashboardSource(Protocol):
     """The part of ``Cluster`` that a dashboard uses. The methods are documented there."""
 
     _client: _core.Client
-    _local: LocalNodes | None
-    _faults: FaultController[LocalNode]
+    _is_local: bool
+    _supervisor: Supervisor[LocalNode]
     _open: bool
 
     def snapshot(self) -> Snapshot: ...

@@ -3,107 +3,101 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
-from typing import Generic, Protocol, TypeVar
+from collections.abc import Callable, Iterable
+from typing import Generic, TypeVar
 
 from .._base.random_failures import RandomFailures
 from ..errors import ConfigError, HustingsError
 from ..history.members import ClockFault, LinkFault, Snapshot
 from .faults import CALL_TIMEOUT_S, LinkFaults, NodeAccess
 from .injector import FailureInjector
-from .resolver import AnyNode, OwnNode, find, resolve
+from .nodes import LocalNode
+from .recovery import Recovery
+from .resolver import AnyNode, resolve
 
-N = TypeVar("N", bound=OwnNode)
-
-ALIVE = ("running", "frozen")
-
-
-class BreakableNodes(Protocol[N]):
-    """Nodes that this process has started, and how it ends and starts them."""
-
-    @property
-    def nodes(self) -> Sequence[N]:
-        """All of them, in whatever state."""
-
-    def kill(self, node: N) -> None:
-        """End a node as a crash would."""
-
-    def freeze(self, node: N) -> None:
-        """Suspend a node, but not its runners."""
-
-    def resume(self, node: N) -> None:
-        """Resume a frozen node."""
-
-    def restart(self, node: N, before_enter: Callable[[N], None]) -> N:
-        """Start a dead node again. ``before_enter`` is called before it speaks to anybody."""
-
-    def has_majority(self) -> bool:
-        """Return True if most of the voters run."""
+N = TypeVar("N")
 
 
-class FaultController(Generic[N]):
-    """The faults that this script has injected into one cluster."""
+class Supervisor(Generic[N]):
+    """The nodes that this process has started for one cluster, and the faults that it has injected.
+    That of a connection has no nodes."""
 
     def __init__(
         self,
         access: NodeAccess,
-        own: BreakableNodes[N] | None,
-        note: Callable[[N, str], None] | None = None,
+        nodes: Iterable[LocalNode],
+        public: Callable[[LocalNode], N],
+        note: Callable[[LocalNode, str], None] = lambda _node, _what: None,
     ) -> None:
-        """``note`` records a fault of a node, for nodes that do not do so themselves."""
-        self.links = LinkFaults(access, own)
-        self.own = own
-        self._access = access
-        self._note = note or (lambda _node, _what: None)
+        """``public`` returns the object by which a script knows a node. ``note`` records a fault of
+        a node, for nodes that do not do so themselves."""
+        self.nodes = list(nodes)
+        """All of them, in whatever state."""
+        self.links = LinkFaults(access, self.nodes)
+        self.recovery = Recovery(self._known_states)
+        self._access, self._public, self._note = access, public, note
         self._injector: FailureInjector | None = None
 
-    def find(self, node: AnyNode) -> N | None:
-        """Return the node of this name, id or address, if this process has started it."""
-        return find(node, () if self.own is None else self.own.nodes)
+    def _known_states(self) -> dict[LocalNode, str]:
+        return {node: node.known_state for node in self.nodes if node.state != "new"}
+
+    @property
+    def may_recover(self) -> bool:
+        """Inside TLS a recovery needs the certificate of an admin, which no node has."""
+        return all(node.spec.tls is None for node in self.nodes)
+
+    def has_majority(self) -> bool:
+        """Return True if most of the voters run, and can have a leader."""
+        voters, may_recover = [node for node in self.nodes if node.voter], self.may_recover
+        able = sum(x.answers() and (may_recover or x.founded) for x in voters)
+        return 2 * able > len(voters) and not self.recovery.is_stuck
 
     def kill(self, node: AnyNode | None) -> N:
         """End a node as a crash would."""
-        own, found = self._resolve(node)
-        if found.state in ALIVE:
+        found = self._resolve(node)
+        if found.alive:
             self._note(found, "killed")
-            own.kill(found)
-        return found
+            found.kill()
+        return self._public(found)
 
     def freeze(self, node: AnyNode | None) -> N:
         """Suspend a node."""
-        own, found = self._resolve(node)
-        own.freeze(found)
+        found = self._resolve(node)
+        found.freeze()
         self._note(found, "frozen")
-        return found
+        return self._public(found)
 
     def resume(self, node: AnyNode | None) -> N:
         """Resume a frozen node, with the faults of links that were set meanwhile."""
-        own, found = self._resolve(node)
-        own.resume(found)
+        found = self._resolve(node)
+        found.resume()
         self._note(found, "resumed")
         self.links.reapply(found)
-        return found
+        return self._public(found)
 
     def restart(self, node: AnyNode | None) -> N:
-        """Start a dead node again, with the faults of its links."""
-        own, found = self._resolve(node)
-        if found.state in ALIVE:
+        """Start a dead node again. It has the faults of its links before it speaks to anybody."""
+        found = self._resolve(node)
+        if found.alive:
             raise ConfigError(
                 f"restart({found.name!r}): it is {found.state}; kill or stop it first"
             )
-        fresh = own.restart(found, self.links.reapply)
+        fresh = found.listen_again()
+        self.nodes[self.nodes.index(found)] = fresh
+        self.links.reapply(fresh)
+        fresh.enter_again([other for other in self.nodes if other is not fresh])
         self._note(fresh, "restarted")
-        return fresh
+        return self._public(fresh)
 
     def fail_randomly(self, failures: RandomFailures) -> FailureInjector:
         """Let the nodes fail and come back by chance."""
         if not isinstance(failures, RandomFailures):
             raise ConfigError(f"failures={failures!r}: give a RandomFailures(...)")
-        if self.own is None:
+        if not self.nodes:
             raise ConfigError("fail_randomly: only a local cluster; its nodes are yours to break")
         if self._injector is not None and self._injector.running:
             raise ConfigError("fail_randomly: failures are under way; stop() them first")
-        self._injector = FailureInjector(self, failures, [node.name for node in self.own.nodes])
+        self._injector = FailureInjector(self, failures, [node.name for node in self.nodes])
         return self._injector
 
     def stop(self) -> None:
@@ -113,11 +107,11 @@ class FaultController(Generic[N]):
 
     def repair(self) -> None:
         """Repair every fault of this process's nodes, except that killed nodes stay dead."""
-        if self.own is None:
+        if not self.nodes:
             return
         if self._injector is not None:
             self._injector.stop()
-        for node in self.own.nodes:
+        for node in self.nodes:
             if node.state == "frozen":
                 with contextlib.suppress(HustingsError, OSError):
                     self.resume(node)
@@ -125,8 +119,8 @@ class FaultController(Generic[N]):
             with contextlib.suppress(HustingsError):
                 self.links.heal()
 
-    def _resolve(self, node: AnyNode | None) -> tuple[BreakableNodes[N], N]:
-        if self.own is None:
+    def _resolve(self, node: AnyNode | None) -> LocalNode:
+        if not self.nodes:
             raise ConfigError(
                 "only the script that started a cluster (Cluster.local) can break its nodes"
             )
@@ -134,7 +128,7 @@ class FaultController(Generic[N]):
             raise ConfigError("node is None: nobody leads at the moment; wait_leader() first")
         if not isinstance(node, str) and not hasattr(node, "name"):
             raise ConfigError(f"node={node!r}: give a node or its name")
-        return self.own, resolve(node, self.own.nodes)
+        return resolve(node, self.nodes)
 
     # --- the injector's FaultTarget
 
@@ -155,11 +149,11 @@ class FaultController(Generic[N]):
 class FaultMethods(Generic[N]):
     """The methods of ``Cluster`` and ``NodeGroup`` that inject faults."""
 
-    _faults: FaultController[N]
+    _supervisor: Supervisor[N]
 
-    def _open_faults(self) -> FaultController[N]:
-        """Return the controller for a change. Raises ``StoppedError`` if none is possible."""
-        return self._faults
+    def _open_faults(self) -> Supervisor[N]:
+        """Return the supervisor for a change. Raises ``StoppedError`` if none is possible."""
+        return self._supervisor
 
     def kill(self, node: AnyNode | None) -> N:
         """Ends a node as a crash would: SIGKILL where it is a process, abort where it lives
@@ -174,11 +168,6 @@ class FaultMethods(Generic[N]):
     def resume(self, node: AnyNode | None) -> N:
         """Lets a frozen node go on."""
         return self._open_faults().resume(node)
-
-    def restart(self, node: AnyNode | None) -> N:
-        """Starts a killed or stopped node again. With a data directory it keeps its id and its
-        state; without one it starts empty, under a new id."""
-        return self._open_faults().restart(node)
 
     def partition(self, *groups: Iterable[AnyNode] | AnyNode) -> None:
         """Cut all links between nodes of different groups, in both directions.
@@ -232,7 +221,7 @@ class FaultMethods(Generic[N]):
 
     def faults(self) -> list[LinkFault | ClockFault]:
         """The faults in force, as the nodes themselves say; who is down or frozen is left out."""
-        return self._faults.links.in_force()
+        return self._supervisor.links.in_force()
 
     def fail_randomly(self, failures: RandomFailures) -> FailureInjector:
         """Lets the nodes that this script has started fail and come back by chance, in a thread of
