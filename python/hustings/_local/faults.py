@@ -96,25 +96,10 @@ class LinkFaults:
         note = "partitioned: " + " | ".join(" ".join(group) for group in names)
         self._change(pairs, note, cut=True)
 
-    def cut(self, source: AnyNode | None, target: AnyNode | None) -> None:
-        """Cut one direction of a link; ``None`` means all nodes."""
-        self._change(self._pairs(source, target), cut=True)
-
-    def delay(
-        self,
-        source: AnyNode | None,
-        target: AnyNode | None,
-        seconds: float,
-        jitter: float = 0.0,
-    ) -> None:
-        """Delay messages from ``source`` to ``target``; ``None`` means all nodes."""
-        seconds = number("seconds", seconds, 0.0, MAX_DELAY_S)
-        jitter = number("jitter", jitter, 0.0, MAX_DELAY_S)
-        self._change(self._pairs(source, target), delay_s=seconds, jitter_s=jitter)
-
-    def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
-        """Drop a share of the messages from ``source`` to ``target``; ``None`` means all nodes."""
-        self._change(self._pairs(source, target), drop=number("ratio", ratio, 0.0, 1.0))
+    def change(self, source: AnyNode | None, target: AnyNode | None, **values: Any) -> None:
+        """Set these fields of ``LinkFault`` for the messages from ``source`` to ``target``;
+        ``None`` means all nodes."""
+        self._change(self._pairs(source, target), **values)
 
     def clock_rate(self, node: AnyNode, rate: float) -> None:
         """Has a node's clock run at another rate."""

@@ -27,6 +27,7 @@ class Recovery:
     """Watches a cluster from the restart of a node until all running nodes follow one leader."""
 
     def __init__(self, get_states: Callable[[], dict[LocalNode, str]]) -> None:
+        """``get_states``: a method that returns the nodes that have run, with their states."""
         # A weak reference, since nodes that nobody refers to end.
         self._get_states = weakref.WeakMethod(get_states)
         self._lock = threading.Lock()

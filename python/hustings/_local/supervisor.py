@@ -6,10 +6,11 @@ import contextlib
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
+from .._base.numbers import number
 from .._base.random_failures import RandomFailures
 from ..errors import ConfigError, HustingsError
 from ..history.members import ClockFault, LinkFault, Snapshot
-from .faults import CALL_TIMEOUT_S, LinkFaults, NodeAccess
+from .faults import CALL_TIMEOUT_S, MAX_DELAY_S, LinkFaults, NodeAccess
 from .injector import FailureInjector
 from .nodes import LocalNode
 from .recovery import Recovery
@@ -184,7 +185,7 @@ class FaultMethods(Generic[N]):
     def cut(self, source: AnyNode | None, target: AnyNode | None) -> None:
         """Drop all messages from ``source`` to ``target``; ``None`` means all nodes. The other
         direction stays open."""
-        self._open_faults().links.cut(source, target)
+        self._open_faults().links.change(source, target, cut=True)
 
     def delay(
         self,
@@ -195,7 +196,10 @@ class FaultMethods(Generic[N]):
     ) -> None:
         """Every message of ``source`` to ``target`` takes ``seconds`` longer, and up to ``jitter``
         seconds more by chance; ``None``: of all, to all. Zero ends it. Order is kept."""
-        self._open_faults().links.delay(source, target, seconds, jitter)
+        links = self._open_faults().links
+        seconds = number("seconds", seconds, 0.0, MAX_DELAY_S)
+        jitter = number("jitter", jitter, 0.0, MAX_DELAY_S)
+        links.change(source, target, delay_s=seconds, jitter_s=jitter)
 
     def drop(self, source: AnyNode | None, target: AnyNode | None, ratio: float) -> None:
         """Loses this share of the messages of ``source`` to ``target``, in [0, 1]; ``None``: of
@@ -204,7 +208,7 @@ class FaultMethods(Generic[N]):
         A question or answer that is lost is gone; what travels on a stream is sent again after
         0.2 s, as TCP would, and everything behind it waits.
         """
-        self._open_faults().links.drop(source, target, ratio)
+        self._open_faults().links.change(source, target, drop=number("ratio", ratio, 0.0, 1.0))
 
     def clock_rate(self, node: AnyNode, rate: float) -> None:
         """Makes a node's clock run ``rate`` times as fast as it should, in [0.01, 100]; 1 is right.

@@ -133,7 +133,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             with current.lock:
                 current.open_clusters[name] = self
                 current.kept.add(self)
-        # These may block, and so come when the end of the script would close the cluster.
+        # These may block. If they are interrupted, the end of the script must find the cluster.
         if _origin is not None:
             connections.note_opened(self, _origin)
         if self._is_local and self._deployment.data_dir is not None:
@@ -1100,7 +1100,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if self._step_out():
-            self._leave(error)
+            self._shutdown.leave(error)
 
     async def __aenter__(self) -> Cluster:
         return self.__enter__()
@@ -1108,7 +1108,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if not self._step_out():
             return
-        leaving = asyncio.ensure_future(asyncio.to_thread(self._leave, error))
+        leaving = asyncio.ensure_future(asyncio.to_thread(self._shutdown.leave, error))
         try:
             await asyncio.shield(leaving)
         except asyncio.CancelledError:
@@ -1128,9 +1128,6 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         with current.lock:
             self._entries -= 1
             return self._entries <= 0
-
-    def _leave(self, error: BaseException | None) -> None:
-        self._shutdown.leave(error)
 
     def _end_with_script(self) -> None:
         if self._pid == os.getpid():

@@ -375,7 +375,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         try:
             if self._connection is not None:
-                self._connection._leave(error)
+                self._connection._shutdown.leave(error)
         finally:
             self.stop()
 

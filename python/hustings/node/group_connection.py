@@ -16,21 +16,11 @@ class GroupConnection(Cluster):
     """If the group has all voters, the tasks end with it, as those of a local cluster do."""
 
     def __init__(self, group: GroupAccess, supervisor: Supervisor[Any]) -> None:
-        specs = [node.spec for node in supervisor.nodes]
-        allow_pickle = all(x.allow_pickle for x in specs)
-        addresses = [str(node.client_address) for node in group.nodes]
-        if len(group.nodes) == 1:  # it may be down at the moment
-            members = group.status(None).get("members", ())
-            addresses += [x["address"] for x in members if x["voter"] and x["address"]]
-        client = _core.Client(addresses, allow_pickle=allow_pickle, tls=specs[0].tls)
-        folders = [x.data_dir for x in specs if x.data_dir is not None]
-        data_dir = os.path.commonpath(folders) if folders else None
+        allow_pickle = all(node.spec.allow_pickle for node in supervisor.nodes)
+        nodes = _GroupDeployment(group, supervisor, allow_pickle)
+        name = ", ".join(node.name for node in group.nodes)
         super().__init__(
-            client,
-            ", ".join(node.name for node in group.nodes),
-            allow_pickle=allow_pickle,
-            _deployment=_GroupDeployment(client, supervisor, data_dir, group),
-            is_listed=False,
+            nodes.client, name, allow_pickle=allow_pickle, is_listed=False, _deployment=nodes
         )
 
 
@@ -39,14 +29,15 @@ class _GroupDeployment(Deployment):
 
     needs_last_state = False  # the nodes keep their own tasks
 
-    def __init__(
-        self,
-        client: _core.Client,
-        supervisor: Supervisor[Any],
-        data_dir: str | None,
-        group: GroupAccess,
-    ) -> None:
-        super().__init__(client, supervisor, data_dir)
+    def __init__(self, group: GroupAccess, supervisor: Supervisor[Any], allow_pickle: bool) -> None:
+        specs = [node.spec for node in supervisor.nodes]
+        addresses = [str(node.client_address) for node in group.nodes]
+        if len(group.nodes) == 1:  # it may be down at the moment
+            members = group.status(None).get("members", ())
+            addresses += [x["address"] for x in members if x["voter"] and x["address"]]
+        client = _core.Client(addresses, allow_pickle=allow_pickle, tls=specs[0].tls)
+        folders = [x.data_dir for x in specs if x.data_dir is not None]
+        super().__init__(client, supervisor, os.path.commonpath(folders) if folders else None)
         self._group = group
 
     @property

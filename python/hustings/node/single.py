@@ -259,7 +259,7 @@ class SingleNode(LocalNode):
         return before
 
     def kill(self) -> None:
-        """End it at once. It counts as stopped, since only a random failure ends by itself."""
+        """End it at once. It counts as stopped; only a random failure leaves it "killed"."""
         with _lock:
             before = self.leave(is_orderly=False)
             if before in ("running", "frozen"):
@@ -349,6 +349,7 @@ class SingleNode(LocalNode):
         return f". This process's node {same[0]!r} listens there: {advice}" if same else ""
 
     def _crash(self) -> None:
+        """End it until :meth:`_restart`."""
         if self.alive:
             self._remember()
             self._note("killed")
