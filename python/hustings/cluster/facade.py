@@ -186,28 +186,42 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         memory: float | None = None,
         score_fn: ScoreFn | None = None,
     ) -> Cluster:
-        """Starts ``n`` nodes on this machine; ``isolated``: each in a process of its own.
+        """Starts ``n`` nodes on this machine.
 
         The end of its ``with`` waits for everything that was submitted, as executors do; faults
         made on purpose are repaired first. What is delayed until later is cancelled then, and so
         is everything after an exception, or with ``on_exit="cancel"``.
 
-        A cluster of the same name is closed first, so that a notebook cell can be run again. If no
-        ``name`` is given, clusters stay that are inside their ``with`` or belong to other threads.
+        Common parameters:
 
-        Voters: the largest odd number up to min(n, 5), the others are workers. The cores are shared
-        out, at least one slot for each node. ``tasks``: modules that set an application up and hold
-        its tasks, or import them; nodes and runners import them first. ``positions``, ``labels``,
-        ``resources`` and ``idle`` (also called ``loads``) are given per node, in a list or by name.
-        ``idle`` and ``score_fn`` are as for :class:`Node`. ``config.faults`` makes the nodes fail
-        at random, see :meth:`fail_randomly`. With ``data_dir`` every node keeps its state in a
-        folder of its own below it; started again with the same one, the cluster goes on where it
-        ended. Its stored voters always start, those beyond ``n`` without slots. Raises
-        ``StorageError`` and its kinds. ``external_store`` is as for :class:`Node`.
+        - ``slots``: tasks that each node runs at once. By default the cores are shared out, at
+          least one slot for each node.
+        - ``isolated``: each node has a process of its own.
+        - ``tasks``: modules that set an application up and hold its tasks, or import them; nodes
+          and runners import them first.
+        - ``data_dir``: every node keeps its state in a folder of its own below it; started again
+          with the same one, the cluster goes on where it ended. Its stored voters always start,
+          those beyond ``n`` without slots. Raises ``StorageError`` and its kinds.
+        - ``name``: a cluster of the same name is closed first, so that a notebook cell can be run
+          again. Without one, clusters stay that are inside their ``with`` or belong to other
+          threads.
+        - ``config``: the settings of the nodes. ``config.faults`` makes them fail at random, see
+          :meth:`fail_randomly`.
 
-        ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh
-        one after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory``
-        bytes is a ``TaskMemoryError``.
+        Voters, placement and score:
+
+        - ``voters``: by default the largest odd number up to min(n, 5); the others are workers.
+        - ``positions``, ``labels``, ``resources``, ``idle`` (also called ``loads``): as for
+          :class:`Node`, but given per node, in a list or by name.
+        - ``score_fn``: as for :class:`Node`.
+
+        Runners and values:
+
+        - ``initializer``, ``initargs``: ``initializer(*initargs)`` prepares every process that runs
+          tasks.
+        - ``max_tasks_per_runner``: such a process is replaced by a fresh one after so many tasks.
+        - ``memory``: a task for which its process takes more bytes is a ``TaskMemoryError``.
+        - ``external_store``: as for :class:`Node`.
         """
         refuse_import()
         if (found := parent.task.module_cluster()) is not None:

@@ -134,69 +134,83 @@ class Node(FixedIdle):
     """A node of a cluster in this process; its elections, network and task queue run natively.
 
     Founding voters are all given the same list: ``Node("a", listen="10.0.0.1:7400", voters=3,
-    join=[three addresses])``. With ``join`` alone the node joins an existing cluster, as a worker,
-    or asks to become a voter with ``voter=True``. With neither it founds a cluster of its own, and
-    warns. ``advertise``: the ``HOST:PORT`` under which the others reach the node, where that is not
-    where it listens: behind a port mapping, or with ``listen="0.0.0.0:7400"``. ``allow_faults``:
-    any client may break its links and its clock (``Cluster.partition`` and so on).
+    join=[three addresses])``. With ``join`` alone the node joins an existing cluster. With neither
+    it founds a cluster of its own, and warns.
 
-    ``listen_clients``: a listener of their own for clients, so that a firewall can part them from
-    the nodes. Then ``listen`` is for nodes alone, and each listener redirects the callers of the
-    other. ``advertise_clients`` is to it what ``advertise`` is to ``listen``.
+    Common parameters:
 
-    ``tasks``: modules that set an application up and hold its tasks, or import them. The node
-    registers these tasks, and its runners import the modules before anything else.
+    - ``name``, ``listen``: its name in the cluster, and the ``HOST:PORT`` at which it listens.
+    - ``join``, ``voters``: the addresses of the founders and their number; without ``voters``,
+      addresses of a cluster that exists.
+    - ``voter``: a node that joins asks to become a voter; without, it is a worker.
+    - ``tasks``: modules that set an application up and hold its tasks, or import them. The node
+      registers these tasks, and its runners import the modules before anything else.
+    - ``allow_pickle``: clients may send any function, and pickled values.
+    - ``slots``: so many tasks run at once; by default as many as the process has cores, by those it
+      is pinned to and the CPU quota of its container, where half a core counts as one. With 0 it
+      runs none.
+    - ``data_dir``: a folder of its own, made if missing, for its log, vote and state. Nothing is
+      confirmed before it is synced, and a node that is started again with it, also at another
+      address, goes on under the same id. Without, they are in memory, and a node that is started
+      again is a new one.
+    - ``config``: its settings. With ``Config(faults=...)`` the node fails at random.
 
-    ``allow_threads``: tasks with ``run_in="thread"`` run in threads of this process; without, in
-    processes of their own like all others.
+    Placement and score:
 
-    ``slots`` tasks run at once; by default as many as the process has cores, by those it is pinned
-    to and the CPU quota of its container, where half a core counts as one. With 0 it runs none.
-    ``labels`` and ``resources`` (``{"gpu": 1, "memory": 8e9}``) are what tasks may ask for; a task
-    runs nowhere else. ``position``: two coordinates, or one, or a map from names to these that has
-    this node.
+    - ``labels``, ``resources`` (``{"gpu": 1, "memory": 8e9}``): what tasks may ask for; a task runs
+      nowhere else.
+    - ``position``: two coordinates, or one, or a map from names to these that has this node.
+    - ``idle``, also called ``load``: replaces the measurement by a number from 0 (busy) to 1
+      (idle), or by a source from :mod:`hustings.loads`.
+    - ``score_fn``: replaces the formula of the score. It gets a :class:`NodeLoad` four times a
+      second and returns a number from 0 to 1. If it raises, hangs or returns something else, the
+      node keeps its last score and warns.
 
-    ``score_fn`` replaces the formula of the score: it gets a :class:`NodeLoad` four times a second
-    and returns a number from 0 to 1. If it raises, hangs or returns something else, the node keeps
-    its last score and warns. ``idle`` replaces the measurement: a number from 0 (busy) to 1 (idle),
-    or a source from :mod:`hustings.loads`. ``load`` is another name of it. With
-    ``config=Config(faults=...)`` the node fails at random.
+    Runners and values:
+
+    - ``initializer``, ``initargs``: ``initializer(*initargs)`` prepares every process that runs
+      tasks.
+    - ``max_tasks_per_runner``: such a process is replaced by a fresh one after so many tasks.
+    - ``memory``: a task for which its process takes more bytes is a ``TaskMemoryError``.
+    - ``allow_threads``: tasks with ``run_in="thread"`` run in threads of this process; without, in
+      processes of their own like all others.
+    - ``external_store``: a shared folder or ``s3://BUCKET/PREFIX`` that keeps large values in place
+      of the voters. Give it to all nodes.
+
+    Network and security:
+
+    - ``advertise``: the ``HOST:PORT`` under which the others reach the node, where that is not
+      where it listens: behind a port mapping, or with ``listen="0.0.0.0:7400"``.
+    - ``listen_clients``: a listener of their own for clients, so that a firewall can part them from
+      the nodes. Then ``listen`` is for nodes alone, and each listener redirects the callers of the
+      other. ``advertise_clients`` is to it what ``advertise`` is to ``listen``.
+    - ``tls``: the folder with this node's certificate, see :mod:`hustings.certs` (default:
+      HUSTINGS_TLS). Then all its connections are inside TLS, it may listen beyond loopback, and its
+      name is the certificate's.
+    - ``ca``, ``admit``: with the authority's folder it renews the certificates of members; with
+      ``admit="HOST:PORT"`` too, nodes that have a token get theirs there.
+    - ``allow_faults``: any client may break its links and its clock (``Cluster.partition`` and so
+      on).
+
+    Monitoring:
+
+    - ``metrics``, ``http``: addresses, ``"127.0.0.1:9464"`` for instance. There Prometheus reads
+      ``/metrics``, and a browser sees the cluster live. Both are for reading only, plain text, and
+      on loopback, unless ``metrics_open`` or ``http_open`` says that other machines may read along.
+    - ``http_failures``, ``http_values``: the page shows what failed tasks said only where every
+      local program can ask the node for it anyhow, or with the first; arguments, results and
+      signals only with the second.
+    - ``http_start``: the command that the page shows for nodes that are gone, such as
+      ``"ssh {host} sudo systemctl start hustings@{name}"``.
+    - ``http_tls``: the folder of a client's certificate, with which the page asks a cluster that
+      uses TLS.
+    - ``otlp``, ``"http://127.0.0.1:4317"`` for instance: the OpenTelemetry collector that is sent
+      the spans of traced tasks while this node leads; by default that of
+      OTEL_EXPORTER_OTLP_ENDPOINT. Only builds with the cargo feature ``otel`` can.
 
     A node that has stopped keeps its address, term, score, history, callbacks and functions, and
-    :meth:`start` starts it again.
-
-    A node that starts replaces this process's node of the same name and address, so a notebook's
-    cell can run again.
-
-    With ``data_dir`` (a folder of its own, made if missing) its log, vote and state are on disk:
-    nothing is confirmed before it is synced, and a node that is started again with it, also at
-    another address, goes on under the same id. Without, they are in memory, and a node that is
-    started again is a new one.
-
-    ``external_store``, a shared folder or ``s3://BUCKET/PREFIX``, keeps large values in place of
-    the voters. Give it to all nodes.
-
-    ``initializer(*initargs)`` prepares every process that runs tasks. It is replaced by a fresh one
-    after ``max_tasks_per_runner`` tasks; a task for which it takes more than ``memory`` bytes is a
-    ``TaskMemoryError``.
-
-    ``metrics`` and ``http`` are addresses, ``"127.0.0.1:9464"`` for instance: there Prometheus
-    reads ``/metrics``, and a browser sees the cluster live. Both are for reading only, plain text,
-    and on loopback, unless ``metrics_open`` or ``http_open`` says that other machines may read
-    along. The page shows what failed tasks said only where every local program can ask the node for
-    it anyhow, or with ``http_failures``; arguments, results and signals only with ``http_values``.
-    ``http_start`` is the command that it shows for nodes that
-    are gone, such as ``"ssh {host} sudo systemctl start hustings@{name}"``.
-
-    ``otlp``, ``"http://127.0.0.1:4317"`` for instance: the OpenTelemetry collector that is sent the
-    spans of traced tasks while this node leads; by default that of OTEL_EXPORTER_OTLP_ENDPOINT.
-    Only builds with the cargo feature ``otel`` can.
-
-    ``tls``: the folder with this node's certificate, see :mod:`hustings.certs` (default:
-    HUSTINGS_TLS). Then all its connections are inside TLS, it may listen beyond loopback, and its
-    name is the certificate's. ``http_tls``: the folder of a client's certificate, with which the
-    page asks its cluster there. With ``ca``, the authority's folder, it renews the certificates of
-    members; with ``admit="HOST:PORT"`` too, nodes that have a token get theirs there.
+    :meth:`start` starts it again. A node that starts replaces this process's node of the same name
+    and address, so a notebook's cell can run again.
     """
 
     def __init__(
