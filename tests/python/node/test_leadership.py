@@ -236,7 +236,7 @@ def test_a_started_node_runs_its_job_although_nothing_refers_to_it():
     del node
     gc.collect()
     eventually(lambda: any(lead.held for lead in leads))
-    single().abort()
+    single().kill()
 
 
 def test_a_group_that_is_started_anew_reports_the_jobs_of_the_earlier_one():
