@@ -504,19 +504,18 @@ impl ClusterState {
         let from = from.map(|holder| holder.node);
         let kind = match cause {
             AssignCause::Placed => StepKind::Assigned,
-            AssignCause::Stolen => StepKind::Stolen,
-            AssignCause::Copied => StepKind::Copied,
-        };
-        let (at_ms, attempt) = (self.clock_ms, live.attempt);
-        live.story.note(Step { at_ms, node: to, attempt, kind });
-        match cause {
-            AssignCause::Placed => {}
             AssignCause::Stolen => {
                 live.steals += 1;
                 self.counters.steals += 1;
+                StepKind::Stolen
             }
-            AssignCause::Copied => self.counters.copies += 1,
-        }
+            AssignCause::Copied => {
+                self.counters.copies += 1;
+                StepKind::Copied
+            }
+        };
+        let (at_ms, attempt) = (self.clock_ms, live.attempt);
+        live.story.note(Step { at_ms, node: to, attempt, kind });
         let spec = live.spec.clone();
         if !is_copy && !self.journals.is_empty() {
             self.open_journal(&spec, out);
