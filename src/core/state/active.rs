@@ -295,14 +295,13 @@ impl ActiveTask {
     /// Latest first start, by the clock of the log.
     pub(crate) fn start_by_ms(&self) -> Option<u64> {
         let timing = &self.spec.timing;
-        if !self.spec.inputs.is_empty() {
+        let from_ms = match self.spec.inputs.is_empty() {
+            true => self.story.submitted_ms.saturating_add(timing.delay_ms),
             // The task cannot start before its inputs are finished, so the timeout counts from there.
-            let wanted = timing.queue_timeout_ms > 0 && !self.has_run() && !self.is_blocked();
-            return wanted.then(|| self.ready_ms.saturating_add(timing.queue_timeout_ms));
-        }
-        let wait_ms = timing.delay_ms.saturating_add(timing.queue_timeout_ms);
-        (timing.queue_timeout_ms > 0 && !self.has_run())
-            .then(|| self.story.submitted_ms.saturating_add(wait_ms))
+            false => self.ready_ms,
+        };
+        (timing.queue_timeout_ms > 0 && !self.has_run() && !self.is_blocked())
+            .then(|| from_ms.saturating_add(timing.queue_timeout_ms))
     }
 
     /// Latest outcome, by the clock of the log.
