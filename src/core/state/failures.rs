@@ -77,9 +77,9 @@ record! {
 }
 
 impl FailedTask {
-    /// When the task failed, by the clock of the log.
-    fn at_ms(&self) -> u64 {
-        self.done.finished_ms
+    /// Its key in the orders by age: when the task failed, by the clock of the log, and its id.
+    fn place(&self) -> (u64, TaskId) {
+        (self.done.finished_ms, self.done.finished.task)
     }
 
     /// Size without the arguments.
@@ -138,7 +138,7 @@ impl Failures {
     }
 
     fn insert(&mut self, task: FailedTask, function_bytes: u64) {
-        let place = (task.at_ms(), task.done.finished.task);
+        let place = task.place();
         // Below level 4, an id could fail twice.
         for stale in self.tasks.get(&place.1).into_iter().flat_map(|it| it.missing_inputs()) {
             self.missing_inputs.remove(&stale);
@@ -208,7 +208,7 @@ impl Failures {
             (input.has_come, input.value) = (true, Some(value.as_input()));
             self.bytes += input.size() as u64;
             if let Some(blob) = value.blob {
-                let place = (failed.at_ms(), task);
+                let place = failed.place();
                 blobs.hold(blob, ValueUse::Spare);
                 self.large_bytes += large_bytes;
                 self.argument_order.insert(&failed.done.function, place, large_bytes);
@@ -245,18 +245,14 @@ impl Failures {
         let failed = Arc::make_mut(failed);
         (failed.spec, failed.has_arguments) = (Arc::new(spec), false);
         self.bytes = self.bytes - before.bytes() + failed.bytes();
-        self.complete.remove(&(before.at_ms(), task));
+        self.complete.remove(&before.place());
         for missing in before.missing_inputs() {
             self.missing_inputs.remove(&missing);
         }
         self.small_bytes -= before.spec.payload.len() as u64;
         self.large_bytes -= before.large_bytes();
-        self.argument_order.remove(
-            &before.done.function,
-            (before.at_ms(), task),
-            before.argument_bytes(),
-        );
-        self.large.remove(&(before.at_ms(), task));
+        self.argument_order.remove(&before.done.function, before.place(), before.argument_bytes());
+        self.large.remove(&before.place());
         self.leave_function(before.spec.function.hash);
         before.spec.blobs().for_each(|blob| blobs.release(blob, ValueUse::Spare));
     }
@@ -265,11 +261,11 @@ impl Failures {
     pub(super) fn forget(&mut self, task: TaskId, blobs: &mut ValueTable) -> Option<Arc<TaskSpec>> {
         self.drop_arguments(task, blobs);
         let failed = self.tasks.remove(&task)?;
-        self.by_age.remove(&(failed.at_ms(), task));
+        self.by_age.remove(&failed.place());
         self.bytes -= failed.bytes();
         self.order.remove(
             &failed.done.function,
-            (failed.at_ms(), task),
+            failed.place(),
             failed.done.finished.size() as u64,
         );
         if let Some(limit) = &failed.spec.limit
@@ -325,7 +321,7 @@ impl Failures {
             return;
         };
         if failed.has_arguments || failed.spec.drop_arguments {
-            self.evictions.count(&failed.done.function, failed.at_ms());
+            self.evictions.count(&failed.done.function, failed.done.finished_ms);
         }
     }
 
@@ -362,7 +358,7 @@ impl Failures {
     /// Notes that `task` runs `failed` again.
     pub(super) fn note_retry(&mut self, failed: TaskId, task: TaskId) {
         if let Some(failed) = self.tasks.get_mut(&failed) {
-            let place = (failed.at_ms(), failed.done.finished.task);
+            let place = failed.place();
             self.order.note_retry(place);
             if failed.has_arguments {
                 self.argument_order.note_retry(place);
