@@ -141,7 +141,7 @@ impl ClusterState {
             rules: self.rules.write(),
             counters: Some(self.counters.to_proto()),
             expelled: self.expelled.iter().map(|node| node.0).collect(),
-            forgotten_ms: self.retention.forgotten_ms(),
+            forgotten_ms: self.retention.forgotten_ms,
             schedule_changes: self.schedule_changes,
             value_floor: self.blobs.floor(),
             paused: self.paused.iter().cloned().collect(),
@@ -179,7 +179,7 @@ impl ClusterState {
             outline: head.outline.map(LogOutline::from_proto).unwrap_or_default(),
             ..ClusterState::default()
         };
-        state.retention.set_forgotten_ms(head.forgotten_ms);
+        state.retention.forgotten_ms = head.forgotten_ms;
         state.retention.remembers_ends = state.has_journals();
         state.failures.evictions.take(head.evicted_failures);
         state.blobs.raise_floor(head.value_floor);

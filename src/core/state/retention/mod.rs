@@ -65,7 +65,7 @@ pub struct Retention {
     undated: SharedMap<TaskId, u64>,
     undated_by_age: VecDeque<(u64, TaskId)>,
     /// Ids created at or before this time are refused, because one of them was forgotten.
-    forgotten_ms: u64,
+    pub(super) forgotten_ms: u64,
     /// Submissions that joined another task by its key.
     aliases: SharedMap<TaskId, Alias>,
     /// The remembered ids of tasks that did not succeed.
@@ -144,16 +144,6 @@ impl Retention {
             _ => return Err("a record is no finished task's".into()),
         }
         Ok(())
-    }
-
-    /// Creation time of the youngest forgotten id.
-    pub(super) fn forgotten_ms(&self) -> u64 {
-        self.forgotten_ms
-    }
-
-    /// Called with the value from the head of a snapshot.
-    pub(super) fn set_forgotten_ms(&mut self, at_ms: u64) {
-        self.forgotten_ms = at_ms;
     }
 
     /// `None` once the outcome is dropped.
