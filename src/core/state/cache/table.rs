@@ -165,7 +165,11 @@ impl CacheTable {
     }
 
     pub(crate) fn evict(&mut self, key: u128, blobs: &mut ValueTable) {
-        let Some(entry) = self.remove(key) else { return };
+        let Some(entry) = self.entries.remove(&key) else { return };
+        self.large_bytes -= entry.large_bytes();
+        self.inline_bytes -= entry.value.size() as u64;
+        self.by_use.remove(&(entry.used_ms, key));
+        self.large_by_use.remove(&(entry.used_ms, key));
         entry.subjects.iter().for_each(|subject| self.parts.remove(*subject));
         if let Some(blob) = entry.value.blob {
             blobs.release(blob, Use::Spare);
@@ -180,15 +184,6 @@ impl CacheTable {
             self.large_by_use.insert((entry.used_ms, key));
         }
         self.entries.insert(key, Arc::new(entry));
-    }
-
-    fn remove(&mut self, key: u128) -> Option<Arc<CacheEntry>> {
-        let entry = self.entries.remove(&key)?;
-        self.large_bytes -= entry.large_bytes();
-        self.inline_bytes -= entry.value.size() as u64;
-        self.by_use.remove(&(entry.used_ms, key));
-        self.large_by_use.remove(&(entry.used_ms, key));
-        Some(entry)
     }
 
     /// The records for a snapshot.
