@@ -208,13 +208,9 @@ fn no_value() -> Outcome {
 /// The outcome of a task whose input `parent` ended without a value.
 fn follows(parent: TaskId, outcome: &Outcome) -> Outcome {
     let late = |how: String| {
-        Outcome::Failure(Box::new(Failure {
-            type_name: "hustings.errors.TaskTimeoutError".into(),
-            message: format!("task {parent}, which it waited for, {how}"),
-            traceback: String::new(),
-            pickled: Bytes::new(),
-            retry: Default::default(),
-        }))
+        let message = format!("task {parent}, which it waited for, {how}");
+        let failure = Failure::final_error("TaskTimeoutError", message);
+        Outcome::Failure(Box::new(Failure { retry: Default::default(), ..failure }))
     };
     let seconds = |ms: &u64| *ms as f64 / 1_000.0;
     match outcome {
