@@ -2,7 +2,6 @@
 
 use crate::error::{Error, Result};
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 pub(crate) const MAX_PAIRS: usize = 100_000;
 
@@ -51,14 +50,7 @@ impl Distances {
 
     /// The format of [`Distances::parse`].
     pub(crate) fn to_text(&self) -> String {
-        let mut text = String::new();
-        for (from, row) in &self.pairs {
-            for (to, distance) in row {
-                // Writing to a string cannot fail.
-                let _ = writeln!(text, "{from}\t{to}\t{distance}");
-            }
-        }
-        text
+        self.iter().map(|(from, to, distance)| format!("{from}\t{to}\t{distance}\n")).collect()
     }
 
     /// All pairs as they were given.
