@@ -36,12 +36,6 @@ pub(crate) enum OutOfReach {
     Relay,
 }
 
-impl Placement {
-    pub fn parse(name: &str) -> Result<Self> {
-        choose(Placement::VARIANTS, "placement", name, "is not a policy; choose one of")
-    }
-}
-
 pub struct Choice {
     /// The name in Python and TOML.
     pub name: &'static str,
@@ -58,7 +52,8 @@ pub const CHOICES: &[Choice] = &[
         doc: "who gets a waiting task: auto, window, random, p2c or lpt",
         get: |config| config.placement.into_str().to_owned(),
         set: |config, text| {
-            config.placement = Placement::parse(text)?;
+            let problem = "is not a policy; choose one of";
+            config.placement = choose(Placement::VARIANTS, "placement", text, problem)?;
             Ok(())
         },
     },
