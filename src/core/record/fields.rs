@@ -136,15 +136,12 @@ impl Fields {
             found.map(|(_, cause)| cause.clone()).unwrap_or_default()
         };
         let named = |name: &str| Fields { name: name.to_owned(), ..Fields::default() };
+        let caused = |cause: Cause| Fields { cause, ..Fields::default() };
         match kind {
             "suspected" | "poll_lost" | "handover_started" | "scored" | "polled" | "campaigned"
-            | "became_leader" | "vote_refused" => {
-                Fields { cause: known(detail), ..Fields::default() }
-            }
+            | "became_leader" | "vote_refused" => caused(known(detail)),
             "member_joined" | "stolen" | "copied" => named(detail),
-            "events_dropped" => {
-                Fields { cause: Cause(detail.to_owned().into()), ..Fields::default() }
-            }
+            "events_dropped" => caused(Cause(detail.to_owned().into())),
             "member_lost" | "peer_down" | "peer_up" => {
                 let (name, why) = detail.rsplit_once(": ").unwrap_or(("", detail));
                 Fields { cause: known(why), ..named(name) }
@@ -154,9 +151,7 @@ impl Fields {
                 let ends = [" key=", " on ", ": "].into_iter().filter_map(|mark| detail.find(mark));
                 named(&detail[..ends.min().unwrap_or(detail.len())])
             }
-            "storage_failed" => {
-                Fields { cause: Cause::of_storage_error(detail), ..Fields::default() }
-            }
+            "storage_failed" => caused(Cause::of_storage_error(detail)),
             "fault" => {
                 let (words, sides) = detail.split_once(':').unwrap_or((detail, ""));
                 let cause = Cause(words.replace(' ', "_").into());
