@@ -4,16 +4,11 @@ use super::{Effect, Future, Session, Settled};
 use crate::error::Error;
 use crate::ids::TaskId;
 use crate::proto::{Diagnosis, DiagnosisKind};
-use std::collections::VecDeque;
 
 /// Futures at each end of the table that are examined to see whether the program waits.
 const EXAMINED: usize = 1_024;
 /// Warnings that are remembered, so that each is given once.
 const REMEMBERED: usize = 256;
-
-/// The last warnings about stalled tasks.
-#[derive(Default)]
-pub(super) struct Warnings(VecDeque<(TaskId, String)>);
 
 impl<F: Future> Session<F> {
     /// True if the program waits for an unfinished task.
@@ -30,10 +25,7 @@ impl<F: Future> Session<F> {
                 self.output.extend(future.map(|future| Effect::Warn(Some(future), text)));
             }
             (DiagnosisKind::Deadlock, problem) if is_awaited => {
-                let error = Settled::Failed(Error::Deadlock { problem });
-                for entry in self.finish(task) {
-                    self.output.push_back(Effect::Settle(entry.future, error.clone()));
-                }
+                self.settle(task, Settled::Failed(Error::Deadlock { problem }));
             }
             (DiagnosisKind::Stalled, text) if is_awaited || self.is_waiting() => {
                 self.warn_once(task, text)
@@ -45,7 +37,7 @@ impl<F: Future> Session<F> {
     }
 
     fn warn_once(&mut self, task: TaskId, text: String) {
-        let Session { table, warnings: Warnings(given), output, .. } = self;
+        let Session { table, warnings: given, output, .. } = self;
         given.retain(|(earlier, _)| table.with_joined(*earlier).next().is_some());
         let is_known = table.with_joined(task).next().is_some();
         if !is_known

@@ -53,7 +53,6 @@ use crate::rng::SeededRng;
 use crate::task::id_bytes;
 use bytes::Bytes;
 use connection::Connection;
-use diagnoses::Warnings;
 use downloads::Downloads;
 use monitor::Monitor;
 use outcomes::{Acknowledgements, BATCH_IDS};
@@ -76,7 +75,8 @@ pub struct Session<F: Future> {
     has_reservations: bool,
     /// The end of the session is never sent, so that its reservations outlast it.
     keeps_unread: bool,
-    warnings: Warnings,
+    /// The last warnings about stalled tasks.
+    warnings: VecDeque<(TaskId, String)>,
     cache_notes: CacheNotes,
     /// Maximum size of arguments in bytes that the cluster accepts; 0 if unknown.
     payload_limit: usize,
@@ -98,7 +98,7 @@ impl<F: Future> Session<F> {
             dropped: Vec::new(),
             has_reservations: false,
             keeps_unread: false,
-            warnings: Warnings::default(),
+            warnings: VecDeque::new(),
             cache_notes: CacheNotes::default(),
             payload_limit: 0,
             is_closing: false,

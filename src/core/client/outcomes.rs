@@ -139,13 +139,11 @@ impl<F: Future> Session<F> {
             self.note_hit(reads);
         }
         let settled = Settled::Outcome { outcome, attempts, node, output };
-        let futures = self.finish(id).into_iter().map(|entry| entry.future);
         let Some(blob) = blob else {
             self.on_received(id);
-            return self
-                .output
-                .extend(futures.map(|future| Effect::Settle(future, settled.clone())));
+            return self.settle(id, settled);
         };
+        let futures = self.finish(id).into_iter().map(|entry| entry.future);
         // The result of a future that the program has dropped is not downloaded.
         let wanted = futures.filter(|future| Arc::strong_count(future) > 1 || future.is_watched());
         match self.downloads.start(id, settled, wanted.collect()) {
@@ -180,16 +178,19 @@ impl<F: Future> Session<F> {
     }
 
     pub(super) fn on_cancelled(&mut self, ids: Vec<TaskId>) {
-        for &id in &ids {
-            for entry in self.finish(id) {
-                self.output.push_back(Effect::Settle(entry.future, Settled::cancelled()));
-            }
-        }
+        ids.iter().for_each(|id| self.settle(*id, Settled::cancelled()));
         self.acknowledgements.add(ids);
     }
 
+    /// Gives a task, and those that joined it, their final result.
+    pub(super) fn settle(&mut self, id: TaskId, settled: Settled) {
+        for entry in self.finish(id) {
+            self.output.push_back(Effect::Settle(entry.future, settled.clone()));
+        }
+    }
+
     /// Removes a task that has ended, and those that joined it.
-    pub(super) fn finish(&mut self, id: TaskId) -> Vec<Entry<F>> {
+    fn finish(&mut self, id: TaskId) -> Vec<Entry<F>> {
         let entries = self.table.remove_with_joined(id);
         if entries.iter().any(|entry| entry.stage == Stage::Sent) {
             self.connection.overtaken.insert(id);
