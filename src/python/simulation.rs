@@ -70,7 +70,8 @@ pub(super) fn run_sweep<'py>(
     seeds: Vec<u64>,
     threads: usize,
 ) -> PyResult<Vec<Dict<'py>>> {
-    check_sweep(seeds.len(), threads).map_err(raise)?;
+    check_count("seeds", seeds.len(), MAX_RUNS)?;
+    check_count("threads", threads, MAX_THREADS)?;
     spec_from(spec)?;
     let spec = spec.clone().unbind();
     let finished = run_all(py, (seeds.len(), threads), |turn, interrupt| {
@@ -117,18 +118,11 @@ pub(super) fn run_hours<'py>(
     Ok(dict)
 }
 
-fn check_sweep(runs: usize, threads: usize) -> Result<(), Error> {
-    let bound = |field: &str, value: usize, most: usize| {
-        let problem = format!("{value} is out of bounds; it must lie in [1, {most}]");
-        Err(Error::config(field, problem))
-    };
-    if runs == 0 || runs > MAX_RUNS {
-        return bound("seeds", runs, MAX_RUNS);
+fn check_count(field: &str, count: usize, most: usize) -> PyResult<()> {
+    if (1..=most).contains(&count) {
+        return Ok(());
     }
-    if threads == 0 || threads > MAX_THREADS {
-        return bound("threads", threads, MAX_THREADS);
-    }
-    Ok(())
+    Err(errors::config(field, format!("{count} is out of bounds; it must lie in [1, {most}]")))
 }
 
 /// Kind, answer, term, sender, receiver, microseconds when it was sent and ended, and its fate.
@@ -320,11 +314,6 @@ fn who(name: String) -> Who {
     }
 }
 
-/// The node in the arguments, if one is given.
-fn maybe_given(arguments: &Bound<'_, PyAny>) -> PyResult<Option<Who>> {
-    Ok(arguments.get_item(0)?.extract::<Option<String>>()?.map(who))
-}
-
 /// Reads `(seconds, action, arguments)`; `hustings.simulation` has checked it.
 fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
     let (at, name, arguments): (f64, String, Bound<'_, PyAny>) = step.extract()?;
@@ -358,7 +347,7 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         "handover" => Action::Handover(maybe(0)?),
         "unseat" => Action::Unseat(one()?),
         "seat" => Action::Seat(one()?),
-        "power_cut" => Action::PowerCut(maybe_given(&arguments)?),
+        "power_cut" => Action::PowerCut(maybe(0)?),
         "rot" => Action::Rot(one()?),
         "full" => Action::Full(one()?),
         "sync_error" => Action::SyncError(one()?),
@@ -367,10 +356,7 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         "rollback" => Action::Rollback(one()?, duration("rollback", number(1)?)?),
         "suspend" => Action::Suspend(duration("suspend", number(0)?)?),
         "heal" => Action::Heal,
-        other => {
-            let error = Error::config("script", format!("{other:?} is no action"));
-            return Err(raise(error));
-        }
+        other => return Err(errors::config("script", format!("{other:?} is no action"))),
     };
     Ok(Step { at: duration("script", at)?, action })
 }
