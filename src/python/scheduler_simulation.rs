@@ -3,16 +3,15 @@
 use super::config::config_from;
 use super::errors::raise;
 use super::interruption::run_one;
-use super::records::row_dict;
 use super::records::{Dict, dict};
-use super::simulation::seconds;
-use super::task_history::{task_row_dict, verdict_dict};
+use super::simulation::{add_rows, seconds};
+use super::task_history::verdict_dict;
 use hustings_core::load::Position;
 use hustings_core::names::choose;
 use hustings_sim::scheduler::workload::{Knowledge, Sizes, Workload};
-use hustings_sim::scheduler::{Churn, Figures, SchedulerRun, SchedulerSpec, Stays, run};
+use hustings_sim::scheduler::{Churn, Figures, SchedulerSpec, Stays, run};
 use pyo3::prelude::*;
-use pyo3::types::{PyList, PyMapping};
+use pyo3::types::PyMapping;
 use std::time::Duration;
 use strum::VariantArray;
 
@@ -27,28 +26,11 @@ pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> Py
     let dict = figures_dict(py, &ran.figures)?;
     dict.set_item("began_us", ran.began_us)?;
     dict.set_item("checked", verdict_dict(py, &ran.verdict)?)?;
-    let (rows, task_rows) = (PyList::empty(py), PyList::empty(py));
-    if wanted {
-        fill(py, &ran, &rows, &task_rows)?;
+    match wanted {
+        true => add_rows(&dict, &ran.rows, &ran.task_rows)?,
+        false => add_rows(&dict, &[], &[])?,
     }
-    dict.set_item("rows", rows)?;
-    dict.set_item("task_rows", task_rows)?;
     Ok(dict)
-}
-
-fn fill<'py>(
-    py: Python<'py>,
-    ran: &SchedulerRun,
-    rows: &Bound<'py, PyList>,
-    task_rows: &Bound<'py, PyList>,
-) -> PyResult<()> {
-    for (seq, row) in ran.rows.iter().enumerate() {
-        rows.append(row_dict(py, seq as u64 + 1, row)?)?;
-    }
-    for row in &ran.task_rows {
-        task_rows.append(task_row_dict(py, row)?)?;
-    }
-    Ok(())
 }
 
 fn stays_tuple(stays: &Stays) -> (f64, f64, f64, f64) {

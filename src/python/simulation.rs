@@ -13,6 +13,7 @@ use hustings_core::names::choose;
 use hustings_node::net::faults::LinkFault;
 use hustings_sim::bugs::Bug;
 use hustings_sim::chronicle::LeadershipPeriod;
+use hustings_sim::diary::TaskRow;
 use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::hours::{self, Broken, HoursSpec};
 use hustings_sim::interrupt::Interrupt;
@@ -20,10 +21,10 @@ use hustings_sim::loads::{Loads, ScoreFn, Spikes};
 use hustings_sim::messages::{LogTail, Message, Wait};
 use hustings_sim::script::{Action, Step, Who};
 use hustings_sim::work::Work;
-use hustings_sim::world::NetworkModel;
+use hustings_sim::world::{NetworkModel, Row};
 use hustings_sim::{Run, Spec, simulate};
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyList, PyMapping};
+use pyo3::types::{PyDict, PyMapping};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use strum::VariantArray;
@@ -45,21 +46,25 @@ pub(super) fn run_simulation<'py>(
         simulate(Spec { interrupt: interrupt.clone(), ..spec }).map_err(raise)
     })?;
     let dict = summary_dict(py, &run)?;
-    let rows = PyList::empty(py);
-    for (seq, row) in run.rows.iter().enumerate() {
-        py.check_signals()?;
-        rows.append(row_dict(py, seq as u64 + 1, row)?)?;
-    }
-    dict.set_item("rows", rows)?;
-    let task_rows: Vec<_> =
-        run.task_rows.iter().map(|row| task_row_dict(py, row)).collect::<PyResult<_>>()?;
-    dict.set_item("task_rows", task_rows)?;
+    add_rows(&dict, &run.rows, &run.task_rows)?;
     let recorded: Vec<_> = run.recorded.iter().map(message_tuple).collect();
     dict.set_item("recorded", recorded)?;
     let waits = run.waits.iter().map(wait_tuple).collect::<Vec<_>>();
     dict.set_item("waits", waits)?;
     dict.set_item("logs", run.logs.iter().map(log_tuple).collect::<Vec<_>>())?;
     Ok(dict)
+}
+
+/// Adds the records of a run and the history of its tasks to its summary.
+pub(super) fn add_rows(summary: &Dict<'_>, rows: &[Row], task_rows: &[TaskRow]) -> PyResult<()> {
+    let py = summary.py();
+    let rows = rows.iter().zip(1..).map(|(row, seq)| {
+        py.check_signals()?;
+        row_dict(py, seq, row)
+    });
+    summary.set_item("rows", rows.collect::<PyResult<Vec<_>>>()?)?;
+    let task_rows = task_rows.iter().map(|row| task_row_dict(py, row));
+    summary.set_item("task_rows", task_rows.collect::<PyResult<Vec<_>>>()?)
 }
 
 /// Runs `spec` once for every seed on `threads` threads. Releases the GIL.
