@@ -1,5 +1,6 @@
 //! The thread that calls Python when tasks settle. It works in batches and releases the GIL while it waits.
 
+use super::errors;
 use super::future::Future;
 use hustings_node::platform::lock;
 use pyo3::intern;
@@ -122,27 +123,18 @@ pub(super) fn after_callbacks(py: Python<'_>, function: Py<PyAny>) -> PyResult<(
 fn perform(py: Python<'_>, jobs: VecDeque<Job>) {
     let mut loops: Vec<(Py<PyAny>, Bound<'_, PyList>)> = Vec::new();
     for job in jobs {
-        match job {
+        let (what, done) = match job {
             Job::Callback { callback, future, context } => {
-                if let Err(error) = context.call_method1(py, intern!(py, "run"), (callback, future))
-                {
-                    report(py, CALLBACK_FAILED, error);
-                }
+                let called = context.call_method1(py, intern!(py, "run"), (callback, future));
+                (CALLBACK_FAILED, called.map(drop))
             }
             Job::Complete { std_future, future } => {
-                if let Err(error) = future.get().fill_std(py, std_future.bind(py)) {
-                    report(py, "completing a concurrent.futures.Future failed", error);
-                }
+                let filled = future.get().fill_std(py, std_future.bind(py));
+                ("completing a concurrent.futures.Future failed", filled)
             }
-            Job::Call(function) => {
-                if let Err(error) = function.call0(py) {
-                    report(py, CALLBACK_FAILED, error);
-                }
-            }
+            Job::Call(function) => (CALLBACK_FAILED, function.call0(py).map(drop)),
             Job::Warn(text) => {
-                if let Err(error) = super::errors::warn(py, &text) {
-                    report(py, "a warning was raised where no caller can catch it", error);
-                }
+                ("a warning was raised where no caller can catch it", errors::warn(py, &text))
             }
             Job::Wake { event_loop, waiter, future } => {
                 let at = loops.iter().position(|(other, _)| other.is(&event_loop));
@@ -150,10 +142,11 @@ fn perform(py: Python<'_>, jobs: VecDeque<Job>) {
                     loops.push((event_loop, PyList::empty(py)));
                     loops.len() - 1
                 });
-                if let Err(error) = loops[at].1.append((waiter, future)) {
-                    report(py, "waking asyncio failed", error);
-                }
+                ("waking asyncio failed", loops[at].1.append((waiter, future)))
             }
+        };
+        if let Err(error) = done {
+            report(py, what, error);
         }
     }
     for (event_loop, chunk) in loops {
