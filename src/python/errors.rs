@@ -4,7 +4,6 @@ use hustings_core::error::Error;
 use hustings_node::client::Phase;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 
 /// The Python exception for `error`.
 pub(super) fn raise(error: Error) -> PyErr {
@@ -27,9 +26,7 @@ pub(super) fn config(field: impl Into<String>, problem: impl Into<String>) -> Py
 fn build<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
     let class = py.import("hustings.errors")?.getattr(class_name(error))?;
     let exception = class.call1((error.to_string(),))?;
-    for (name, value) in attributes(py, error)?.iter() {
-        exception.setattr(name.extract::<String>()?.as_str(), value)?;
-    }
+    set_attributes(&exception, error)?;
     Ok(exception)
 }
 
@@ -44,35 +41,34 @@ fn class_name(error: &Error) -> String {
 }
 
 /// Attributes that a program can use instead of parsing the text.
-fn attributes<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyDict>> {
-    let dict = PyDict::new(py);
+fn set_attributes(exception: &Bound<'_, PyAny>, error: &Error) -> PyResult<()> {
     match error {
-        Error::Config { field, .. } => dict.set_item("field", field)?,
+        Error::Config { field, .. } => exception.setattr("field", field)?,
         Error::QueueFull { retry_after, .. } => {
-            dict.set_item("retry_after_s", retry_after.as_secs_f64())?;
+            exception.setattr("retry_after_s", retry_after.as_secs_f64())?;
         }
         Error::PayloadTooLarge { size, limit, .. } => {
-            dict.set_item("size", size)?;
-            dict.set_item("limit", limit)?;
+            exception.setattr("size", size)?;
+            exception.setattr("limit", limit)?;
         }
         Error::TaskIdConflict { task }
         | Error::TaskIdExpired { task, .. }
         | Error::TaskForgotten { task }
-        | Error::TaskNotFound { task } => dict.set_item("task_id", task)?,
-        Error::Unaccepted { tasks, .. } => dict.set_item("task_ids", tasks)?,
-        Error::DuplicateTask { existing, .. } => dict.set_item("task_id", existing)?,
-        Error::Storage { path, .. } => dict.set_item("path", path)?,
+        | Error::TaskNotFound { task } => exception.setattr("task_id", task)?,
+        Error::Unaccepted { tasks, .. } => exception.setattr("task_ids", tasks)?,
+        Error::DuplicateTask { existing, .. } => exception.setattr("task_id", existing)?,
+        Error::Storage { path, .. } => exception.setattr("path", path)?,
         Error::CorruptLog { file, place, .. } => {
-            dict.set_item("path", file)?;
-            dict.set_item("place", place)?;
+            exception.setattr("path", file)?;
+            exception.setattr("place", place)?;
         }
         Error::DataDirLocked { path, pid } => {
-            dict.set_item("path", path)?;
-            dict.set_item("pid", pid)?;
+            exception.setattr("path", path)?;
+            exception.setattr("pid", pid)?;
         }
         _ => {}
     }
-    Ok(dict)
+    Ok(())
 }
 
 /// The error for a timeout while waiting for a task. If there was no leader and the task was not accepted, the error
