@@ -1,7 +1,6 @@
 //! Converts native errors to the exceptions of `hustings.errors`.
 
 use hustings_core::error::Error;
-use hustings_node::client::Phase;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
@@ -69,27 +68,6 @@ fn set_attributes(exception: &Bound<'_, PyAny>, error: &Error) -> PyResult<()> {
         _ => {}
     }
     Ok(())
-}
-
-/// The error for a timeout while waiting for a task. If there was no leader and the task was not accepted, the error
-/// says that.
-pub(super) fn wait_timeout(
-    task: &str,
-    phase: Phase,
-    trouble: &str,
-    leaderless: Option<String>,
-    waited: std::time::Duration,
-) -> Error {
-    if let (Phase::Submitted, Some(quorum)) = (phase, leaderless) {
-        let detail = format!("{quorum}; task {task} was not accepted within {waited:?}");
-        return Error::NoQuorum { detail };
-    }
-    let why = match phase {
-        Phase::Submitted if trouble.is_empty() => "not accepted yet".to_owned(),
-        Phase::Submitted => format!("not accepted yet; last trouble: {trouble}"),
-        _ => "accepted, no outcome yet".to_owned(),
-    };
-    Error::WaitTimeout { what: format!("task {task} ({why})"), waited }
 }
 
 /// Gives a `HustingsWarning` at the caller's line.

@@ -687,10 +687,21 @@ impl Future {
     }
 }
 
-/// The error for a timeout while waiting for a task.
+/// The error for a timeout while waiting for a task. If there was no leader and the task was not accepted, the error
+/// says that.
 fn unsettled(home: &Home, handle: &Handle, waited: Duration) -> Error {
     let (trouble, leaderless) = (home.client.trouble(), home.client.leaderless());
-    errors::wait_timeout(&handle.task().to_string(), handle.phase(), &trouble, leaderless, waited)
+    let (task, phase) = (handle.task(), handle.phase());
+    if let (Phase::Submitted, Some(quorum)) = (phase, leaderless) {
+        let detail = format!("{quorum}; task {task} was not accepted within {waited:?}");
+        return Error::NoQuorum { detail };
+    }
+    let why = match phase {
+        Phase::Submitted if trouble.is_empty() => "not accepted yet".to_owned(),
+        Phase::Submitted => format!("not accepted yet; last trouble: {trouble}"),
+        _ => "accepted, no outcome yet".to_owned(),
+    };
+    Error::WaitTimeout { what: format!("task {task} ({why})"), waited }
 }
 
 fn cancelled(py: Python<'_>) -> PyErr {
