@@ -905,10 +905,11 @@ impl Call {
             |id: TaskId| task.parent.as_ref().is_some_and(|parent| parent.key == id.to_bytes()[..]);
         let is_reachable = task.cache.is_some() || self.id.is_some_and(|id| !is_derived(id));
         for (future, position, name) in inputs.into_iter().flatten() {
-            future.get().home().client.note_used(future.get().handle());
-            let task_id = id_bytes(future.get().handle().task().to_bytes());
+            let Future { home, handle, .. } = future.get();
+            home.client.note_used(handle);
+            let task_id = id_bytes(handle.task().to_bytes());
             task.inputs.push(Input { task_id, position, name, ..Input::default() });
-            attachments.inputs.push(future.get().shared_handle());
+            attachments.inputs.push(handle.clone());
         }
         self.attach(&payload, &mut task, &mut attachments, false)?;
         self.home.backend.upload(&task, &attachments, false)?;

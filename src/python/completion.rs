@@ -46,10 +46,10 @@ impl CompletionQueue {
     fn add(&self, future: Py<Future>) -> PyResult<()> {
         let added = future.get();
         added.check()?;
-        self.backend.get_or_init(|| added.home().backend.clone());
+        self.backend.get_or_init(|| added.home.backend.clone());
         let index = self.added.fetch_add(1, Ordering::AcqRel);
         let mut futures = lock(&self.futures);
-        self.queue.add(added.handle(), index).map_err(raise)?;
+        self.queue.add(&added.handle, index).map_err(raise)?;
         futures.insert(index, future);
         self.remaining.fetch_add(1, Ordering::AcqRel);
         Ok(())
@@ -63,7 +63,7 @@ impl CompletionQueue {
         // Advances the clock until one of the futures is done.
         let is_over = || {
             let futures = lock(&self.futures);
-            futures.is_empty() || futures.values().any(|it| it.get().handle().settled().is_some())
+            futures.is_empty() || futures.values().any(|it| it.get().handle.settled().is_some())
         };
         self.backend.get().map(|backend| backend.advance(timeout, &is_over)).transpose()?;
         let next = wait_sliced(py, timeout, |at_most| {

@@ -33,8 +33,8 @@ const FOR_EVER: Duration = Duration::from_secs(1_000_000_000);
 /// The future result of a task. Thread-safe. The result is decoded when it is first read.
 #[pyclass(frozen, generic, weakref, subclass, module = "hustings._core")]
 pub(super) struct Future {
-    handle: Arc<Handle>,
-    home: Arc<Home>,
+    pub(super) handle: Arc<Handle>,
+    pub(super) home: Arc<Home>,
     key: Option<Box<str>>,
     /// True if the future was created from a task's id. Then the cluster is asked for the task's state, and cancelling
     /// a wait does not cancel the task.
@@ -62,18 +62,6 @@ impl Future {
         let mut future = Future::new(handle, home, None);
         future.by_id = true;
         future
-    }
-
-    pub(crate) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-
-    pub(crate) fn shared_handle(&self) -> Arc<Handle> {
-        self.handle.clone()
-    }
-
-    pub(crate) fn home(&self) -> Arc<Home> {
-        self.home.clone()
     }
 
     pub(crate) fn check(&self) -> PyResult<()> {
@@ -339,8 +327,13 @@ impl Future {
         #[pyo3(from_py_with = seconds)] timeout: f64,
         steps: u32,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let arguments =
-            (Client::of(self.home()), self.known_id(), timeout, steps, self.home.allow_pickle);
+        let arguments = (
+            Client::of(self.home.clone()),
+            self.known_id(),
+            timeout,
+            steps,
+            self.home.allow_pickle,
+        );
         py.import("hustings._client.insight.description")?.call_method1("describe", arguments)
     }
 
@@ -355,7 +348,7 @@ impl Future {
             return Err(raise(Error::config("stack", "an inline cluster has no runners")));
         }
         py.import("hustings._client.insight.stack")?
-            .call_method1("take", (Client::of(self.home()), self.known_id(), timeout))
+            .call_method1("take", (Client::of(self.home.clone()), self.known_id(), timeout))
     }
 
     /// The history of the task: a list of `TaskEvent`.

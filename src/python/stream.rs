@@ -30,7 +30,7 @@ impl ItemReader {
     #[new]
     fn new(py: Python<'_>, future: &Future) -> PyResult<Self> {
         future.check()?;
-        let (home, handle) = (future.home(), future.shared_handle());
+        let (home, handle) = (future.home.clone(), future.handle.clone());
         let process = process(py)?;
         let _inside = process.handle().enter();
         let reader = home.client.read(handle).map_err(raise)?;
