@@ -68,6 +68,7 @@ impl Future {
         self.home.client.check("client and its futures")
     }
 
+    /// Waits for the outcome and notes that it is read. Raises `CancelledError` for a cancelled task.
     fn wait(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<&Settled> {
         self.check()?;
         let timeout = parse_timeout("timeout", timeout.map(|it| it.0))?;
@@ -76,7 +77,13 @@ impl Future {
         }
         let waited = timeout.unwrap_or_default();
         let settled = self.handle.settled();
-        settled.ok_or_else(|| raise(unsettled(&self.home, &self.handle, waited)))
+        let settled = settled.ok_or_else(|| raise(unsettled(&self.home, &self.handle, waited)))?;
+        self.home.client.note_read(&self.handle);
+        if self.is_cancelled() {
+            let codec = py.import(intern!(py, "hustings._serialization.codec"))?;
+            return Err(PyErr::from_value(codec.call_method0(intern!(py, "cancellation"))?));
+        }
+        Ok(settled)
     }
 
     /// The state of the task. If the future was created from an id, asks the cluster.
@@ -467,12 +474,7 @@ impl Future {
         py: Python<'py>,
         timeout: Option<Seconds>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let settled = self.wait(py, timeout)?;
-        self.home.client.note_read(&self.handle);
-        if self.is_cancelled() {
-            return Err(cancelled(py));
-        }
-        self.finish(py, settled)
+        self.finish(py, self.wait(py, timeout)?)
     }
 
     /// The exception that the task raised, or `None`. Raises `CancelledError` for a cancelled task.
@@ -482,12 +484,7 @@ impl Future {
         py: Python<'py>,
         timeout: Option<Seconds>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let settled = self.wait(py, timeout)?;
-        self.home.client.note_read(&self.handle);
-        if self.is_cancelled() {
-            return Err(cancelled(py));
-        }
-        match self.decode(py, settled) {
+        match self.decode(py, self.wait(py, timeout)?) {
             Ok(Decoded::Value(_)) => Ok(None),
             Ok(Decoded::Raised(raised)) => Ok(Some(raised.bind(py).clone())),
             Err(error) => Ok(Some(error.into_value(py).into_bound(py).into_any())),
@@ -695,12 +692,4 @@ fn unsettled(home: &Home, handle: &Handle, waited: Duration) -> Error {
         _ => "accepted, no outcome yet".to_owned(),
     };
     Error::WaitTimeout { what: format!("task {task} ({why})"), waited }
-}
-
-fn cancelled(py: Python<'_>) -> PyErr {
-    let codec = py.import(intern!(py, "hustings._serialization.codec"));
-    match codec.and_then(|codec| codec.call_method0(intern!(py, "cancellation"))) {
-        Ok(exception) => PyErr::from_value(exception),
-        Err(error) => error,
-    }
 }
