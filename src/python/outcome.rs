@@ -1,5 +1,6 @@
 //! Converts outcomes to Python values and exceptions, with the hooks that `hustings.codec` sets.
 
+use super::attempt::codec_name;
 use super::buffers::{Buffer, new_bytes, pickled_bytes};
 use super::errors::{self, raise};
 use hustings_core::error::Error;
@@ -59,6 +60,7 @@ pub(super) fn decode(
     settled: &Settled,
     allow_pickle: bool,
 ) -> PyResult<Decoded> {
+    let own_error = |error| Ok(Decoded::Raised(raise(error).into_value(py).into_any()));
     let story = match settled {
         Settled::Outcome { outcome: Outcome::Value(value), .. } => {
             if value.marks != Marks::NONE {
@@ -71,10 +73,7 @@ pub(super) fn decode(
             }
             return decode_value(py, value, allow_pickle).map(Decoded::Value);
         }
-        Settled::Failed(error) => {
-            let raised = raise(error.clone());
-            return Ok(Decoded::Raised(raised.into_value(py).into_any()));
-        }
+        Settled::Failed(error) => return own_error(error.clone()),
         Settled::Outcome { outcome, attempts, node, output } => {
             let story = failed(py, outcome, *attempts, *node, allow_pickle)?;
             let said = String::from_utf8_lossy(output::last(output));
@@ -84,12 +83,11 @@ pub(super) fn decode(
         }
         Settled::Refused { refusal: Refusal::DuplicateKey, message, existing, .. } => {
             let existing = existing.map(|id| id.to_string()).unwrap_or_default();
-            let error = Error::DuplicateTask { existing, problem: message.clone() };
-            return Ok(Decoded::Raised(raise(error).into_value(py).into_any()));
+            return own_error(Error::DuplicateTask { existing, problem: message.clone() });
         }
         Settled::Refused { refusal: Refusal::IdExpired, message, .. } => {
-            let error = Error::TaskIdExpired { task: task.to_string(), problem: message.clone() };
-            return Ok(Decoded::Raised(raise(error).into_value(py).into_any()));
+            let (task, problem) = (task.to_string(), message.clone());
+            return own_error(Error::TaskIdExpired { task, problem });
         }
         Settled::Refused { refusal, message, retry_after, .. } => {
             let story = blank(py, "rejected", message)?;
@@ -99,8 +97,7 @@ pub(super) fn decode(
         }
     };
     story.set_item(intern!(py, "task_id"), task.to_string())?;
-    let raised = hooks()?.rebuild.call1(py, (story,))?;
-    Ok(Decoded::Raised(raised))
+    hooks()?.rebuild.call1(py, (story,)).map(Decoded::Raised)
 }
 
 fn warn_of(py: Python<'_>, task: TaskId, marks: Marks) -> PyResult<()> {
@@ -140,17 +137,12 @@ pub(super) fn decode_value(
     value: &Payload,
     allow_pickle: bool,
 ) -> PyResult<Py<PyAny>> {
-    let codec = match value.codec {
-        Codec::Json => intern!(py, "json"),
-        Codec::Safe => intern!(py, "safe"),
-        Codec::Pickle if allow_pickle => intern!(py, "pickle"),
-        Codec::Pickle => {
-            let remedy =
-                "connect with allow_pickle=True if you trust the cluster; this client does not";
-            let error = Error::CodecRefused { codec: "pickle".into(), remedy: remedy.into() };
-            return Err(raise(error));
-        }
-    };
+    if value.codec == Codec::Pickle && !allow_pickle {
+        let remedy =
+            "connect with allow_pickle=True if you trust the cluster; this client does not";
+        return Err(raise(Error::CodecRefused { codec: "pickle".into(), remedy: remedy.into() }));
+    }
+    let codec = codec_name(py, value.codec);
     if value.codec == Codec::Pickle
         && let Some(content) = pickled_bytes(&value.body)
     {
@@ -182,25 +174,22 @@ fn failed<'py>(
     node: NodeId,
     allow_pickle: bool,
 ) -> PyResult<Bound<'py, PyDict>> {
+    let seconds = |ms: &u64| *ms as f64 / 1_000.0;
+    let timeout = |text: String| blank(py, "timeout", &text);
     let story = match outcome {
         Outcome::Failure(failure) => raised(py, failure, allow_pickle)?,
         Outcome::Lost(reason) => blank(py, "lost", reason)?,
         Outcome::TimedOut(ms) => {
-            let limit = *ms as f64 / 1_000.0;
-            blank(py, "timeout", &format!("the task ran longer than its timeout of {limit} s"))?
+            timeout(format!("the task ran longer than its timeout of {} s", seconds(ms)))?
         }
         Outcome::NeverStarted(ms) => {
-            let limit = *ms as f64 / 1_000.0;
-            let text = format!("the task never started: it waited {limit} s, its queue_timeout");
-            blank(py, "timeout", &text)?
+            let limit = seconds(ms);
+            timeout(format!("the task never started: it waited {limit} s, its queue_timeout"))?
         }
-        Outcome::PastDeadline(ms) => {
-            let limit = *ms as f64 / 1_000.0;
-            let text = format!(
-                "the task had no outcome after {limit} s, its deadline; attempts: {attempts}"
-            );
-            blank(py, "timeout", &text)?
-        }
+        Outcome::PastDeadline(ms) => timeout(format!(
+            "the task had no outcome after {} s, its deadline; attempts: {attempts}",
+            seconds(ms)
+        ))?,
         Outcome::Cancelled | Outcome::Value(_) => blank(py, "cancelled", "")?,
     };
     story.set_item(intern!(py, "attempts"), attempts)?;
