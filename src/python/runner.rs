@@ -127,24 +127,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                     runner.shared(py)?.call_method1("interrupt", (seq, may_not_wait))?;
                     continue;
                 }
-                Frame::Ready { .. }
-                | Frame::Beat
-                | Frame::Started { .. }
-                | Frame::Paused { .. }
-                | Frame::Spent { .. }
-                | Frame::Want { .. }
-                | Frame::Place { .. }
-                | Frame::Piece { .. }
-                | Frame::Fetched { .. }
-                | Frame::CanBatch { .. }
-                | Frame::Loading { .. }
-                | Frame::Done { .. }
-                | Frame::Placed { .. }
-                | Frame::Marked { .. }
-                | Frame::Waiting { .. }
-                | Frame::Item { .. } => {
-                    return Err(PyRuntimeError::new_err("the node sent a runner's frame"));
-                }
+                _ => return Err(PyRuntimeError::new_err("the node sent a runner's frame")),
             }
         };
         runner.receive(py, hash, received)?;
