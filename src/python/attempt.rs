@@ -3,21 +3,17 @@
 use super::buffers::Buffer;
 use bytes::Bytes;
 use hustings_core::ids::BlobRef;
-use hustings_core::task::{Assignment, Codec, TaskSpec};
+use hustings_core::task::{Assignment, Codec};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyString};
-use std::sync::Arc;
 use uuid::Uuid;
 
 static CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
 /// The data of a run for Python. It owns its data, because the socket is read further while the task runs.
 pub(super) struct Attempt<'py> {
-    pub(super) spec: Arc<TaskSpec>,
-    pub(super) slots: u32,
-    pub(super) has_gpus: bool,
     /// `bytes`, or another buffer.
     pub(super) payload: Bound<'py, PyAny>,
     pub(super) info: Bound<'py, PyAny>,
@@ -54,7 +50,7 @@ impl<'py> Attempt<'py> {
         Ok(attempt)
     }
 
-    /// `large` returns the buffer of each large argument. It is called in the order of [`TaskSpec::blobs`].
+    /// `large` returns the buffer of each large argument. It is called in the order of `TaskSpec::blobs`.
     pub(super) fn with_values(
         py: Python<'py>,
         assignment: &Assignment,
@@ -108,8 +104,7 @@ impl<'py> Attempt<'py> {
             });
             info.setattr(intern!(py, "inputs"), inputs.collect::<PyResult<Vec<_>>>()?)?;
         }
-        let (has_gpus, slots) = (!gpus.is_empty(), spec.needs.as_ref().map_or(1, |n| n.slots));
-        if has_gpus {
+        if !gpus.is_empty() {
             info.setattr(intern!(py, "gpus"), gpus)?;
         }
         if let Some(call) = &spec.cache {
@@ -125,7 +120,7 @@ impl<'py> Attempt<'py> {
             info.setattr(intern!(py, "is_replay"), is_replay)?;
             info.setattr(intern!(py, "scheduled_for_ms"), lineage.scheduled_for_ms)?;
         }
-        Ok(Attempt { spec: spec.clone(), slots, has_gpus, payload, info })
+        Ok(Attempt { payload, info })
     }
 }
 

@@ -246,7 +246,7 @@ impl InlineCluster {
         self.inline.exchange();
         let Some(begun) = lock(&self.inline.cluster).begin(is_nested) else { return Ok(None) };
         let inline::Attempt { assignment, function } = begun;
-        let Attempt { payload, info, .. } = Attempt::new(py, &assignment, "")?;
+        let Attempt { payload, info } = Attempt::new(py, &assignment, "")?;
         let (reference, body) = match &function.source {
             FunctionSource::Reference(text) => (Some(text.clone()), None),
             FunctionSource::Pickled(body) => (None, Some(PyBytes::new(py, body))),

@@ -100,13 +100,13 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
         while let Some(body) = runner.next.take()
             && let Ok(Frame::Run(run)) = frame::decode(&body)
         {
-            runner.receive(py, run.hash, Received::new(py, &run)?)?;
+            runner.receive(py, Received::new(py, &run)?)?;
         }
         while let Some(wait) = WHILE_IDLE.get().filter(|_| !line.is_readable()) {
             wait.call1(py, (line.descriptor(),))?;
         }
         let earlier = lock(&line.backlog).pop_front();
-        let (hash, received) = {
+        let received = {
             let mut guard = lock(&line.frames);
             let frames = &mut *guard;
             let body = match &earlier {
@@ -119,7 +119,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                     runner.load(&load);
                     continue;
                 }
-                Frame::Run(run) => (run.hash, Received::new(py, &run)?),
+                Frame::Run(run) => Received::new(py, &run)?,
                 // For a reader of an earlier run.
                 Frame::Taken { .. } => continue,
                 Frame::Interrupt { seq, may_not_wait } => {
@@ -130,13 +130,14 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                 _ => return Err(PyRuntimeError::new_err("the node sent a runner's frame")),
             }
         };
-        runner.receive(py, hash, received)?;
+        runner.receive(py, received)?;
     }
 }
 
 /// A run without its large values.
 struct Received<'py> {
     seq: u64,
+    hash: FunctionHash,
     assignment: Assignment,
     payload: Bound<'py, PyBytes>,
     gpus: String,
@@ -146,16 +147,12 @@ impl<'py> Received<'py> {
     fn new(py: Python<'py>, run: &Run<'_>) -> PyResult<Self> {
         let (assignment, payload) =
             (run.assignment().map_err(io::Error::from)?, PyBytes::new(py, run.payload));
-        Ok(Received { seq: run.seq, assignment, payload, gpus: run.gpus.to_owned() })
-    }
-
-    /// Asks the node for the large values.
-    fn complete(self, py: Python<'py>, line: &Line) -> PyResult<Attempt<'py>> {
-        let mut count = 0;
-        Attempt::with_values(py, &self.assignment, self.payload, &self.gpus, |blob, _, role| {
-            count += 1;
-            let is_writable = matches!(role, Role::Part | Role::Input(Codec::Pickle));
-            runner_values::fetch(py, line, (self.seq, count - 1), blob, is_writable)
+        Ok(Received {
+            seq: run.seq,
+            hash: run.hash,
+            assignment,
+            payload,
+            gpus: run.gpus.to_owned(),
         })
     }
 }
@@ -202,31 +199,27 @@ impl<'py> RunnerLoop<'py> {
     }
 
     /// Asks the node for the large values of a run, and runs it.
-    fn receive(&mut self, py: Python<'py>, hash: FunctionHash, run: Received<'py>) -> PyResult<()> {
-        let (seq, spec) = (run.seq, &run.assignment.spec);
+    fn receive(&mut self, py: Python<'py>, run: Received<'py>) -> PyResult<()> {
+        let Received { seq, hash, assignment, payload, gpus } = run;
+        let spec = &assignment.spec;
         if let Some(blob) = spec.bundle_blob().filter(|_| self.bundle.is_none()) {
             let last = spec.blobs().count() as u64 - 1;
             let content = runner_values::fetch(py, &self.line, (seq, last), blob, false)?;
             self.bundle = Some((blob.id.to_string(), content));
         }
-        let attempt = run.complete(py, &self.line)?;
-        self.run(py, seq, hash, &attempt)
-    }
-
-    fn run(
-        &mut self,
-        py: Python<'py>,
-        seq: u64,
-        hash: FunctionHash,
-        attempt: &Attempt<'py>,
-    ) -> PyResult<()> {
-        let spec = &attempt.spec;
-        if attempt.has_gpus || attempt.slots != self.slots {
-            let given = (attempt.slots, attempt.info.getattr(intern!(py, "gpus"))?);
+        let mut count = 0;
+        let attempt = &Attempt::with_values(py, &assignment, payload, &gpus, |blob, _, role| {
+            count += 1;
+            let is_writable = matches!(role, Role::Part | Role::Input(Codec::Pickle));
+            runner_values::fetch(py, &self.line, (seq, count - 1), blob, is_writable)
+        })?;
+        let slots = spec.needs.as_ref().map_or(1, |needs| needs.slots);
+        if !gpus.is_empty() || slots != self.slots {
+            let given = (slots, attempt.info.getattr(intern!(py, "gpus"))?);
             py.import("hustings._runner.process")?.call_method1("provide", given)?;
-            self.slots = attempt.slots;
+            self.slots = slots;
         }
-        let (answer, loaded) = match self.function(py, seq, hash, attempt) {
+        let (answer, loaded) = match self.function(py, (seq, spec), hash, &attempt.info) {
             Ok(function) if spec.share().is_some() => {
                 let run = SharedRun { line: self.line.clone(), seq, spec: spec.clone() };
                 let call = (function, &attempt.payload, &attempt.info, run);
@@ -271,7 +264,7 @@ impl<'py> RunnerLoop<'py> {
         attempt: &Attempt<'py>,
     ) -> PyResult<Answer<'py>> {
         let outlet = Py::new(py, Outlet::new(self.line.clone(), seq))?;
-        let Attempt { payload, info, .. } = attempt;
+        let Attempt { payload, info } = attempt;
         let answer = self.call.call1((function, payload, info, outlet));
         self.line.end_copy();
         self.home.restore();
@@ -281,9 +274,9 @@ impl<'py> RunnerLoop<'py> {
     fn function(
         &mut self,
         py: Python<'py>,
-        seq: u64,
+        (seq, spec): (u64, &TaskSpec),
         hash: FunctionHash,
-        Attempt { spec, info, .. }: &Attempt<'py>,
+        info: &Bound<'py, PyAny>,
     ) -> PyResult<Py<PyAny>> {
         let Some(function) = self.functions.get_mut(&hash) else {
             return Err(PyRuntimeError::new_err("the node did not send the function it wants run"));

@@ -86,7 +86,7 @@ impl StoredTask {
     fn call<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Bound<'py, PyAny>)> {
         let payload = PyBytes::new(py, &self.assignment.spec.payload);
         let large = |blob, _: &Bytes, _| Buffer::writable(py, Some(blob), &self.download(blob)?);
-        let Attempt { payload, info, .. } =
+        let Attempt { payload, info } =
             Attempt::with_values(py, &self.assignment, payload, "", large)?;
         Ok((payload, info))
     }

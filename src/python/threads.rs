@@ -193,7 +193,7 @@ impl ThreadSeat {
     ) -> PyResult<Option<(Bound<'py, PyAny>, Bound<'py, PyAny>)>> {
         let work = self.seat.try_next().or_else(|| py.detach(|| self.seat.next()));
         let Some(work) = work else { return Ok(None) };
-        let Attempt { payload, info, .. } = Attempt::new(py, work.assignment(), work.gpus())?;
+        let Attempt { payload, info } = Attempt::new(py, work.assignment(), work.gpus())?;
         *lock(&self.work) = Some(work);
         Ok(Some((payload, info)))
     }
