@@ -149,7 +149,7 @@ pub(super) enum Pause {
     Shared(Py<PyAny>),
 }
 
-fn lost(error: &io::Error) -> PyErr {
+fn lost(error: io::Error) -> PyErr {
     raise(Error::Runner { problem: format!("the node does not answer: {error}") })
 }
 
@@ -158,8 +158,18 @@ fn too_many(most: usize) -> PyErr {
 }
 
 impl Pause {
+    /// Calls `wait` while the slot of the task that runs here is given back.
+    pub(super) fn during<T>(py: Python<'_>, wait: impl FnOnce() -> PyResult<T>) -> PyResult<T> {
+        let pause = Pause::begin(py)?;
+        let waited = wait();
+        if let Some(pause) = pause {
+            pause.end(py, waited.is_ok())?;
+        }
+        waited
+    }
+
     /// Gives back the slot of the task that runs here.
-    pub(super) fn begin(py: Python<'_>) -> PyResult<Option<Pause>> {
+    fn begin(py: Python<'_>) -> PyResult<Option<Pause>> {
         if let Some(seat) = SEAT.with(|seat| seat.borrow().clone()) {
             let paused = py.detach(|| {
                 let mut pauses = lock(&seat.pauses);
@@ -173,24 +183,24 @@ impl Pause {
         }
         let Some(line) = RUNNER.get() else { return Ok(None) };
         // First read the permission that an earlier, interrupted wait did not read.
-        while !py.detach(|| lock(line).settle()).map_err(|error| lost(&error))? {
+        while !py.detach(|| lock(line).settle()).map_err(lost)? {
             py.check_signals()?;
         }
-        let refused = py.detach(|| lock(line).pause()).map_err(|error| lost(&error))?;
+        let refused = py.detach(|| lock(line).pause()).map_err(lost)?;
         refused.map_or(Ok(()), |most| Err(too_many(most)))?;
         Ok(Some(Pause::Runner(line)))
     }
 
     /// Takes a slot again and waits until there is one. Without `patient`, does not wait, since the task is being
     /// interrupted.
-    pub(super) fn end(self, py: Python<'_>, patient: bool) -> PyResult<()> {
+    fn end(self, py: Python<'_>, patient: bool) -> PyResult<()> {
         match self {
             Pause::Shared(end) => drop(end.call0(py)?),
             Pause::Runner(line) => {
-                py.detach(|| lock(line).resume()).map_err(|error| lost(&error))?;
+                py.detach(|| lock(line).resume()).map_err(lost)?;
                 while patient
                     && py.detach(|| lock(line).waiters == 0)
-                    && !py.detach(|| lock(line).settle()).map_err(|error| lost(&error))?
+                    && !py.detach(|| lock(line).settle()).map_err(lost)?
                 {
                     py.check_signals()?;
                 }
@@ -264,10 +274,5 @@ pub(super) fn call_paused<'py>(
     py: Python<'py>,
     wait: &Bound<'py, PyAny>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let pause = Pause::begin(py)?;
-    let waited = wait.call0();
-    if let Some(pause) = pause {
-        pause.end(py, waited.is_ok())?;
-    }
-    waited
+    Pause::during(py, || wait.call0())
 }

@@ -257,12 +257,7 @@ pub(super) fn wait_sliced<T: Send>(
     if let Some(value) = py.detach(|| poll(at_most)) {
         return Ok(Some(value));
     }
-    let pause = Pause::begin(py)?;
-    let waited = wait_until(py, &clock, end, poll);
-    if let Some(pause) = pause {
-        pause.end(py, waited.is_ok())?;
-    }
-    waited
+    Pause::during(py, || wait_until(py, &clock, end, poll))
 }
 
 fn wait_until<T: Send>(
