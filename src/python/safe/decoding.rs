@@ -180,8 +180,8 @@ impl<'py, 'a> Decoder<'py, 'a> {
     }
 
     fn numbers(&mut self, of: i8, depth: usize) -> Decoded<'py> {
-        let head = self.items_of_numbers(depth)?;
-        let [dtype, shape, columns_first] = head;
+        let head = <[_; 3]>::try_from(self.items(depth)?);
+        let [dtype, shape, columns_first] = head.map_err(|_| bad("an array without its shape"))?;
         let numpy = self.body.py().import("numpy")?;
         let dtype = numpy.getattr("dtype")?.call1((dtype.cast_into::<PyString>()?,))?;
         let letter: String = dtype.getattr("kind")?.extract()?;
@@ -198,10 +198,6 @@ impl<'py, 'a> Decoder<'py, 'a> {
         let array = numpy.getattr("ndarray")?.call((), Some(&how))?;
         // For an array without dimensions, this gives the number itself.
         if of == kind::NDARRAY { Ok(array) } else { array.get_item(PyTuple::empty(self.body.py())) }
-    }
-
-    fn items_of_numbers(&mut self, depth: usize) -> PyResult<[Bound<'py, PyAny>; 3]> {
-        self.items(depth)?.try_into().map_err(|_| bad("an array without its shape"))
     }
 
     /// Reads Arrow data, which is read-only and keeps its `bytes` alive. Other buffers may hold a file and are copied.

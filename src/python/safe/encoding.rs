@@ -143,10 +143,7 @@ impl<'py> Encoder<'py> {
 
     pub(super) fn call(&mut self, args: &Bound<'py, PyTuple>, kwargs: &Bound<'py, PyDict>) -> Done {
         self.array(2)?;
-        self.array(args.len())?;
-        for (at, item) in args.iter().enumerate() {
-            self.value(&item, 1).map_err(|refused| refused.below(format!("args[{at}]")))?;
-        }
+        self.items(args.iter(), 1, |at, _| format!("args[{at}]"))?;
         self.map(kwargs.len())?;
         for (key, item) in kwargs.iter() {
             self.value(&key, 1)?;
@@ -170,7 +167,7 @@ impl<'py> Encoder<'py> {
                 return written(msgpack::write_str(&mut self.out, text));
             }
             let length = self.fits(text.len())?;
-            written(msgpack::write_str_len(&mut self.out, length).map(drop))?;
+            written(msgpack::write_str_len(&mut self.out, length))?;
             return self.content(Apart::Text(value.extract()?));
         }
         if let Ok(flag) = value.cast_exact::<PyBool>() {
@@ -184,7 +181,7 @@ impl<'py> Encoder<'py> {
         }
         if let Ok(bytes) = value.cast_exact::<PyBytes>() {
             let length = self.fits(bytes.as_bytes().len())?;
-            written(msgpack::write_bin_len(&mut self.out, length).map(drop))?;
+            written(msgpack::write_bin_len(&mut self.out, length))?;
             return self.content(Apart::Bytes(bytes.clone()));
         }
         if depth >= MAX_DEPTH {
@@ -195,8 +192,10 @@ impl<'py> Encoder<'py> {
     }
 
     fn collection(&mut self, value: &Bound<'py, PyAny>, depth: usize) -> Done {
+        let index = |at, _: &Bound<'py, PyAny>| format!("[{at}]");
+        let element = |_, item: &Bound<'py, PyAny>| format!(": its element {}", shown(item));
         if let Ok(list) = value.cast_exact::<PyList>() {
-            return self.items(list.len(), list.iter(), depth);
+            return self.items(list.iter(), depth, index);
         }
         if let Ok(dict) = value.cast_exact::<PyDict>() {
             self.map(dict.len())?;
@@ -208,13 +207,13 @@ impl<'py> Encoder<'py> {
             return Ok(());
         }
         if let Ok(tuple) = value.cast_exact::<PyTuple>() {
-            return self.extension(kind::TUPLE, |to| to.items(tuple.len(), tuple.iter(), depth));
+            return self.extension(kind::TUPLE, |to| to.items(tuple.iter(), depth, index));
         }
         if let Ok(set) = value.cast_exact::<PySet>() {
-            return self.extension(kind::SET, |to| to.elements(set.len(), set.iter(), depth));
+            return self.extension(kind::SET, |to| to.items(set.iter(), depth, element));
         }
         if let Ok(set) = value.cast_exact::<PyFrozenSet>() {
-            return self.extension(kind::FROZENSET, |to| to.elements(set.len(), set.iter(), depth));
+            return self.extension(kind::FROZENSET, |to| to.items(set.iter(), depth, element));
         }
         if let Ok(bytes) = value.cast_exact::<PyByteArray>() {
             let content = Apart::Buffer(PyBuffer::get(bytes)?);
@@ -339,7 +338,7 @@ impl<'py> Encoder<'py> {
             let shape: Vec<u64> = value.getattr("shape")?.extract()?;
             to.array(shape.len())?;
             for length in shape {
-                written(msgpack::write_uint(&mut to.out, length).map(drop))?;
+                written(msgpack::write_uint(&mut to.out, length))?;
             }
             written(msgpack::write_bool(&mut to.out, columns_first))?;
             to.content(content)
@@ -366,10 +365,10 @@ impl<'py> Encoder<'py> {
 
     fn int(&mut self, number: &Bound<'py, PyInt>) -> Done {
         if let Ok(small) = number.extract::<i64>() {
-            return written(msgpack::write_sint(&mut self.out, small).map(drop));
+            return written(msgpack::write_sint(&mut self.out, small));
         }
         if let Ok(large) = number.extract::<u64>() {
-            return written(msgpack::write_uint(&mut self.out, large).map(drop));
+            return written(msgpack::write_uint(&mut self.out, large));
         }
         let py = number.py();
         let bits: usize = number.call_method0(intern!(py, "bit_length"))?.extract()?;
@@ -381,29 +380,16 @@ impl<'py> Encoder<'py> {
         self.extension(kind::INT, |to| to.raw(&bytes))
     }
 
+    /// `step` names an item in the path of an error.
     fn items(
         &mut self,
-        length: usize,
-        items: impl Iterator<Item = Bound<'py, PyAny>>,
+        items: impl ExactSizeIterator<Item = Bound<'py, PyAny>>,
         depth: usize,
+        step: impl Fn(usize, &Bound<'py, PyAny>) -> String,
     ) -> Done {
-        self.array(length)?;
+        self.array(items.len())?;
         for (at, item) in items.enumerate() {
-            self.value(&item, depth).map_err(|refused| refused.below(format!("[{at}]")))?;
-        }
-        Ok(())
-    }
-
-    fn elements(
-        &mut self,
-        length: usize,
-        elements: impl Iterator<Item = Bound<'py, PyAny>>,
-        depth: usize,
-    ) -> Done {
-        self.array(length)?;
-        for element in elements {
-            let step = || format!(": its element {}", shown(&element));
-            self.value(&element, depth).map_err(|refused| refused.below(step()))?;
+            self.value(&item, depth).map_err(|refused| refused.below(step(at, &item)))?;
         }
         Ok(())
     }
@@ -411,7 +397,7 @@ impl<'py> Encoder<'py> {
     /// Writes an extension; `write` writes its content. The length is filled in afterwards.
     fn extension(&mut self, of: i8, write: impl FnOnce(&mut Self) -> Done) -> Done {
         let start = self.out.len();
-        written(msgpack::write_ext_meta(&mut self.out, u32::MAX, of).map(drop))?;
+        written(msgpack::write_ext_meta(&mut self.out, u32::MAX, of))?;
         let content = self.length();
         write(self)?;
         let length = self.length() - content;
@@ -423,12 +409,12 @@ impl<'py> Encoder<'py> {
 
     fn array(&mut self, length: usize) -> Done {
         let length = u32::try_from(length).map_err(|_| Refused::TooLarge(length))?;
-        written(msgpack::write_array_len(&mut self.out, length).map(drop))
+        written(msgpack::write_array_len(&mut self.out, length))
     }
 
     fn map(&mut self, length: usize) -> Done {
         let length = u32::try_from(length).map_err(|_| Refused::TooLarge(length))?;
-        written(msgpack::write_map_len(&mut self.out, length).map(drop))
+        written(msgpack::write_map_len(&mut self.out, length))
     }
 
     fn raw(&mut self, bytes: &[u8]) -> Done {
@@ -463,8 +449,8 @@ impl<'py> Encoder<'py> {
 }
 
 /// Converts the result of a write to memory, which cannot fail.
-fn written<E>(result: Result<(), E>) -> Done {
-    result.map_err(|_| Refused::value("could not be written"))
+fn written<T, E>(result: Result<T, E>) -> Done {
+    result.map(drop).map_err(|_| Refused::value("could not be written"))
 }
 
 fn shown(key: &Bound<'_, PyAny>) -> String {
