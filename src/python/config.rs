@@ -1,9 +1,8 @@
 //! Configuration options for Python: lists them, and checks a profile with changes.
 
-use super::errors::raise;
+use super::errors::{self, raise};
 use super::records::{Dict, dict};
 use hustings_core::config::{CHOICES, Config, Kind, SETTINGS};
-use hustings_core::error::Error;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
@@ -54,7 +53,7 @@ fn apply(config: &mut Config, overrides: &Bound<'_, PyAny>) -> PyResult<()> {
     let mut names = Vec::new();
     for pair in overrides.call_method0("items")?.try_iter()? {
         let (name, value): (String, Bound<'_, PyAny>) = pair?.extract()?;
-        set(config, &name, &value)?.map_err(raise)?;
+        set(config, &name, &value)?;
         names.push(name);
     }
     let is_given = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -68,11 +67,11 @@ fn apply(config: &mut Config, overrides: &Bound<'_, PyAny>) -> PyResult<()> {
     config.validate().map_err(raise)
 }
 
-fn set(config: &mut Config, name: &str, value: &Bound<'_, PyAny>) -> PyResult<Result<(), Error>> {
+fn set(config: &mut Config, name: &str, value: &Bound<'_, PyAny>) -> PyResult<()> {
     if let Ok(text) = value.cast::<PyString>() {
-        return Ok(config.set_text(name, text.to_str()?));
+        return config.set_text(name, text.to_str()?).map_err(raise);
     }
-    let refuse = |what: String| Ok(Err(Error::config(name, what)));
+    let refuse = |what: String| Err(errors::config(name, what));
     // An unknown name is reported first, whatever its value is.
     let choice = CHOICES.iter().any(|choice| choice.name == name);
     let kind = SETTINGS.iter().find(|setting| setting.name == name).map(|setting| setting.kind);
@@ -86,5 +85,5 @@ fn set(config: &mut Config, name: &str, value: &Bound<'_, PyAny>) -> PyResult<Re
     if known && !value.is_instance_of::<PyInt>() && !value.is_instance_of::<PyFloat>() {
         return refuse(format!("{} is not a number", value.repr()?));
     }
-    Ok(config.set(name, value.extract().unwrap_or(f64::NAN)))
+    config.set(name, value.extract().unwrap_or(f64::NAN)).map_err(raise)
 }

@@ -135,8 +135,10 @@ pub(super) fn load_source(load: &Bound<'_, PyMapping>) -> PyResult<LoadSource> {
 }
 
 fn one_load(load: &Bound<'_, PyMapping>) -> PyResult<Load> {
-    let number =
-        |name: &str, default: f64| Ok::<f64, PyErr>(optional(load, name)?.unwrap_or(default));
+    let number = |name: &str, default: f64| -> PyResult<f64> {
+        let given = if load.contains(name)? { load.get_item(name)?.extract()? } else { None };
+        Ok(given.unwrap_or(default))
+    };
     let cpu_available = number("cpu", 1.0)?;
     Ok(Load {
         cpu_available,
@@ -147,13 +149,6 @@ fn one_load(load: &Bound<'_, PyMapping>) -> PyResult<Load> {
         synthetic: true,
         tasks_cpu: 0.0,
     })
-}
-
-fn optional(load: &Bound<'_, PyMapping>, name: &str) -> PyResult<Option<f64>> {
-    if !load.contains(name)? {
-        return Ok(None);
-    }
-    load.get_item(name)?.extract::<Option<f64>>()
 }
 
 fn parse_slots(slots: i64) -> PyResult<u32> {
