@@ -16,11 +16,12 @@ use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::node_text;
 use hustings_node::client::{Handle, Phase, Settled};
 use hustings_node::log::names::name_of;
+use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBool, PyCFunction, PyDict, PyTuple};
+use pyo3::types::{PyCFunction, PyDict, PyTuple};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -106,19 +107,20 @@ impl Future {
     }
 
     /// Waits until the cluster has accepted or refused the task.
-    async fn answer(
-        home: Arc<Home>,
-        handle: Arc<Handle>,
-        by_id: bool,
-        most: Duration,
-    ) -> Result<(), Error> {
-        if by_id {
-            return home.client.look(&handle, most).await.map(drop);
-        }
-        match tokio::time::timeout(most, home.client.answered(&handle)).await {
-            Ok(answered) => answered,
-            Err(_) => Err(unsettled(&home, &handle, most)),
-        }
+    fn answer(
+        &self,
+        timeout: Option<Seconds>,
+    ) -> PyResult<impl std::future::Future<Output = Result<(), Error>> + use<>> {
+        self.check()?;
+        let most = parse_timeout("timeout", timeout.map(|it| it.0))?.unwrap_or(FOR_EVER);
+        let (home, handle, by_id) = (self.home.clone(), self.handle.clone(), self.by_id);
+        Ok(async move {
+            if by_id {
+                return home.client.look(&handle, most).await.map(drop);
+            }
+            let answered = tokio::time::timeout(most, home.client.answered(&handle)).await;
+            answered.unwrap_or_else(|_| Err(unsettled(&home, &handle, most)))
+        })
     }
 
     /// Returns true if the task was accepted, or raises the reason of the refusal.
@@ -378,11 +380,9 @@ impl Future {
     /// Blocks until a majority has stored the task and returns `True`. Raises an exception if the task was refused.
     #[pyo3(signature = (timeout=None))]
     fn accepted(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<bool> {
-        self.check()?;
-        let most = parse_timeout("timeout", timeout.map(|it| it.0))?.unwrap_or(FOR_EVER);
-        let (home, handle) = (self.home.clone(), self.handle.clone());
-        if !home.backend.is_inline() && (self.by_id || !handle.is_answered()) {
-            process(py)?.block_on(py, Self::answer(home, handle, self.by_id, most))?;
+        let answer = self.answer(timeout)?;
+        if !self.home.backend.is_inline() && (self.by_id || !self.handle.is_answered()) {
+            process(py)?.block_on(py, answer)?;
         }
         self.admit(py)
     }
@@ -393,16 +393,9 @@ impl Future {
         slf: Bound<'py, Self>,
         timeout: Option<Seconds>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let (py, this) = (slf.py(), slf.get());
-        this.check()?;
-        let most = parse_timeout("timeout", timeout.map(|it| it.0))?.unwrap_or(FOR_EVER);
-        let (home, handle, by_id) = (this.home.clone(), this.handle.clone(), this.by_id);
-        let future = slf.clone().unbind();
-        let answer = async move { Self::answer(home, handle, by_id, most).await.map(|()| future) };
-        process(py)?.awaitable(py, answer, |py, future| {
-            let admitted = future.get().admit(py)?;
-            Ok(PyBool::new(py, admitted).to_owned().into_any().unbind())
-        })
+        let (py, answer, future) = (slf.py(), slf.get().answer(timeout)?, slf.unbind());
+        let answer = async move { answer.await.map(|()| future) };
+        process(py)?.awaitable(py, answer, |py, future| future.get().admit(py)?.into_py_any(py))
     }
 
     #[getter]
