@@ -29,7 +29,7 @@ use hustings_core::proto::{CachedCall, HoldCallsRequest, KeyParts, ListCacheRequ
 use hustings_core::state::command::Function;
 use hustings_core::task::{Codec, id_bytes};
 use hustings_node::client::json;
-use hustings_node::client::messages::{FailedFilter, FailedTask, Retried};
+use hustings_node::client::messages::{FailedFilter, Retried};
 use hustings_node::client::{
     self, Attachments, ClientOptions, INLINE_FUNCTION, ScheduleChange, Submitted, TaskSpec, Upload,
     words,
@@ -426,16 +426,8 @@ impl Client {
     ) -> PyResult<(Vec<Dict<'py>>, u64, u64)> {
         let filter = failed_filter(filter)?;
         let listed = ask!(self.failed(filter, (limit, whole), timeout.0))?;
-        let row = |failed: &FailedTask| {
-            let row = failed_dict(py, failed)?;
-            let task = failed.task.clone().unwrap_or_default();
-            let parts = task.shared.iter().filter_map(|part| part.blob.as_ref());
-            let blobs = task.blob.as_deref().into_iter().chain(parts);
-            let blobs: Vec<_> = blobs.map(|blob| (PyBytes::new(py, &blob.id), blob.size)).collect();
-            row.set_item("blobs", blobs)?;
-            Ok(row)
-        };
-        Ok((listed.tasks.iter().map(row).collect::<PyResult<_>>()?, listed.total, listed.evicted))
+        let rows = listed.tasks.iter().map(|failed| failed_dict(py, failed));
+        Ok((rows.collect::<PyResult<_>>()?, listed.total, listed.evicted))
     }
 
     /// Downloads a large value of a task, as a writable buffer.

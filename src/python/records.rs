@@ -137,7 +137,8 @@ pub(super) fn failed_dict<'py>(py: Python<'py>, failed: &FailedTask) -> PyResult
         _ => None,
     };
     let output = outcome.map(|outcome| output::readable(&outcome.output));
-    let renews = &task.renews;
+    let parts = task.shared.iter().filter_map(|part| part.blob.as_ref());
+    let blobs = task.blob.as_deref().into_iter().chain(parts);
     Ok(dict!(py, failed => {
         task_id: task_text(&task.task_id),
         function: &task.function_name,
@@ -152,11 +153,12 @@ pub(super) fn failed_dict<'py>(py: Python<'py>, failed: &FailedTask) -> PyResult
         submitted_at: failed.submitted_ms as f64 / 1_000.0,
         failed_at: failed.finished_ms as f64 / 1_000.0,
         retried_as: task_text(&failed.retried_as),
-        retry_of: task_text(renews),
+        retry_of: task_text(&task.renews),
         has_arguments,
         codec: Codec::from_proto(task.codec).ok().map(|codec| codec_name(py, codec)),
         payload: PyBytes::new(py, &task.payload),
         blob_bytes: task.blob.as_ref().map_or(0, |blob| blob.size),
+        blobs: Vec::from_iter(blobs.map(|blob| (PyBytes::new(py, &blob.id), blob.size))),
     }))
 }
 
