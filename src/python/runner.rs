@@ -73,7 +73,7 @@ pub(crate) fn run_runner(
 /// The programs that this process has started within the last `seconds`, with all their descendants.
 #[pyfunction]
 pub(crate) fn find_programs(seconds: f64) -> Vec<(u32, u64)> {
-    let found = process_tree::find(std::process::id(), &[], process_tree::ticks(duration(seconds)));
+    let found = process_tree::find(std::process::id(), &[], ticks(seconds));
     found.into_iter().map(|program| (program.pid, program.started)).collect()
 }
 
@@ -81,13 +81,11 @@ pub(crate) fn find_programs(seconds: f64) -> Vec<(u32, u64)> {
 #[pyfunction]
 pub(crate) fn end_programs(py: Python<'_>, seconds: f64, found: Vec<(u32, u64)>) {
     let found: Vec<_> = found.iter().map(|&(pid, started)| Program { pid, started }).collect();
-    py.detach(|| {
-        process_tree::end(std::process::id(), &found, process_tree::ticks(duration(seconds)))
-    });
+    py.detach(|| process_tree::end(std::process::id(), &found, ticks(seconds)));
 }
 
-fn duration(seconds: f64) -> Duration {
-    Duration::try_from_secs_f64(seconds).unwrap_or_default()
+fn ticks(seconds: f64) -> u64 {
+    process_tree::ticks(Duration::try_from_secs_f64(seconds).unwrap_or_default())
 }
 
 fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
@@ -228,26 +226,22 @@ impl<'py> RunnerLoop<'py> {
             Ok(function) => (self.call(py, function, seq, attempt), true),
             Err(error) => (Err(error), false),
         };
-        match answer {
-            Ok(answer) => self.answer(py, seq, &answer, spec, loaded),
-            Err(error) => {
-                let (type_name, message) = describe(py, &error);
-                // If the function could not be loaded, its traceback helps.
-                let value = error.into_value(py);
-                let answer = py
-                    .import("hustings._runner.failures")
-                    .and_then(|m| m.call_method1("describe", (value,))?.extract::<Answer<'_>>());
-                match answer {
-                    Ok(answer) => self.answer(py, seq, &answer, spec, loaded),
-                    Err(_) => {
-                        let classes = [type_name.as_str(), "builtins.Exception"];
-                        let retry = spec.retry_after(&classes);
-                        let result = failure(&type_name, &message, loaded, retry);
-                        self.line.send(py, &Frame::Done { seq, result })
-                    }
-                }
-            }
+        let error = match answer {
+            Ok(answer) => return self.answer(py, seq, &answer, spec, loaded),
+            Err(error) => error,
+        };
+        let (type_name, message) = describe(py, &error);
+        // If the function could not be loaded, its traceback helps.
+        let value = error.into_value(py);
+        let answer = py
+            .import("hustings._runner.failures")
+            .and_then(|m| m.call_method1("describe", (value,))?.extract::<Answer<'_>>());
+        if let Ok(answer) = answer {
+            return self.answer(py, seq, &answer, spec, loaded);
         }
+        let retry = spec.retry_after(&[type_name.as_str(), "builtins.Exception"]);
+        let result = failure(&type_name, &message, loaded, retry);
+        self.line.send(py, &Frame::Done { seq, result })
     }
 
     fn shared(&mut self, py: Python<'py>) -> PyResult<&Bound<'py, PyModule>> {
