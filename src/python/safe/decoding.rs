@@ -5,8 +5,8 @@ use super::{MAX_DEPTH, kind};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{
-    PyByteArray, PyBytes, PyComplex, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PySet, PyString,
-    PyTuple,
+    IntoPyDict, PyByteArray, PyBytes, PyComplex, PyDict, PyFloat, PyFrozenSet, PyInt, PyList,
+    PySet, PyString, PyTuple,
 };
 use rmp::{Marker, decode as msgpack};
 
@@ -123,8 +123,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
             kind::SET => PySet::new(py, self.items(depth)?)?.into_any(),
             kind::FROZENSET => PyFrozenSet::new(py, self.items(depth)?)?.into_any(),
             kind::INT => {
-                let signed = PyDict::new(py);
-                signed.set_item("signed", true)?;
+                let signed = [("signed", true)].into_py_dict(py)?;
                 let arguments = (PyBytes::new(py, self.take_rest()), "little");
                 py.get_type::<PyInt>().call_method("from_bytes", arguments, Some(&signed))?
             }
@@ -139,8 +138,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
                 PyComplex::from_doubles(py, real, imag).into_any()
             }
             kind::UUID => {
-                let bytes = PyDict::new(py);
-                bytes.set_item("bytes", PyBytes::new(py, self.take_rest()))?;
+                let bytes = [("bytes", PyBytes::new(py, self.take_rest()))].into_py_dict(py)?;
                 py.import("uuid")?.getattr("UUID")?.call((), Some(&bytes))?
             }
             kind::DECIMAL => {
@@ -174,8 +172,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
         if fold == 0 {
             return Ok(value);
         }
-        let how = PyDict::new(self.body.py());
-        how.set_item("fold", fold)?;
+        let how = [("fold", fold)].into_py_dict(self.body.py())?;
         value.call_method("replace", (), Some(&how))
     }
 

@@ -372,8 +372,7 @@ impl<'py> Encoder<'py> {
         }
         let py = number.py();
         let bits: usize = number.call_method0(intern!(py, "bit_length"))?.extract()?;
-        let signed = PyDict::new(py);
-        signed.set_item(intern!(py, "signed"), true)?;
+        let signed = [(intern!(py, "signed"), true)].into_py_dict(py)?;
         let arguments = (bits / 8 + 1, intern!(py, "little"));
         let bytes: Vec<u8> =
             number.call_method(intern!(py, "to_bytes"), arguments, Some(&signed))?.extract()?;

@@ -64,10 +64,9 @@ pub(super) fn safe_dumps<'py>(
     limit: usize,
     describe: Option<Bound<'py, PyAny>>,
 ) -> PyResult<Bound<'py, PyBytes>> {
-    let py = value.py();
-    let mut encoder = Encoder::new(limit.min(MAX_BYTES), describe);
-    let done = encoder.value(&value, 0).map_err(|refused| refused.below(name.to_owned()));
-    finish(py, encoder, done, name, limit)
+    encode(value.py(), (name, limit), describe, |encoder| {
+        encoder.value(&value, 0).map_err(|refused| refused.below(name.to_owned()))
+    })
 }
 
 /// Encodes the arguments of a call in at most `limit` bytes.
@@ -79,10 +78,7 @@ pub(super) fn safe_dumps_call<'py>(
     limit: usize,
     describe: Option<Bound<'py, PyAny>>,
 ) -> PyResult<Bound<'py, PyBytes>> {
-    let py = args.py();
-    let mut encoder = Encoder::new(limit.min(MAX_BYTES), describe);
-    let done = encoder.call(&args, &kwargs);
-    finish(py, encoder, done, "arguments", limit)
+    encode(args.py(), ("arguments", limit), describe, |encoder| encoder.call(&args, &kwargs))
 }
 
 /// Decodes the value in `body`. Raises `ValueError` if `body` was not created by `safe_dumps`. A typed value
@@ -103,14 +99,14 @@ pub(super) fn safe_loads<'py>(
     decoding::whole(body, make, super::buffers::memory(&buffer))
 }
 
-fn finish<'py>(
+fn encode<'py>(
     py: Python<'py>,
-    encoder: Encoder<'py>,
-    done: Result<(), Refused>,
-    name: &str,
-    limit: usize,
+    (name, limit): (&str, usize),
+    describe: Option<Bound<'py, PyAny>>,
+    write: impl FnOnce(&mut Encoder<'py>) -> Result<(), Refused>,
 ) -> PyResult<Bound<'py, PyBytes>> {
-    match done {
+    let mut encoder = Encoder::new(limit.min(MAX_BYTES), describe);
+    match write(&mut encoder) {
         Ok(()) => encoder.finish(py),
         Err(Refused::TooLarge(size)) => {
             let (what, setting) = (name.to_owned(), "limits.blob_bytes");
