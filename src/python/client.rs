@@ -137,8 +137,7 @@ impl Client {
         });
         let client = Arc::new(Resident::new(client));
         let home = Home::new(client.clone(), allow_pickle, Arc::new(Connected(client)));
-        let live: Arc<dyn Live> = home.clone();
-        process.register(Arc::downgrade(&live));
+        process.register(home.clone());
         Ok(Client { home })
     }
 

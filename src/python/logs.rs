@@ -7,7 +7,6 @@ use hustings_node::log::lines::{LOGBOOK, Line, Page};
 use hustings_node::platform::lock;
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::PyList;
 use std::sync::Mutex;
 use std::thread::JoinHandle;
 
@@ -53,10 +52,7 @@ fn run() {
 }
 
 fn hand_over(py: Python<'_>, page: Page) -> PyResult<()> {
-    let lines = PyList::empty(py);
-    for line in page.lines {
-        lines.append(row(py, line)?)?;
-    }
+    let lines = page.lines.into_iter().map(|line| row(py, line)).collect::<PyResult<Vec<_>>>()?;
     let deliver = py.import(intern!(py, "hustings._base.logs"))?.getattr(intern!(py, "deliver"))?;
     deliver.call1((lines, page.dropped)).map(drop)
 }

@@ -267,8 +267,7 @@ impl Node {
         }
         let address = node.address().to_owned();
         let running = Arc::new(Resident::new(node));
-        let live: Arc<dyn Live> = running.clone();
-        process.register(Arc::downgrade(&live));
+        process.register(running.clone());
         // The options can be taken only once, so the cell is still empty.
         let _ = self.running.set(running);
         Ok(address)

@@ -68,10 +68,8 @@ pub(super) fn share(
 ) -> PyResult<Option<Py<Part>>> {
     let buffer = contiguous(buffer)?;
     let (address, size) = (buffer.buf_ptr() as usize, buffer.len_bytes());
-    let part = match known.get_item(address)? {
-        Some(part) => Some(part.cast_into::<Part>()?.unbind()),
-        None => None,
-    };
+    let part =
+        known.get_item(address)?.map(Bound::cast_into::<Part>).transpose()?.map(Bound::unbind);
     let part = part.filter(|part| {
         let part = part.get();
         part.size() == size as u64 && Arc::ptr_eq(&part.home, home)

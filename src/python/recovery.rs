@@ -34,7 +34,11 @@ pub(super) fn force_new_cluster(
         Some(text) => alone::force(&disk, parse(text)?),
         None => alone::examine(&disk),
     });
-    done.map(told).map_err(raise)
+    let Survivor { cluster, node, term, last, voters } = done.map_err(raise)?;
+    let mut voters: Vec<_> = voters.into_iter().collect();
+    voters.sort_by_key(|(id, voter)| (*id != node, voter.name.clone()));
+    let voters = voters.into_iter().map(|(_, voter)| (voter.name, voter.address)).collect();
+    Ok((cluster.to_string(), node.to_string(), term, last, voters))
 }
 
 /// Makes the empty folder `data_dir` the data directory of the only voter of a cluster that continues a backup.
@@ -104,12 +108,4 @@ fn parse(text: &str) -> Result<ClusterId> {
         let problem = format!("{text:?} is no id of a cluster; give its 32 hexadecimal digits");
         Error::config("cluster", problem)
     })
-}
-
-fn told(survivor: Survivor) -> Told {
-    let Survivor { cluster, node, term, last, voters } = survivor;
-    let mut voters: Vec<_> = voters.into_iter().collect();
-    voters.sort_by_key(|(id, voter)| (*id != node, voter.name.clone()));
-    let voters = voters.into_iter().map(|(_, voter)| (voter.name, voter.address)).collect();
-    (cluster.to_string(), node.to_string(), term, last, voters)
 }

@@ -197,10 +197,10 @@ impl Process {
     }
 
     /// Closes `live` at shutdown, if it still exists.
-    pub(crate) fn register(&self, live: Weak<dyn Live>) {
+    pub(crate) fn register(&self, live: Arc<dyn Live>) {
         let mut list = lock(&self.live);
         list.retain(|other| other.strong_count() > 0);
-        list.push(live);
+        list.push(Arc::downgrade(&live));
     }
 
     /// Runs `future` on the runtime and waits for it without the GIL. Ctrl-C aborts it.
