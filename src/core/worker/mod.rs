@@ -270,10 +270,7 @@ impl Worker {
     fn on_settled(&mut self, tasks: &[TaskId]) {
         for task in tasks {
             let all = (*task, FencingToken(0))..=(*task, FencingToken(u64::MAX));
-            while let Some((key, _)) = self.ended.range(all.clone()).next() {
-                let key = *key;
-                self.ended.remove(&key);
-            }
+            self.ended.extract_if(all, |_, _| true).for_each(drop);
         }
     }
 
