@@ -115,6 +115,11 @@ def make_parser(words: Sequence[str] | None = None) -> Parser:
     return parser
 
 
+def run_of(module: str) -> Run:
+    """Return the function ``run`` of a module of this package, which is imported only then."""
+    return lambda arguments: importlib.import_module(f".{module}", __package__).run(arguments)
+
+
 class _Version(argparse.Action):
     def __call__(self, parser: argparse.ArgumentParser, *_: Any) -> None:
         from .._core import __version__

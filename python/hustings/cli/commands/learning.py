@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser
 
 from ..arguments import (
     Run,
@@ -12,6 +12,7 @@ from ..arguments import (
     duration,
     hours,
     port,
+    run_of,
 )
 
 
@@ -22,13 +23,7 @@ def define_demo(p: ArgumentParser) -> Run:
     p.add_argument("--out", default=".", metavar="DIR", help="where the picture and the CSV go")
     add_flag(p, "--kill-entry", "also kill the node the client first spoke to")
     p.add_argument("--profile", default="ci", help="timing: ci (default), lan, lan_fast, wan")
-    return _demo
-
-
-def _demo(arguments: Namespace) -> int:
-    from .. import demo
-
-    return demo.run(arguments)
+    return run_of("demo")
 
 
 def define_class(p: ArgumentParser) -> Run:
@@ -37,13 +32,7 @@ def define_class(p: ArgumentParser) -> Run:
         "--http", type=port, default=7480, metavar="PORT", help="where the page is (default 7480)"
     )
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
-    return _class
-
-
-def _class(arguments: Namespace) -> int:
-    from .. import lesson
-
-    return lesson.run(arguments)
+    return run_of("lesson")
 
 
 def define_sim(parser: ArgumentParser) -> Run:
@@ -73,13 +62,7 @@ def define_sim(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "--replay", metavar="FILE", help="a page that plays the elections, e.g. out.html"
     )
-    return _sim
-
-
-def _sim(arguments: Namespace) -> int:
-    from .. import sim
-
-    return sim.run(arguments)
+    return run_of("sim")
 
 
 def define_bench(parser: ArgumentParser) -> Run:
@@ -108,11 +91,4 @@ def define_bench(parser: ArgumentParser) -> Run:
         help="of throughput,latency,fanout,payload,pools; all but the last by default",
     )
     parser.add_argument("--out", metavar="FILE", help="writes the figures there as JSON too")
-    return run_bench
-
-
-def run_bench(arguments: Namespace) -> int:
-    """``hustings bench``."""
-    from .. import bench
-
-    return bench.run(arguments)
+    return run_of("bench")

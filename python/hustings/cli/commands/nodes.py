@@ -17,6 +17,7 @@ from ..arguments import (
     add_time,
     add_tls,
     port,
+    run_of,
 )
 
 MAX_UP = 64
@@ -147,13 +148,7 @@ def define_node(p: ArgumentParser) -> Run:
     )
     add_time(p, "--grace", "for running tasks at SIGTERM (default 30s)", 30.0)
     add_certificate(p)
-    return _node
-
-
-def _node(arguments: Namespace) -> int:
-    from .. import node
-
-    return node.run(arguments)
+    return run_of("node")
 
 
 def add_launchers(parser: ArgumentParser) -> None:
