@@ -57,27 +57,20 @@ def connected(
 
 
 def about_one_task(parser: ArgumentParser, run: Callable[[Cluster, str, Namespace], int]) -> Run:
-    """Like ``connected``, for a function that also takes the id of a task."""
+    """Like ``connected``, for a function that also takes the whole id of one task."""
     parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
     parser.add_argument("--key", help="instead of ID: the task with this key")
 
+    def check(arguments: Namespace) -> None:
+        if len(arguments.task_ids) + (arguments.key is not None) != 1:
+            raise Usage("give one ID, or --key")
+
     def call(cluster: Cluster, arguments: Namespace) -> int:
-        return run(cluster, find_task(cluster, arguments), arguments)
+        if arguments.key is not None:
+            return run(cluster, cluster.find(arguments.key, arguments.timeout), arguments)
+        return run(cluster, str(uuid.UUID(bytes=task_id_bytes(arguments.task_ids[0]))), arguments)
 
-    return connected(parser, call, check_one_task)
-
-
-def check_one_task(arguments: Namespace) -> None:
-    """Refuse anything but one id or a key."""
-    if len(arguments.task_ids) + (arguments.key is not None) != 1:
-        raise Usage("give one ID, or --key")
-
-
-def find_task(cluster: Cluster, arguments: Namespace) -> str:
-    """Return the whole id of the task that the arguments name."""
-    if arguments.key is not None:
-        return cluster.find(arguments.key, arguments.timeout)
-    return str(uuid.UUID(bytes=task_id_bytes(arguments.task_ids[0])))
+    return connected(parser, call, check)
 
 
 def connect(arguments: Namespace, allow_pickle: bool = False) -> Cluster:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import reprlib
 import uuid
 from argparse import ArgumentParser, Namespace
-from dataclasses import fields
+from dataclasses import asdict, fields
 from typing import Any
 
 from ... import _core
@@ -92,16 +91,11 @@ def _submit(arguments: Namespace) -> int:
 
 def define_why(p: ArgumentParser) -> Run:
     p.add_argument("task_id", metavar="ID", help=ID_HELP)
-    add_connect(p)
-    return _why
+    return connected(p, _why, lambda x: check_id(x.task_id))
 
 
-def _why(arguments: Namespace) -> int:
-    from dataclasses import asdict
-
-    check_id(arguments.task_id)
-    with connect(arguments) as cluster:
-        why, events = cluster.why(arguments.task_id), cluster.history(arguments.task_id)
+def _why(cluster: Cluster, arguments: Namespace) -> int:
+    why, events = cluster.why(arguments.task_id), cluster.history(arguments.task_id)
     if arguments.json:
         print(json.dumps({**asdict(why), "history": [asdict(event) for event in events]}))
     else:
@@ -278,7 +272,7 @@ def _arguments(task: FailedTask, allow_pickle: bool, most: int = MAX_TEXT) -> st
 
 
 def _failed_row(task: FailedTask, allow_pickle: bool) -> dict[str, Any]:
-    row = dataclasses.asdict(task)
+    row = asdict(task)
     del row["payload"]
     return {**row, "arguments": _arguments(task, allow_pickle, 16 * MAX_DOWNLOADED_BYTES)}
 

@@ -24,7 +24,7 @@ from ...history.ordering import natural_order
 from ...history.tasks import (
     describe_evicted,
 )
-from .. import recovery, table, terminal
+from .. import recovery, table, terminal, top
 from ..arguments import (
     Run,
     add_flag,
@@ -34,7 +34,7 @@ from ..arguments import (
 )
 from ..certificates import show_date
 from ..terminal import escape
-from .connection import add_connect, connect, connected
+from .connection import connected
 
 Repeated = dict[tuple[Any, ...], dict[str, Any]]
 """Rows that were told, by what makes others their repetitions."""
@@ -412,13 +412,8 @@ def define_top(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "--count", type=int, metavar="N", help="so often, then end (default: until Ctrl-C)"
     )
-    add_connect(parser)
-    return _top
-
-
-def _top(arguments: Namespace) -> int:
-    from .. import top
-
-    top.check(arguments.interval, arguments.count)
-    with connect(arguments) as cluster:
-        return top.run(cluster, arguments.interval, arguments.count, as_json=arguments.json)
+    return connected(
+        parser,
+        lambda cluster, x: top.run(cluster, x.interval, x.count, as_json=x.json),
+        lambda x: top.check(x.interval, x.count),
+    )
