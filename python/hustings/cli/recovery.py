@@ -173,15 +173,12 @@ def force_directory(arguments: Namespace) -> int:
     cluster, node, term, last, voters = _core.force_new_cluster(
         arguments.data_dir, given, _is_shared()
     )
-    if arguments.json:
-        names = [{"name": name, "address": address} for name, address in voters]
-        told = {"cluster": cluster, "node": node, "term": term, "last_entry": last}
-        print(json.dumps({"forced": given is not None, **told, "voters": names}))
-        return 0
+    names = [{"name": name, "address": address} for name, address in voters]
+    told = {"cluster": cluster, "node": node, "term": term, "last_entry": last, "voters": names}
     name, address = voters[0]
     if given is None:
         others = ", ".join(f"{name} ({address})" for name, address in voters[1:])
-        terminal.show(
+        text = (
             f"{name} ({address}) is a voter of cluster {cluster}"
             + (f"; the others: {others}\n" if others else ", the only one\n")
             + f"its log ends with entry {last} of term {term}\n"
@@ -191,13 +188,13 @@ def force_directory(arguments: Namespace) -> int:
             f"  hustings force-new-cluster {shlex.quote(arguments.data_dir)} --cluster {cluster}\n"
             "It becomes the only voter, and the other nodes join it."
         )
-        return 0
-    terminal.show(
-        f"{name} ({address}) IS NOW THE ONLY VOTER, of cluster {cluster}; cluster {given} is no "
-        "more\nStart it as before, and then the other nodes. A voter that has work which this "
-        "log lacks stops and keeps its directory."
-    )
-    return 0
+    else:
+        text = (
+            f"{name} ({address}) IS NOW THE ONLY VOTER, of cluster {cluster}; cluster {given} is "
+            "no more\nStart it as before, and then the other nodes. A voter that has work which "
+            "this log lacks stops and keeps its directory."
+        )
+    return terminal.answer(arguments, {"forced": given is not None, **told}, text)
 
 
 def backup(cluster: Cluster, arguments: Namespace) -> int:
@@ -233,16 +230,13 @@ def _is_shared() -> bool:
 def restore(arguments: Namespace) -> int:
     """Make a data directory from a backup."""
     summary = _core.restore(arguments.file, arguments.data_dir, _is_shared())
-    if arguments.json:
-        print(json.dumps({"data_dir": arguments.data_dir, **summary}))
-        return 0
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(summary["taken_at"]))
-    terminal.show(
+    text = (
         f"{arguments.data_dir}: the state of {when}, {_contents(summary)}\n"
         f"Start its only voter with: hustings node --data-dir {shlex.quote(arguments.data_dir)}\n"
         "Other nodes join it with --join and empty directories."
     )
-    return 0
+    return terminal.answer(arguments, {"data_dir": arguments.data_dir, **summary}, text)
 
 
 def _contents(summary: Mapping[str, Any]) -> str:
