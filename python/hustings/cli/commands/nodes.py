@@ -22,18 +22,14 @@ from ..arguments import (
 
 MAX_UP = 64
 """Nodes that one ``hustings up`` starts."""
+_TASKS_HELP = "import it first, here and in runners, and register the tasks it leads to"
 
 
 def define_up(p: ArgumentParser) -> Run:
     p.add_argument(
         "n", type=int, nargs="?", metavar="N", help="how many (default 5; Slurm: at least 3)"
     )
-    add_list(
-        p,
-        "--tasks",
-        "MODULE",
-        "import it first, here and in runners, and register the tasks it leads to",
-    )
+    add_list(p, "--tasks", "MODULE", _TASKS_HELP)
     add_running(p)
     p.add_argument(
         "--data-dir", metavar="DIR", help="keep log and state below it (default: in memory only)"
@@ -123,12 +119,7 @@ def define_node(p: ArgumentParser) -> Run:
     )
     p.add_argument("--join", metavar="A,B,C", help="founders, or any nodes of a cluster to join")
     add_flag(p, "--voter", "ask to become a voter after joining")
-    add_list(
-        p,
-        "--tasks",
-        "MODULE",
-        "import it first, here and in runners, and register the tasks it leads to",
-    )
+    add_list(p, "--tasks", "MODULE", _TASKS_HELP)
     p.add_argument(
         "--initializer", metavar="MODULE:FUNCTION", help="call it in each runner before any task"
     )

@@ -111,18 +111,12 @@ def define_certs(parser: ArgumentParser) -> Run:
     commands = parser.add_subparsers(dest="what", metavar="WHAT", required=True)
     p = _certs_command(commands, "init", "make the authority of a new cluster in FOLDER")
     p.add_argument("folder", metavar="FOLDER")
-    p = _certs_command(commands, "node", "a certificate for a node")
-    p.add_argument("name", metavar="NAME", help="its name in the cluster")
-    _add_hosts(p)
-    _add_issuing(p)
-    p = _certs_command(commands, "client", "a certificate for a script: tasks and their outcomes")
-    p.add_argument("name", metavar="NAME", help="a word for people")
-    _add_issuing(p)
-    p = _certs_command(
-        commands, "admin", "a certificate for an operator: also drain, remove, handover"
-    )
-    p.add_argument("name", metavar="NAME", help="a word for people")
-    _add_issuing(p)
+    for role, whom in (
+        ("node", "a node"),
+        ("client", "a script: tasks and their outcomes"),
+        ("admin", "an operator: also drain, remove, handover"),
+    ):
+        _add_issuing(_certs_command(commands, role, f"a certificate for {whom}"), role)
     p = _certs_command(commands, "token", "a token by which one node gets its certificate, once")
     p.add_argument("name", metavar="NAME", help="the node's name in the cluster")
     _add_hosts(p)
@@ -172,7 +166,11 @@ def _certs_command(commands: Any, name: str, summary: str) -> ArgumentParser:
     return parser
 
 
-def _add_issuing(parser: ArgumentParser) -> None:
+def _add_issuing(parser: ArgumentParser, role: str) -> None:
+    name = "its name in the cluster" if role == "node" else "a word for people"
+    parser.add_argument("name", metavar="NAME", help=name)
+    if role == "node":
+        _add_hosts(parser)
     _add_authority(parser)
     parser.add_argument(
         "--out", required=True, metavar="FOLDER", help="where ca.pem, cert.pem and key.pem go"
