@@ -4,6 +4,7 @@ takes at which rate."""
 from __future__ import annotations
 
 import argparse
+import contextlib
 import itertools
 import json
 import os
@@ -62,7 +63,7 @@ class Bench:
 
     def warm_up(self) -> None:
         """Runners start at first use, and a leader learns how long tasks take."""
-        gather(*[self._submit(i) for i in range(WARM_UP)], timeout=TIMEOUT_S)
+        self._many(WARM_UP)
 
     def _submit(self, i: int) -> Any:
         return self.cluster.submit(self.nothing, i)
@@ -121,7 +122,8 @@ class Bench:
             for name in ("p50", "p99"):
                 figures[f"{name}_over_alone"] = round(figures[f"{name}_ms"] / alone["p50_ms"], 2)
             loads[f"{share:.0%}"] = figures
-            _settle()
+            # A moment without load, so that one figure does not pay for the one before.
+            time.sleep(0.2)
         return {"one_at_a_time": alone, "open_loop": loads, "light_load_over_alone": in_rounds}
 
     def _one_at_a_time(self) -> dict[str, float]:
@@ -147,7 +149,7 @@ class Bench:
         for _ in range(max(self.rounds, 3)):
             for n in FANS:
                 began = time.perf_counter()
-                gather(*[self._submit(i) for i in range(n)], timeout=TIMEOUT_S)
+                self._many(n)
                 spans[n].append((time.perf_counter() - began) * 1e3)
         return {str(n): {"ms": _spread(values, 3)} for n, values in spans.items()}
 
@@ -270,11 +272,6 @@ def _spread(values: Sequence[float], digits: int = 1) -> Figures:
     }
 
 
-def _settle() -> None:
-    """A moment without load, so that one figure does not pay for the one before."""
-    time.sleep(0.2)
-
-
 def run(arguments: argparse.Namespace) -> int:
     """Starts a cluster, measures, prints; 0 once all is measured."""
     sections = _check(arguments)
@@ -283,9 +280,9 @@ def run(arguments: argparse.Namespace) -> int:
     machine, began = MachineTime(), time.perf_counter()
     time.sleep(0.5)
     noise = round(machine.busy_cores(time.perf_counter() - began), 2)
-    folder = tempfile.TemporaryDirectory(prefix="hustings-bench-") if arguments.disk else None
-    try:
-        data_dir = arguments.data_dir or (folder.name if folder else None)
+    temporary = tempfile.TemporaryDirectory(prefix="hustings-bench-") if arguments.disk else None
+    with temporary or contextlib.nullcontext() as folder:
+        data_dir = arguments.data_dir or folder
         with Cluster.local(
             arguments.nodes + arguments.workers,
             name="bench",
@@ -298,9 +295,6 @@ def run(arguments: argparse.Namespace) -> int:
             bench = Bench(cluster, *amounts, arguments.run_in)
             bench.warm_up()
             result = {name: getattr(bench, name)() for name in sections}
-    finally:
-        if folder:
-            folder.cleanup()
     record = {
         "version": __version__,
         "optimised": OPTIMISED,

@@ -29,7 +29,7 @@ from ..config import Config, Limits
 from ..errors import HustingsError, WaitTimeoutError
 from ..future import Deadline, start_bar
 from ..history.events import COLUMNS, EventLog
-from ..history.members import Leader, Snapshot
+from ..history.members import Leader
 from ..tasks import task
 
 LOADS = (0.75, 0.6, 0.95, 0.4, 0.85)
@@ -243,7 +243,8 @@ def run(arguments: argparse.Namespace) -> int:
     _explain_successor(result.scores, events, say)
     _check(result, works, files, say)
     _save(result, events, target, say)
-    print(json.dumps(_as_dict(result)) if arguments.json else _report(result), flush=True)
+    as_json = {**vars(result), "good": result.good}
+    print(json.dumps(as_json) if arguments.json else _report(result), flush=True)
     if not OPTIMISED:
         print(f"\n{NOT_OPTIMISED}", file=sys.stderr)
     return 0 if result.good else 1
@@ -397,10 +398,6 @@ def _save(result: Result, events: EventLog, target: Path, say: Any) -> None:
         say(f"no picture: {error}")
 
 
-def _as_dict(result: Result) -> dict[str, Any]:
-    return {**result.__dict__, "good": result.good}
-
-
 def _report(r: Result) -> str:
     took = "unknown" if r.failover_ms is None else f"{r.failover_ms:.0f} ms"
     verdict = "equal to" if r.totals_equal else f"NOT equal to ({r.different} outcomes differ)"
@@ -463,11 +460,9 @@ class Incidents:
         """Takes the next step if its time has come."""
         if self.finished or done < half:
             return
-        try:
+        # If nobody leads at this moment, the step is tried again.
+        with contextlib.suppress(HustingsError):
             self._step()
-        except HustingsError:
-            # Nobody leads at this moment; the step is tried again.
-            return
 
     def settle(self) -> None:
         """Leaves no node frozen."""
@@ -475,9 +470,8 @@ class Incidents:
             self._cluster.resume(self._victim)
 
     def _kill_leader(self) -> None:
-        leader = self._cluster.leader or self._leader
-        self._leader = leader
-        killed = self._cluster.kill(leader)
+        self._leader = self._cluster.leader or self._leader
+        killed = self._cluster.kill(self._leader)
         self._say(f"half-way: SIGKILL to the leader {killed.name} (pid {killed.pid})")
         self._step = self._freeze_worker
 
@@ -487,7 +481,7 @@ class Incidents:
             return
         if self._freezes == 0 and self._victim is None:
             self._say(f"{now.leader.name} leads in term {now.leader.term}")
-        victim = self._busiest(now)
+        victim = self._busiest(now.leader.id)
         if victim is None:
             return
         self._late_before = now.counters.get("late_completions", 0)
@@ -498,10 +492,12 @@ class Incidents:
         self._say(f"SIGSTOP to {victim.name}, in the middle of its work")
         self._step = self._resume_worker
 
-    def _busiest(self, now: Snapshot) -> LocalNode | None:
+    def _held(self) -> Counter[str]:
+        return Counter(str(row.get("node")) for row in self._cluster.tasks("assigned", 10_000))
+
+    def _busiest(self, leader: str) -> LocalNode | None:
         """The node with most assigned tasks, leader and entry excepted."""
-        held = Counter(str(row.get("node")) for row in self._cluster.tasks("assigned", 10_000))
-        leader = now.leader.id if now.leader is not None else ""
+        held = self._held()
         candidates = [
             node
             for node in self._cluster.nodes
@@ -515,12 +511,7 @@ class Incidents:
 
     def _resume_worker(self) -> None:
         assert self._victim is not None
-        if time.monotonic() - self._since < LEASE_S:
-            return
-        held = any(
-            row.get("node") == self._victim.id for row in self._cluster.tasks("assigned", 10_000)
-        )
-        if held:
+        if time.monotonic() - self._since < LEASE_S or self._victim.id in self._held():
             return
         self._cluster.resume(self._victim)
         self._say(f"its work went to others: SIGCONT to {self._victim.name}")

@@ -33,9 +33,9 @@ from ..errors import (
 from ..node import Node
 from ..options import check_labels, check_resources
 from . import reloading
+from .arguments import OK
 from .service import ServiceManager
 
-OK = 0
 JOIN_CHECK_S = 0.5
 TOKEN_LIMIT_BYTES = 4_096
 """Of a file with a join token."""
@@ -135,16 +135,12 @@ def _needs_fresh_start(failure: BaseException | None, arguments: argparse.Namesp
     return isinstance(failure, AuthError) or is_replaced
 
 
-def _has_joined(node: Node) -> bool:
-    with contextlib.suppress(HustingsError):
-        node.wait_ready(JOIN_CHECK_S)
-        return True
-    return False
-
-
 def _stop_when_idle(node: Node, limit_s: float) -> None:
     """Stop the node in order, as SIGTERM does, once it was a member without a task for so long."""
-    while not _has_joined(node):
+    while True:
+        with contextlib.suppress(HustingsError):
+            node.wait_ready(JOIN_CHECK_S)
+            break
         time.sleep(JOIN_CHECK_S)  # a refused node answers at once
     time.sleep(limit_s)  # idle_s counts from the start, which may be long before the join
     with contextlib.suppress(HustingsError):  # it has stopped for another reason
