@@ -129,8 +129,6 @@ def _draw_outages(story: Story, ax: Axes, x: Any, low: float, high: float) -> No
 
 
 def _draw_steps(story: Story, ax: Axes, x: Any, low: float, high: float) -> list[Any]:
-    from matplotlib.lines import Line2D
-
     handles = []
     for kind, (marker, fill, label) in _STEPS.items():
         points = []
@@ -146,18 +144,9 @@ def _draw_steps(story: Story, ax: Axes, x: Any, low: float, high: float) -> list
         if not points:
             continue
         look: style.Look = {"color": fill, "markeredgecolor": style.INK, "markeredgewidth": 0.8}
-        ax.plot(
-            [at for at, _ in points],
-            [y for _, y in points],
-            marker=marker,
-            markersize=6.5,
-            linestyle="",
-            zorder=7,
-            **look,
-        )
-        handles.append(
-            Line2D([], [], marker=marker, markersize=6.5, linestyle="", label=label, **look)
-        )
+        look |= {"marker": marker, "markersize": 6.5, "linestyle": ""}
+        ax.plot(*zip(*points, strict=True), zorder=7, **look)
+        handles.append(style.line(label, **look))
     return handles
 
 

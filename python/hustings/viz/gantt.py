@@ -141,16 +141,14 @@ def _edge(attempt: Attempt, stolen: set[str]) -> str:
 
 
 def _legend(ax: Axes, attempts: list[Attempt], stolen: set[str], faults: list[Any]) -> None:
-    from matplotlib.patches import Patch
-
     handles = [
-        Patch(facecolor=SHORT, label="short attempt"),
-        Patch(facecolor=LONG, label="long attempt"),
+        style.patch("short attempt", facecolor=SHORT),
+        style.patch("long attempt", facecolor=LONG),
     ]
     if any(attempt.task in stolen for attempt in attempts):
-        handles.append(Patch(facecolor=SHORT, edgecolor=style.ORANGE, label="stolen"))
+        handles.append(style.patch("stolen", facecolor=SHORT, edgecolor=style.ORANGE))
     if any(attempt.again for attempt in attempts):
-        handles.append(Patch(facecolor=SHORT, edgecolor=style.RED, label="ran before"))
+        handles.append(style.patch("ran before", facecolor=SHORT, edgecolor=style.RED))
     style.legend_below(ax, handles + faults)
 
 

@@ -254,15 +254,11 @@ def _draw_balance(
 
 
 def _balance_legend(ax: Axes, more: list[Any]) -> None:
-    from matplotlib.lines import Line2D
-
-    def dot(colour: str, label: str) -> Line2D:
-        return Line2D([], [], linestyle="", marker="o", markersize=9, color=colour, label=label)
-
+    dot: style.Look = {"linestyle": "", "marker": "o", "markersize": 9}
     handles = [
-        dot(style.COLOURS[5], "gave more than it took"),
-        dot(GAINED, "took more than it gave"),
-        Line2D([], [], color=style.PURPLE, linewidth=3, label="from victim to thief"),
+        style.line("gave more than it took", color=style.COLOURS[5], **dot),
+        style.line("took more than it gave", color=GAINED, **dot),
+        style.line("from victim to thief", color=style.PURPLE, linewidth=3),
     ]
     style.legend_below(ax, handles + more, below=6)
 

@@ -141,11 +141,18 @@ def literal(text: str) -> str:
     return text.replace("$", r"\$")
 
 
-def name_legend(legend: Legend, names: Sequence[str]) -> None:
-    """Writes ``names`` into a legend. Of labels, matplotlib leaves out those that begin with an
-    underscore."""
-    for text, name in zip(legend.get_texts(), names, strict=True):
-        text.set_text(literal(name))
+def patch(label: str, **look: Any) -> Any:
+    """An entry of a legend that stands for an area."""
+    from matplotlib.patches import Patch
+
+    return Patch(label=label, **look)
+
+
+def line(label: str, **look: Any) -> Any:
+    """An entry of a legend that stands for a line or a marker."""
+    from matplotlib.lines import Line2D
+
+    return Line2D([], [], label=label, **look)
 
 
 def legend_below(ax: Axes, handles: Sequence[Any], below: float = 34.0) -> None:
@@ -176,10 +183,8 @@ def table_below(
     ax: Axes, header: Sequence[str], rows: Sequence[tuple[Look, Sequence[str]]]
 ) -> None:
     """A legend with columns: the first to the left, the others to the right."""
-    from matplotlib.lines import Line2D
-
     cells = [list(header), *(list(words) for _, words in rows)]
-    wide = [max(len(line[i]) for line in cells) for i in range(len(header))]
+    wide = [max(len(words[i]) for words in cells) for i in range(len(header))]
 
     def lay(words: Sequence[str]) -> str:
         first, *rest = (
@@ -188,10 +193,11 @@ def table_below(
         )
         return "  ".join((first, *rest))
 
-    handles = [Line2D([], [], linestyle="", label="header")]
-    handles += [Line2D([], [], label="row", **look) for look, _ in rows]
+    handles = [line("header", linestyle=""), *(line("row", **look) for look, _ in rows)]
     legend = _legend(ax, handles, 36, prop={"family": "monospace", "size": SMALL})
-    name_legend(legend, [lay(header), *(lay(words) for _, words in rows)])
+    # Of labels, matplotlib leaves out those that begin with an underscore.
+    for text, words in zip(legend.get_texts(), cells, strict=True):
+        text.set_text(literal(lay(words)))
     legend.get_texts()[0].set_color(SOFT)
 
 

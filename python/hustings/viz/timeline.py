@@ -31,7 +31,7 @@ _BELIEF: style.Look = {"facecolor": "white", "hatch": "////", "linewidth": 0.8}
 _MARKS = {
     "suspected": ("v", style.ORANGE, style.INK, "suspects the leader"),
     "misjudged": ("v", "white", style.ORANGE, "suspects it wrongly"),
-    "campaigned": ("D", style.INK, "white", "campaigns"),
+    "campaigned": ("D", style.INK, "white", "campaigns in vain"),
     "polled": ("o", "white", style.INK, "polls"),
     "voted": (".", style.INK, style.INK, "votes"),
 }
@@ -93,14 +93,14 @@ class _Timeline:
             self._score(lane, top, has_scale=lane is scored[0] or self.lane_points >= SCALED)
         for lane in self.story.lanes.values():
             self._reigns(lane)
-        handles = [_patch("leads", color="#555555")]
+        handles = [style.patch("leads", color="#555555")]
         if any(lane.believed for lane in self.story.lanes.values()):
-            handles.append(_patch("believes that it leads", **_BELIEF, edgecolor="#555555"))
+            handles.append(style.patch("believes that it leads", **_BELIEF, edgecolor="#555555"))
         handles += Troubles(self.story, self.ax, self.x, self.points, self.lane_points).draw()
         handles += self._marks() + self._changes()
         if scored:
             label = style.score_label(bool(self.story.log.synthetic))
-            handles.append(_patch(label, color="#555555", alpha=0.2))
+            handles.append(style.patch(label, color="#555555", alpha=0.2))
         shown, nodes = len(self.story.lanes), self.story.nodes
         counts = [style.count(nodes, "node") if shown == nodes else f"{shown} of {nodes} nodes"]
         counts.append(style.count(len(self.story.elections), "election"))
@@ -208,9 +208,8 @@ class _Timeline:
                 linewidths=0.6,
                 zorder=7,
             )
-            if kind == "campaigned":
-                label = "campaigns in vain"
-            handles.append(_marker(label, marker, fill, edge))
+            look: style.Look = {"color": fill, "markeredgecolor": edge, "markeredgewidth": 0.6}
+            handles.append(style.line(label, marker=marker, markersize=6, linestyle="", **look))
         return handles
 
     def _changes(self) -> list[Any]:
@@ -226,7 +225,8 @@ class _Timeline:
                     at = self.x(self.story.at(handover.at_us))
                     self._arrow(at, lanes[handover.from_node].y, lanes[handover.to_node].y, line)
             if some:
-                handles.append(_line(label, color=style.INK, linestyle=line, marker=">"))
+                look: style.Look = {"color": style.INK, "linewidth": 1.2, "linestyle": line}
+                handles.append(style.line(label, marker=">", markersize=5, **look))
         failovers = [e for e in self.story.elections if e.cause == "failover"]
         for election in failovers if len(failovers) <= BATONS else ():
             old, new = lanes.get(election.previous or ""), lanes.get(election.leader)
@@ -262,27 +262,3 @@ def _in_vain(campaigns: list[float], lane: Lane) -> list[float]:
         if place == len(begins) or begins[place] - at > 0.5:
             vain.append(at)
     return vain
-
-
-def _patch(label: str, **look: Any) -> Any:
-    from matplotlib.patches import Patch
-
-    return Patch(label=label, **look)
-
-
-def _line(label: str, **look: Any) -> Any:
-    from matplotlib.lines import Line2D
-
-    return Line2D([], [], label=label, **{"markersize": 5, "linewidth": 1.2, **look})
-
-
-def _marker(label: str, marker: str, fill: str, edge: str) -> Any:
-    return _line(
-        label,
-        marker=marker,
-        linestyle="",
-        color=fill,
-        markeredgecolor=edge,
-        markeredgewidth=0.6,
-        markersize=6,
-    )

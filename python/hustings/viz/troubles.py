@@ -46,8 +46,6 @@ class Troubles:
 
     def _lives(self) -> list[Any]:
         """A line while a node lives, dots while it is dead, a cross where it was killed."""
-        from matplotlib.lines import Line2D
-
         down = self.story.faults_of(*DOWN)
         for lane in self.story.lanes.values():
             alive_from = 0.0
@@ -76,15 +74,13 @@ class Troubles:
             zorder=8,
             **look,
         )
-        return [Line2D([], [], label=label, **{**look, "markersize": 8, "linestyle": ":"})]
+        return [style.line(label, **{**look, "markersize": 8, "linestyle": ":"})]
 
     def _level(self, y: float, since: float, until: float, **look: Any) -> None:
         if until > since:
             self.ax.plot((self.x(since), self.x(until)), (y, y), zorder=1, **look)
 
     def _frozen(self) -> list[Any]:
-        from matplotlib.patches import Patch
-
         look = style.FROZEN
         found = self.story.faults_of("frozen")
         for fault in found:
@@ -100,13 +96,11 @@ class Troubles:
                     zorder=2,
                     **look,
                 )
-        return [Patch(label="frozen", **look)] if found else []
+        return [style.patch("frozen", **look)] if found else []
 
     def _partitions(self) -> list[Any]:
         """A background for each side, from the cut to the mending; of a node that was cut off from
         all others, for it alone."""
-        from matplotlib.patches import Patch
-
         found = self.story.faults_of("partitioned")
         alone = [fault for fault in found if fault.isolated]
         sided = [fault for fault in found if not fault.isolated]
@@ -123,12 +117,12 @@ class Troubles:
             self._background(fault.isolated, since, until, style.CUT_OFF, 0.1)
         sides = min(max((len(fault.groups) for fault in sided), default=0), len(style.SIDES))
         handles = [
-            Patch(facecolor=fill, edgecolor=style.FAINT, label=f"partition, side {side + 1}")
+            style.patch(f"partition, side {side + 1}", facecolor=fill, edgecolor=style.FAINT)
             for side, fill in enumerate(style.SIDES[:sides])
         ]
         if alone:
             handles.append(
-                Patch(facecolor=style.CUT_OFF, edgecolor=style.FAINT, label="cut off from all")
+                style.patch("cut off from all", facecolor=style.CUT_OFF, edgecolor=style.FAINT)
             )
         return handles
 
@@ -141,8 +135,6 @@ class Troubles:
 
     def _links(self) -> list[Any]:
         """A line along the listener's lane while it hears badly, an arrow from whom."""
-        from matplotlib.lines import Line2D
-
         found = [f for f in self.story.faults_of(*LINK_LINES) if f.listener in self.story.lanes]
         for fault in found:
             lane = self.story.lanes[fault.listener]
@@ -158,7 +150,7 @@ class Troubles:
             if len(found) <= ARROWS:
                 self._mute_arrow(fault, since, lane.y)
         return [
-            Line2D([], [], color=style.RED, linestyle=LINK_LINES[what], label=LINK_WORDS[what])
+            style.line(LINK_WORDS[what], color=style.RED, linestyle=LINK_LINES[what])
             for what in LINK_LINES
             if any(fault.what == what for fault in found)
         ]
@@ -174,12 +166,10 @@ class Troubles:
         )
 
     def _clocks(self) -> list[Any]:
-        from matplotlib.lines import Line2D
-
         look: style.Look = {"color": style.PURPLE, "linewidth": 1.2}
         found = [f for f in self.story.faults_of("clock") if f.node in self.story.lanes]
         for fault in found:
             since, until = self.story.span(fault)
             y = self.story.lanes[fault.node].y + 0.3
             self.ax.plot((self.x(since), self.x(until)), (y, y), marker="|", zorder=4, **look)
-        return [Line2D([], [], marker="|", label="clock is wrong", **look)] if found else []
+        return [style.line("clock is wrong", marker="|", **look)] if found else []

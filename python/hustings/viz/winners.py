@@ -30,7 +30,6 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
     wins = {label: runs.wins(cause) for label, runs in sweeps.items()}
     unfinished = [len(runs.unfinished(cause)) for runs in sweeps.values()]
     ax = ax or style.new_axes(1.6 + 0.45 * len(wins))
-    from matplotlib.patches import Patch
     from matplotlib.ticker import PercentFormatter
 
     for row, won in enumerate(wins.values()):
@@ -57,8 +56,8 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
     )
     style.title(ax, "Who wins")
     names = sorted({name for won in wins.values() for name in won}, key=natural_order)
-    handles = [Patch(color=style.colour_of(name), label=name) for name in names]
-    handles += [Patch(label="unfinished", **_UNFINISHED)] if any(unfinished) else []
+    handles = [style.patch(name, color=style.colour_of(name)) for name in names]
+    handles += [style.patch("unfinished", **_UNFINISHED)] if any(unfinished) else []
     style.legend_below(ax, handles)
     return ax
 
