@@ -76,6 +76,10 @@ class Troubles:
         )
         return [style.line(label, **{**look, "markersize": 8, "linestyle": ":"})]
 
+    def _ends(self, fault: Fault) -> tuple[float, float]:
+        since, until = self.story.span(fault)
+        return self.x(since), self.x(until)
+
     def _level(self, y: float, since: float, until: float, **look: Any) -> None:
         if until > since:
             self.ax.plot((self.x(since), self.x(until)), (y, y), zorder=1, **look)
@@ -86,15 +90,9 @@ class Troubles:
         for fault in found:
             lane = self.story.lanes.get(fault.node)
             if lane is not None:
-                since, until = self.story.span(fault)
+                since, until = self._ends(fault)
                 self.ax.barh(
-                    lane.y,
-                    self.x(until) - self.x(since),
-                    left=self.x(since),
-                    height=0.5,
-                    linewidth=0.8,
-                    zorder=2,
-                    **look,
+                    lane.y, until - since, left=since, height=0.5, linewidth=0.8, zorder=2, **look
                 )
         return [style.patch("frozen", **look)] if found else []
 
@@ -105,7 +103,7 @@ class Troubles:
         alone = [fault for fault in found if fault.isolated]
         sided = [fault for fault in found if not fault.isolated]
         for fault in sided:
-            since, until = (self.x(moment) for moment in self.story.span(fault))
+            since, until = self._ends(fault)
             for side, group in enumerate(fault.groups):
                 fill = style.SIDES[side % len(style.SIDES)]
                 for name in group:
@@ -113,7 +111,7 @@ class Troubles:
             for edge in (since, until):
                 self.ax.axvline(edge, color=style.SOFT, linewidth=0.8, linestyle="--", zorder=0.6)
         for fault in alone:
-            since, until = (self.x(moment) for moment in self.story.span(fault))
+            since, until = self._ends(fault)
             self._background(fault.isolated, since, until, style.CUT_OFF, 0.1)
         sides = min(max((len(fault.groups) for fault in sided), default=0), len(style.SIDES))
         handles = [
@@ -137,39 +135,22 @@ class Troubles:
         """A line along the listener's lane while it hears badly, an arrow from whom."""
         found = [f for f in self.story.faults_of(*LINK_LINES) if f.listener in self.story.lanes]
         for fault in found:
-            lane = self.story.lanes[fault.listener]
-            since, until = self.story.span(fault)
-            self.ax.plot(
-                (self.x(since), self.x(until)),
-                (lane.y - 0.4, lane.y - 0.4),
-                color=style.RED,
-                linewidth=1.4,
-                linestyle=LINK_LINES[fault.what],
-                zorder=4,
-            )
-            if len(found) <= ARROWS:
-                self._mute_arrow(fault, since, lane.y)
+            y, ends = self.story.lanes[fault.listener].y - 0.4, self._ends(fault)
+            line: style.Look = {"color": style.RED, "linestyle": LINK_LINES[fault.what]}
+            self.ax.plot(ends, (y, y), linewidth=1.4, zorder=4, **line)
+            if len(found) <= ARROWS and (speaker := self.story.lanes.get(fault.node)):
+                arrow = {**line, "arrowstyle": "->", "linewidth": 0.8, "shrinkA": 0, "shrinkB": 0}
+                self.ax.annotate("", (ends[0], y), (ends[0], speaker.y), zorder=4, arrowprops=arrow)
         return [
             style.line(LINK_WORDS[what], color=style.RED, linestyle=LINK_LINES[what])
             for what in LINK_LINES
             if any(fault.what == what for fault in found)
         ]
 
-    def _mute_arrow(self, fault: Fault, since: float, y: float) -> None:
-        speaker = self.story.lanes.get(fault.node)
-        if speaker is None:
-            return
-        look: style.Look = {"arrowstyle": "->", "color": style.RED, "linewidth": 0.8}
-        look |= {"linestyle": LINK_LINES[fault.what], "shrinkA": 0, "shrinkB": 0}
-        self.ax.annotate(
-            "", (self.x(since), y - 0.4), (self.x(since), speaker.y), zorder=4, arrowprops=look
-        )
-
     def _clocks(self) -> list[Any]:
         look: style.Look = {"color": style.PURPLE, "linewidth": 1.2}
         found = [f for f in self.story.faults_of("clock") if f.node in self.story.lanes]
         for fault in found:
-            since, until = self.story.span(fault)
             y = self.story.lanes[fault.node].y + 0.3
-            self.ax.plot((self.x(since), self.x(until)), (y, y), marker="|", zorder=4, **look)
+            self.ax.plot(self._ends(fault), (y, y), marker="|", zorder=4, **look)
         return [style.line("clock is wrong", marker="|", **look)] if found else []
