@@ -62,7 +62,8 @@ def failover_cdf(
             where="post",
             **_look(number),
         )
-    _draw_goals(ax, goals or {})
+    for share, goal_s in (goals or {}).items():
+        ax.plot(goal_s * 1e3, share, zorder=6, **_GOAL)
     _dress(ax, samples, goals or {})
     mark_gaps(ax, gaps)
     return ax
@@ -100,13 +101,8 @@ def _count_unfinished(source: Any) -> int:
     return int(last is not None and last.cause == "failover")
 
 
-def _draw_goals(ax: Axes, goals: Mapping[float, float]) -> None:
-    for share, seconds in goals.items():
-        ax.plot(seconds * 1e3, share, zorder=6, **_GOAL)
-
-
 def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, float]) -> None:
-    from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
+    from matplotlib.ticker import LogLocator, NullFormatter
 
     if not any(s < math.inf for seconds in samples.values() for s in seconds):
         ax.set_xlim(1.0, 1_000.0)
@@ -117,7 +113,7 @@ def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, f
     if high / low < 30:
         # A decade holds too few round numbers for a short range.
         ax.xaxis.set_major_locator(LogLocator(subs=(1.0, 2.0, 5.0)))
-    ax.xaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:g}"))
+    ax.xaxis.set_major_formatter(lambda value, _: f"{value:g}")
     ax.xaxis.set_minor_formatter(NullFormatter())
     style.plain(ax, "both")
     ax.set_xlabel("milliseconds without a leader (logarithmic)", fontsize=style.TEXT)

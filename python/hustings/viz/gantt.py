@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -110,28 +111,21 @@ def _draw(
     shades = LinearSegmentedColormap.from_list("durations", [SHORT, LONG])
     longest = max(attempt.until_s - attempt.since_s for attempt in attempts) or 1.0
     room = style.points_wide(ax) / max(len(attempts) / max(len(lanes), 1), 1.0)
-    spans: dict[int, list[tuple[float, float]]] = defaultdict(list)
-    fills: dict[int, list[str]] = defaultdict(list)
-    edges: dict[int, list[str]] = defaultdict(list)
+    by_lane: dict[int, list[Attempt]] = defaultdict(list)
     for attempt in attempts:
-        lane = lanes[attempt.node]
-        length = attempt.until_s - attempt.since_s
-        spans[lane].append((time.x(attempt.since_s - begin), time.x(length)))
-        fills[lane].append(to_hex(shades((length / longest) ** 0.5)))
-        edges[lane].append(_edge(attempt, stolen))
-    for lane, found in spans.items():
-        bold = 1.0 if len(lanes) <= 24 else 0.6
-        for wanted, width in (("white", 0.4), (style.ORANGE, bold), (style.RED, 1.2 * bold)):
-            chosen = [i for i, edge in enumerate(edges[lane]) if edge == wanted]
-            if chosen:
-                ax.broken_barh(
-                    [found[i] for i in chosen],
-                    (lane - 0.4, 0.8),
-                    facecolors=[fills[lane][i] for i in chosen],
-                    edgecolors=wanted,
-                    linewidth=min(width, room / 4) if wanted == "white" else width,
-                    zorder=2 if wanted == "white" else 3,
-                )
+        by_lane[lanes[attempt.node]].append(attempt)
+    bold = 1.0 if len(lanes) <= 24 else 0.6
+    widths = {"white": min(0.4, room / 4), style.ORANGE: bold, style.RED: 1.2 * bold}
+    for (lane, found), (edge, width) in itertools.product(by_lane.items(), widths.items()):
+        if spans := [(x.since_s, x.until_s - x.since_s) for x in found if _edge(x, stolen) == edge]:
+            ax.broken_barh(
+                [(time.x(since - begin), time.x(length)) for since, length in spans],
+                (lane - 0.4, 0.8),
+                facecolors=[to_hex(shades((length / longest) ** 0.5)) for _, length in spans],
+                edgecolors=edge,
+                linewidth=width,
+                zorder=2 if edge == "white" else 3,
+            )
 
 
 def _edge(attempt: Attempt, stolen: set[str]) -> str:

@@ -59,11 +59,9 @@ def leader_moves(
 
 
 def _dress(ax: Axes) -> None:
-    from matplotlib.ticker import FuncFormatter
-
     ax.margins(0.08, 0.15)
     for axis in (ax.xaxis, ax.yaxis):
-        axis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:g}"))
+        axis.set_major_formatter(lambda value, _: f"{value:g}")
     style.plain(ax, "both")
     ax.set_xlabel("moves of leadership per hour, under noise alone", fontsize=style.TEXT)
     ax.set_ylabel("seconds until it leaves a bad node", fontsize=style.TEXT)

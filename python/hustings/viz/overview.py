@@ -8,7 +8,7 @@ from . import style
 from .burdens import load
 from .closeup import draw_change
 from .story import change_to_enlarge, tell_story
-from .timeline import draw_timeline, lane_inches
+from .timeline import Timeline, lane_inches
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -26,7 +26,7 @@ def picture(obj: Any, title: str = "") -> Figure:
     figure.set_layout_engine("constrained", h_pad=0.12)
     grid = figure.add_gridspec(2, 2, width_ratios=(1.55, 1), height_ratios=(1.5, 1))
     whole = figure.add_subplot(grid[0, 0] if change is not None else grid[0, :])
-    draw_timeline(story, whole)
+    Timeline(story, whole).draw()
     if change is not None:
         draw_change(story, change, figure.add_subplot(grid[0, 1]))
     below = figure.add_subplot(grid[1, 0] if change is not None else grid[1, :], sharex=whole)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -134,11 +135,8 @@ def _in_a_ring(places: Iterable[str]) -> dict[str, Place]:
 
 def _spacing(places: Mapping[str, Place]) -> float:
     """The least distance between two nodes."""
-    points = sorted(set(places.values()))
-    near = [
-        math.dist(a, b) for i, a in enumerate(points) for b in points[i + 1 : i + 1 + len(points)]
-    ]
-    return min(near, default=1.0)
+    pairs = itertools.combinations(set(places.values()), 2)
+    return min((math.dist(a, b) for a, b in pairs), default=1.0)
 
 
 def _axes(ax: Axes | None, places: Mapping[str, Place], circles: Sequence[Circle] = ()) -> Axes:

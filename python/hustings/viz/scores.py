@@ -174,24 +174,21 @@ def _draw_moves(ax: Axes, time: style.TimeAxis, story: Story, top: float) -> Non
     """A line for each change of leader: solid for a handover, dotted where one was lost."""
     moves = [e for e in story.elections if e.previous is not None]
     room = style.points_wide(ax) / max(len(moves), 1)
+    placed = -1e9
     for election in moves:
         planned = election.cause == "handover"
-        at = time.x(story.at(election.at_us))
+        at = story.at(election.at_us)
         ax.plot(
-            (at, at),
+            (time.x(at), time.x(at)),
             (0.0, 1.02 * top),
             color=style.INK if planned else style.RED,
             linewidth=0.9 if room > 12 else 0.4,
             linestyle="-" if planned else ":",
             zorder=2.5,
         )
-    placed = -1e9
-    for election in moves:
-        at = story.at(election.at_us)
         words = f"{election.previous}→{election.leader}"
         wide = 1.25 * style.text_points(words, style.SMALL) / style.points_wide(ax) * story.end
         if at - wide / 2 > placed:
-            planned = election.cause == "handover"
             ax.text(
                 time.x(at),
                 1.03 * top,

@@ -58,7 +58,7 @@ def elections(obj: Any, ax: Axes | None = None, *, zoom: bool = True) -> Axes:
         _, (ax, detail) = style.pyplot().subplots(layout="constrained", **shape)
         draw_change(story, change, detail)
     ax = ax or style.new_axes(height)
-    draw_timeline(story, ax)
+    Timeline(story, ax).draw()
     return ax
 
 
@@ -67,12 +67,7 @@ def lane_inches(lanes: int) -> float:
     return max(0.27, min(0.62, 7.0 / max(lanes, 1)))
 
 
-def draw_timeline(story: Story, ax: Axes) -> None:
-    """Draws the lanes into ``ax``."""
-    _Timeline(story, ax).draw()
-
-
-class _Timeline:
+class Timeline:
     """One drawing of a story."""
 
     def __init__(self, story: Story, ax: Axes) -> None:
