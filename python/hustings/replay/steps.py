@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..history.elections import Election
-from ..history.faults import Fault, fault_word
+from ..history.faults import LINK_FAULTS, Fault, fault_word
 from ..history.ordering import natural_order
 from .logs import find_appended, find_overwritten
 from .messages import Recording
@@ -26,10 +26,13 @@ TOLD_ROUNDS = 2
 """Polls of one candidate that are told in full; the further ones are alike."""
 
 _REFUSALS = {
-    "newer log": "has a newer log than {} and disagrees",
-    "knows a better one": "knows a better candidate and asks {} to wait",
-    "leads": "leads and disagrees",
-    "has just voted": "has just voted and asks {} to wait",
+    "newer log": ("has a newer log than {} and disagrees", "have a newer log than {} and disagree"),
+    "knows a better one": (
+        "knows a better candidate and asks {} to wait",
+        "know a better candidate and ask {} to wait",
+    ),
+    "leads": ("leads and disagrees", "lead and disagree"),
+    "has just voted": ("has just voted and asks {} to wait", "have just voted and ask {} to wait"),
 }
 _FAULTS = {
     "killed": ("{} is killed: it says nothing any more.", "{} are killed."),
@@ -133,7 +136,6 @@ class Teller:
         self._recording = recording
         self._faults = [f for f in faults if not f.listener or f.listener in names]
         self._now = begin
-        self._begin = begin.copy()
         self._agreed: dict[str, set[str]] = {}
         """Who agreed to the last poll of each candidate."""
         self._rounds: Counter[str] = Counter()
@@ -217,13 +219,13 @@ class Teller:
     # --- sentences
 
     def _before(self, at_us: int) -> list[Part]:
-        leader, faults = self._begin.leader, in_force(self._faults, at_us)
+        leader, faults = self._now.leader, in_force(self._faults, at_us)
         if leader is None and self._lost:
             return say("{} was the last to lead.", self._lost)
         if self._election.cause == "founding" or leader is None:
             known = " Each voter knows the others and how good they are."
             return [f"Nobody leads yet.{known if len(self._names) > 1 else ''}"]
-        voter = self._begin.of(leader)
+        voter = self._now.of(leader)
         if voter["state"] != "well":
             search = " Nobody has replaced it yet."
             return [*say("{} led until it was lost.", leader), search]
@@ -364,14 +366,8 @@ class Teller:
         return say(words, event.who, leader)
 
     def _say_false_suspicion(self, event: _Event) -> list[Part]:
-        hear = "hear" if len(event.who) > 1 else "hears"
-        return say(
-            f"{{}} {hear} {{}} again and no longer doubt it.".replace(
-                "doubt", "doubt" if len(event.who) > 1 else "doubts"
-            ),
-            event.who,
-            event.about[0],
-        )
+        hear, doubt = ("hear", "doubt") if len(event.who) > 1 else ("hears", "doubts")
+        return say(f"{{}} {hear} {{}} again and no longer {doubt} it.", event.who, event.about[0])
 
     def _say_polled(self, event: _Event) -> list[Part]:
         candidate, suspect = event.who[0], event.about[1]
@@ -404,34 +400,19 @@ class Teller:
             agreed.update(event.who)
             if not 0 < self._rounds[candidate] <= TOLD_ROUNDS:
                 return []
-            verb = "agree: they" if many else "agrees: it"
-            would = (
-                "suspect {} too, and would vote for {}."
-                if many
-                else ("suspects {} too, and would vote for {}.")
-            )
             if self._lost is None:
                 return say(f"{{}} {'agree' if many else 'agrees'}.", event.who)
-            return say(f"{{}} {verb} {would}", event.who, self._lost, candidate)
+            verb = "agree: they suspect" if many else "agrees: it suspects"
+            words = f"{{}} {verb} {{}} too, and would vote for {{}}."
+            return say(words, event.who, self._lost, candidate)
         if self._rounds[candidate] > TOLD_ROUNDS:
             return []
         if answer == "hears the leader" and self._lost:
             do, disagree = ("do", "disagree") if many else ("does", "disagrees")
             words = f"{{}} {do} not suspect {{}} yet and {disagree}."
             return say(words, event.who, self._lost)
-        words = _REFUSALS.get(answer, "disagrees")
-        if many:
-            for one, all_ in (
-                ("hears", "hear"),
-                ("has ", "have "),
-                ("knows", "know"),
-                ("leads", "lead"),
-                ("disagrees", "disagree"),
-                ("asks", "ask"),
-            ):
-                words = words.replace(one, all_)
-        told = (candidate,) if "{}" in words else ()
-        return say(f"{{}} {words}.", event.who, *told)
+        one, several = _REFUSALS.get(answer, ("disagrees", "disagree"))
+        return say(f"{{}} {several if many else one}.", event.who, candidate)
 
     def _say_poll_lost(self, event: _Event) -> list[Part]:
         if self._rounds[event.who[0]] > TOLD_ROUNDS:
@@ -555,40 +536,27 @@ def _read(rows: Sequence[Row], names: Sequence[str]) -> Iterable[_Event]:
         kind, at, term = str(row["kind"]), int(row["at_us"]), int(row.get("term") or 0)
         node, subject = str(row.get("node_name") or ""), str(row.get("subject_name") or "")
         cause, value = str(row["cause"]), float(row.get("value") or 0.0)
-        about: tuple[Any, ...] = ()
-        who = [node]
+        abouts: dict[str, tuple[Any, ...]] = {
+            "suspected": (subject, cause),
+            "false_suspicion": (subject,),
+            "polled": (at, subject, node),
+            "poll_lost": (cause, node),
+            "campaigned": (term, node),
+            "voted": (subject, term),
+            "vote_refused": (subject, term, cause),
+            "became_leader": (term,),
+            "stepped_down": (term,),
+            "followed": (subject, term),
+            "handover_started": (subject, cause),
+        }
         if kind == "fault":
             word = fault_word(row)
-            who = [subject or node]
-            about = (word, tuple(map(tuple, row["groups"])))
-            if word in ("cut", "delayed", "lossy"):
-                about = (word, node)
-            if word == "healed":
-                who = []
-        elif kind == "suspected":
-            about = (subject, cause)
-        elif kind == "false_suspicion":
-            about = (subject,)
-        elif kind == "polled":
-            about, value = (at, subject, node), float(row.get("rank") or 0)
-        elif kind == "poll_lost":
-            about = (cause, node)
-        elif kind == "campaigned":
-            about = (term, node)
-        elif kind == "voted":
-            about = (subject, term)
-        elif kind == "vote_refused":
-            about = (subject, term, cause)
-        elif kind in ("became_leader", "stepped_down"):
-            about = (term,)
-        elif kind == "followed":
-            about = (subject, term)
-        elif kind == "handover_started":
-            about = (subject, cause)
-        else:
-            continue
-        if kind == "fault" or node in names:
-            yield _Event(at, kind, about, who, [value])
+            where = node if word in LINK_FAULTS else tuple(map(tuple, row["groups"]))
+            who = [] if word == "healed" else [subject or node]
+            yield _Event(at, kind, (word, where), who, [value])
+        elif kind in abouts and node in names:
+            value = float(row.get("rank") or 0) if kind == "polled" else value
+            yield _Event(at, kind, abouts[kind], [node], [value])
 
 
 def _gather(events: Iterable[_Event]) -> list[_Event]:
