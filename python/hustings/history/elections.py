@@ -11,6 +11,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Any, TypeAlias
 
 from .faults import Fault, fault_word
@@ -329,12 +330,12 @@ class _Outages:
     def all_since(self, node: str, at_us: int) -> Iterator[tuple[int, int | None]]:
         """The outages of the node that began from ``at_us`` on."""
         spans = self._spans.get(node, [])
-        return itertools.islice(spans, bisect_left(spans, at_us, key=_start), None)
+        return itertools.islice(spans, bisect_left(spans, at_us, key=itemgetter(0)), None)
 
     def between(self, since_us: int, until_us: int | None) -> Iterator[tuple[str, int, int | None]]:
         """Nodes that were down in that time, each with begin and end."""
         for node, spans in self._spans.items():
-            first = max(0, bisect_right(spans, since_us, key=_start) - 1)
+            first = max(0, bisect_right(spans, since_us, key=itemgetter(0)) - 1)
             for begin, end in itertools.islice(spans, first, None):
                 if until_us is not None and begin >= until_us:
                     break
@@ -344,7 +345,7 @@ class _Outages:
     def last_before(self, node: str, at_us: int) -> tuple[int, int | None] | None:
         """The last outage that began by ``at_us``."""
         spans = self._spans.get(node, [])
-        place = bisect_right(spans, at_us, key=_start)
+        place = bisect_right(spans, at_us, key=itemgetter(0))
         return spans[place - 1] if place else None
 
 
@@ -376,10 +377,6 @@ class _Partitions:
         return list(found.values())
 
 
-def _start(span: tuple[int, int | None]) -> int:
-    return span[0]
-
-
 class ElectionReader:
     """Sorts rows by term, then reads term after term."""
 
@@ -388,7 +385,7 @@ class ElectionReader:
     ) -> None:
         self._name_of = name_of
         self._partitions = _Partitions([fault for fault in faults if fault.groups])
-        self._terms: dict[int, _Term] = {}
+        self._terms: dict[int, _Term] = defaultdict(_Term)
         self._outages = _Outages()
         self._lost: dict[str, _Outages] = defaultdict(_Outages)
         """Whom each leader did not hear."""
@@ -398,9 +395,9 @@ class ElectionReader:
             kind = row["kind"]
             shelf = _SHELVES.get(kind)
             if shelf is not None:
-                getattr(self._term(row), shelf).append(row)
+                getattr(self._terms[int(row["term"])], shelf).append(row)
             elif kind == "became_leader":
-                term = self._term(row)
+                term = self._terms[int(row["term"])]
                 term.win = term.win or row
             elif kind in ("fault", "node_stopped", "node_started"):
                 self._outages.take_fault(row)
@@ -411,13 +408,6 @@ class ElectionReader:
                     lost.end(str(row["subject"]), int(row["at_us"]))
             if kind == "followed" and str(row["subject"]) in self._lost:
                 self._lost[str(row["subject"])].end(str(row["node"]), int(row["at_us"]))
-
-    def _term(self, row: Row) -> _Term:
-        number = int(row["term"])
-        found = self._terms.get(number)
-        if found is None:
-            found = self._terms[number] = _Term()
-        return found
 
     def read_into(self, history: ElectionHistory) -> None:
         """Append all elections, handovers and reigns."""

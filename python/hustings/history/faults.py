@@ -9,8 +9,6 @@ from typing import Any, TypeAlias
 
 from .fields import with_fields
 
-Row = dict[str, Any]
-
 NODE_FAULTS = {"killed": ("restarted",), "frozen": ("resumed", "killed", "restarted")}
 """What is done to a node, and the words that end it."""
 LINK_FAULTS = ("cut", "delayed", "lossy")

@@ -54,12 +54,9 @@ def pandas_frame(rows: Rows, types: Mapping[str, Any] | None) -> pandas.DataFram
         frame = pd.DataFrame(list(rows))
     else:
         kinds = {int: "int64", float: "float64", str: "string"}
-        frame = pd.DataFrame(
-            {
-                name: pd.Series(column, dtype=kinds.get(kind, kind))
-                for (name, kind), column in zip(types.items(), _columns(rows, types), strict=True)
-            }
-        )
+        dtypes = {name: kinds.get(kind, kind) for name, kind in types.items()}
+        columns = _columns(rows, types)
+        frame = pd.DataFrame({name: pd.Series(columns[name], dtype=dtypes[name]) for name in types})
     if "at_us" in frame:
         frame.insert(
             0, "time", pd.to_datetime(frame["at_us"], unit="us", utc=True).dt.as_unit("us")
@@ -71,7 +68,7 @@ def polars_frame(rows: Rows, types: Mapping[str, Any]) -> polars.DataFrame:
     """A frame of polars."""
     pl = optional_module("polars", "to_polars")
     kinds = {int: pl.Int64, float: pl.Float64, str: pl.String, "category": pl.Categorical}
-    columns = dict(zip(types, _columns(rows, types), strict=True))
+    columns = _columns(rows, types)
     frame = pl.DataFrame(columns, schema={name: kinds[kind] for name, kind in types.items()})
     time = pl.col("at_us").cast(pl.Datetime("us", "UTC")).alias("time")
     ordered: polars.DataFrame = frame.select(time, *types)
@@ -83,17 +80,17 @@ def arrow_table(rows: Rows, types: Mapping[str, Any]) -> pyarrow.Table:
     pa = optional_module("pyarrow", "to_arrow")
     words = pa.dictionary(pa.int32(), pa.string())
     kinds = {int: pa.int64(), float: pa.float64(), str: pa.string(), "category": words}
-    columns = dict(zip(types, _columns(rows, types), strict=True))
+    columns = _columns(rows, types)
     arrays = {"time": pa.array(columns["at_us"], pa.timestamp("us", "UTC"))}
     for name, kind in types.items():
         arrays[name] = pa.array(columns[name], kinds[kind])
     return pa.table(arrays)
 
 
-def _columns(rows: Rows, types: Mapping[str, Any]) -> list[list[Any]]:
+def _columns(rows: Rows, types: Mapping[str, Any]) -> dict[str, list[Any]]:
     """Column by column; what a row lacks is missing, or zero where it is a number."""
     zero = {int: 0, float: 0.0}
-    return [[row.get(name, zero.get(kind)) for row in rows] for name, kind in types.items()]
+    return {name: [row.get(name, zero.get(kind)) for row in rows] for name, kind in types.items()}
 
 
 # --- lists that a notebook shows ------------------------------------------------------------------

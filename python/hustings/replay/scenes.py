@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from itertools import pairwise
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from ..errors import ConfigError
@@ -326,7 +327,7 @@ def _tidy(messages: Iterable[Message], rows: Iterable[Row], begin: Voters) -> li
 
     def is_well(name: str, at_us: int) -> bool:
         known = states.get(name, [(0, "well")])
-        return known[max(bisect_right(known, at_us, key=_at) - 1, 0)][1] == "well"
+        return known[max(bisect_right(known, at_us, key=itemgetter(0)) - 1, 0)][1] == "well"
 
     found = []
     beats: dict[tuple[str, str], int] = {}
@@ -348,10 +349,6 @@ def _tidy(messages: Iterable[Message], rows: Iterable[Row], begin: Voters) -> li
             message = replace(message, ended_us=seen)
         found.append(message)
     return found
-
-
-def _at(known: tuple[int, str]) -> int:
-    return known[0]
 
 
 def _title(election: Election | Unwon) -> list[Part]:
