@@ -20,6 +20,13 @@ def number(name: str, value: object, least: float, most: float) -> float:
     return float(value)
 
 
+def pair(name: str, value: object, least: float, most: float, form: str) -> tuple[float, float]:
+    """Two numbers within these bounds; raises ``ConfigError`` by name, which shows ``form``."""
+    if not isinstance(value, (tuple, list)) or len(value) != 2:
+        raise ConfigError(f"{name}={value!r}: give {form}")
+    return number(name, value[0], least, most), number(name, value[1], least, most)
+
+
 def whole(name: str, value: object, least: int, most: int) -> int:
     """A whole number within its bounds; raises ``ConfigError`` by name."""
     value = plain(value)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
 from typing import Any
 
 from .. import _core
 from .._base import ineffective
-from .._base.numbers import number, plain, whole
+from .._base.numbers import number, pair, plain, whole
 from .._base.random_failures import RandomFailures
 from .._local.arguments import PerNode, Position, check_position, cores, per_node
 from .._local.scoring import ScoreFn, check_score_fn
@@ -196,7 +197,7 @@ class Simulation:
             "writes_per_s": number("writes_per_s", writes_per_s, 0.0, 10_000.0),
             "reads_per_s": number("reads_per_s", reads_per_s, 0.0, 10_000.0),
             "script": [_step(step, everybody) for step in script],
-            "failures": None if failures is None else _failures(failures),
+            "failures": None if failures is None else asdict(failures),
             "workers": workers,
             "tasks_per_s": number("tasks_per_s", tasks_per_s, 0.0, 10_000.0),
             "task_s": number("task_s", task_s, 1e-3, 3_600.0),
@@ -323,16 +324,6 @@ def _tasks(result: Mapping[str, Any]) -> TaskFigures | None:
     return TaskFigures(**counts, **flaws, drained_s=result["drained_s"])
 
 
-def _failures(failures: RandomFailures) -> dict[str, Any]:
-    return {
-        "mtbf_s": failures.mtbf_s,
-        "mttr_s": failures.mttr_s,
-        "kinds": list(failures.kinds),
-        "spare_majority": failures.spare_majority,
-        "seed": failures.seed,
-    }
-
-
 def _seed(value: object) -> int:
     value = plain(value)
     if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value < 2**64:
@@ -342,9 +333,7 @@ def _seed(value: object) -> int:
 
 def check_way(value: object, name: str = "latency_s") -> Way:
     """Return the least and the greatest seconds of the argument ``name``."""
-    if not isinstance(value, (tuple, list)) or len(value) != 2:
-        raise ConfigError(f"{name}={value!r}: give (least, greatest) seconds")
-    least, most = (number(name, part, 0.0, 10.0) for part in value)
+    least, most = pair(name, value, 0.0, 10.0, "(least, greatest) seconds")
     if least > most:
         raise ConfigError(f"{name}={value!r}: the least is greater than the greatest")
     return least, most

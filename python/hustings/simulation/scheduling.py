@@ -11,7 +11,7 @@ from typing import Any
 
 from .. import _core
 from .._base import ineffective
-from .._base.numbers import number, plain, whole
+from .._base.numbers import number, pair, plain, whole
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
@@ -199,7 +199,9 @@ class TaskSimulation:
         given = [number(f"speeds[{i}]", speed, 0.01, 100.0) for i, speed in enumerate(speeds)]
         if not given:
             raise ConfigError("speeds: give at least one")
-        places = [_position(i, place) for i, place in enumerate(positions or ())]
+        places = [
+            pair(f"positions[{i}]", at, -1e9, 1e9, "(x, y)") for i, at in enumerate(positions or ())
+        ]
         if positions is not None and len(places) != count:
             raise ConfigError(f"positions: {len(places)} for {count} workers; give one each")
         self.workers = count
@@ -217,7 +219,7 @@ class TaskSimulation:
             "latency_s": check_way(latency_s),
             "commit_s": check_way(commit_s, "commit_s"),
             "cpu_available": number("cpu_available", cpu_available, 0.0, 1.0),
-            "churn": None if churn is None else _lives(churn),
+            "churn": None if churn is None else pair("churn", churn, 1e-3, 1e6, "(mtbf_s, mttr_s)"),
             "leader_dies_at_s": [
                 number("leader_dies_at_s", at, 0.0, 1e6) for at in leader_dies_at_s
             ],
@@ -275,20 +277,6 @@ def grid(columns: int, rows: int, spacing: float = 1.0) -> list[tuple[float, flo
     whole("rows", rows, 1, MAX_WORKERS)
     step = number("spacing", spacing, 0.0, 1e9)
     return [(step * (i % columns), step * (i // columns)) for i in range(columns * rows)]
-
-
-def _position(index: int, place: object) -> tuple[float, float]:
-    if not isinstance(place, (tuple, list)) or len(place) != 2:
-        raise ConfigError(f"positions[{index}]={place!r}: give (x, y)")
-    x, y = (number(f"positions[{index}]", part, -1e9, 1e9) for part in place)
-    return x, y
-
-
-def _lives(churn: object) -> tuple[float, float]:
-    if not isinstance(churn, (tuple, list)) or len(churn) != 2:
-        raise ConfigError(f"churn={churn!r}: give (mtbf_s, mttr_s)")
-    mtbf_s, mttr_s = (number("churn", part, 1e-3, 1e6) for part in churn)
-    return mtbf_s, mttr_s
 
 
 __all__ = ["Stays", "TaskRun", "TaskSimulation", "grid"]
