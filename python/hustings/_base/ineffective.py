@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import math
-import sys
-import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from .. import _core
-from ..errors import HustingsWarning
+from . import warning
 
 
 class Rule(NamedTuple):
@@ -78,11 +76,4 @@ def warn(changed: Iterable[str], *rules: Rule) -> None:
         if names := [name for name in left if rule.covers(name)]:
             left = [name for name in left if name not in names]
             text = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no effect"
-            warnings.warn(f"{text}: {rule.reason}", HustingsWarning, stacklevel=_users_level())
-
-
-def _users_level() -> int:
-    frame, level = sys._getframe(1), 1
-    while frame.f_back and str(frame.f_globals.get("__name__")).startswith("hustings."):
-        frame, level = frame.f_back, level + 1
-    return level
+            warning.warn(f"{text}: {rule.reason}")
