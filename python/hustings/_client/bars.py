@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterable
-from typing import Any, Protocol, cast
+from typing import Any, cast
 
 from .._core import Future
 
@@ -88,35 +88,22 @@ class CallsBar:
                 self._shown = now[0]
 
 
-class Bar(Protocol):
-    """A display of progress."""
+class Bar:
+    """A display of progress. This one shows nothing; tqdm's bars have the same members."""
 
-    total: int | None
-
-    def refresh(self) -> object:
-        """Shows the present count; tqdm leaves out updates that follow each other quickly."""
-
-    def update(self, n: int = 1) -> object:
-        """Counts ``n`` more."""
-
-    def close(self) -> object:
-        """Leaves what is shown as it is."""
-
-
-class _NoBar:
     total: int | None = None
 
     def refresh(self) -> None:
-        """Has nothing to catch up on."""
+        """Shows the present count; tqdm leaves out updates that follow each other quickly."""
 
     def update(self, n: int = 1) -> None:
-        """Shows nothing."""
+        """Counts ``n`` more."""
 
     def close(self) -> None:
-        """Shows nothing."""
+        """Leaves what is shown as it is."""
 
 
-class _LineBar(_NoBar):
+class _LineBar(Bar):
     """Without a library: one line, rewritten on a terminal, a line every tenth elsewhere."""
 
     def __init__(self, total: int | None, name: str) -> None:
@@ -142,7 +129,7 @@ class _LineBar(_NoBar):
             print(file=sys.stderr)
 
 
-class _RichBar(_NoBar):
+class _RichBar(Bar):
     def __init__(self, progress: Any, total: int | None, name: str) -> None:
         self._progress, self.total = progress, total
         self._progress.start()
@@ -160,7 +147,7 @@ class _RichBar(_NoBar):
 def start_bar(total: int | None, progress: bool, name: str = "") -> Bar:
     """A bar for ``total`` steps; without ``progress`` one that shows nothing."""
     if not progress:
-        return _NoBar()
+        return Bar()
     try:
         from tqdm.auto import tqdm  # type: ignore[import-untyped,unused-ignore]
     except ImportError:
