@@ -8,7 +8,7 @@ import os
 import re
 import sys
 import textwrap
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any
@@ -550,10 +550,8 @@ def distances_to_text(value: object) -> str:
 
     A distance holds both ways unless both are given. Raises ``ConfigError``.
     """
-    rows: Iterable[Any]
     if isinstance(value, Mapping):
-        rows = [(key, distance) for key, distance in value.items()]
-        triples = [(*_pair(key), distance) for key, distance in rows]
+        triples = [(*_pair(key), distance) for key, distance in value.items()]
     elif isinstance(value, (list, tuple)):
         triples = [_triple(row) for row in value]
     else:

@@ -197,8 +197,8 @@ class Executor(concurrent.futures.Executor):
             self._shut = True
             pending = list(self._open) if cancel_futures else []
         self._cancel_many(pending)
-        if wait:
-            self._join()
+        if wait and self._open:
+            _core.call_paused(self._wait_idle)
 
     def kill_workers(self) -> None:
         """Takes no more calls and cancels all, also those that run. ``ProcessPoolExecutor`` has it
@@ -370,7 +370,7 @@ class Executor(concurrent.futures.Executor):
     def _cancel(self, future: ExecutorFuture[Any]) -> bool:
         if future.done():
             return future.cancelled()
-        if _in_event_loop():
+        if asyncio._get_running_loop() is not None:
             return self._drop(future)
         self._cancel_many([future])
         return future.cancelled()
@@ -420,10 +420,6 @@ class Executor(concurrent.futures.Executor):
         finally:
             self._cancel_many(f for f in pending if not f.done())
 
-    def _join(self) -> None:
-        if self._open:
-            _core.call_paused(self._wait_idle)
-
     def _wait_idle(self) -> None:
         with self._lock:
             self._changed.wait_for(lambda: not self._open)
@@ -470,13 +466,6 @@ def _result_or_cancel(future: ExecutorFuture[R], deadline: Deadline) -> R:
     finally:
         # Else an exception and the future that holds it would refer to each other.
         del future
-
-
-def _in_event_loop() -> bool:
-    with contextlib.suppress(RuntimeError):
-        asyncio.get_running_loop()
-        return True
-    return False
 
 
 def _wait_at_exit() -> None:

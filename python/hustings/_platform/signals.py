@@ -65,26 +65,18 @@ class SignalWaiter:
     """
 
     def __init__(self) -> None:
-        self._read, self._write = os.pipe()
-        os.set_blocking(self._write, False)
+        self._read, self.descriptor = os.pipe()
+        """The two ends of the pipe that :meth:`wait` reads."""
+        os.set_blocking(self.descriptor, False)
         self._next: Callable[[], object] | None = None
-        self._came = False
+        self.came = False
+        """Whether a signal came already."""
         for number in CAUGHT:
             signal.signal(number, self._caught)
         # The kernel may give a signal to any thread, as it does just after SIGCONT. Then Python's
         # handler waits for the main thread, which waits in `wait`; this is written at once.
-        signal.set_wakeup_fd(self._write, warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self.descriptor, warn_on_full_buffer=False)
         leave_to_children(self._caught)
-
-    @property
-    def descriptor(self) -> int:
-        """The writing end of the pipe that :meth:`wait` reads."""
-        return self._write
-
-    @property
-    def came(self) -> bool:
-        """Whether a signal came already."""
-        return self._came
 
     def wait(self) -> int:
         """Blocks until a signal came; returns its number."""
@@ -104,7 +96,7 @@ class SignalWaiter:
         signal.set_wakeup_fd(-1)
 
     def _caught(self, _number: int, _frame: FrameType | None) -> None:
-        before, self._came = self._came, True
+        before, self.came = self.came, True
         if self._next is not None:
             self._next()
             return
