@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import queue
 import threading
 import time
@@ -138,7 +139,9 @@ class Feeder:
                 self._ended.wait(self._interval)
                 continue
             self._send({"type": "news", "news": news})
-            self._answer_for(self._interval)
+            # Answers a question, unless it is time for the next news first.
+            with contextlib.suppress(queue.Empty):
+                self._answer(self._asked.get(timeout=self._interval))
 
     def _news(self) -> Message:
         position, self._position = self._position, 0
@@ -146,13 +149,6 @@ class Feeder:
         if self._position is not None:  # the view has not begun again meanwhile
             self._position = end
         return news
-
-    def _answer_for(self, seconds: float) -> None:
-        """Answers questions until it is time for the next news."""
-        try:
-            self._answer(self._asked.get(timeout=seconds))
-        except queue.Empty:
-            return
 
     def _answer(self, content: Mapping[str, Any]) -> None:
         if content.get("what") == "act":
