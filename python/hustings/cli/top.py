@@ -77,7 +77,7 @@ def run(cluster: Cluster, interval: float, count: int | None, *, as_json: bool) 
             else:
                 latest.read(cluster, status)
                 if failed:
-                    text = _no_answer(status)
+                    text = f"{time.strftime('%H:%M:%S')}  no answer: {in_one_line(status['error'])}"
                 else:
                     text = draw(status, before, now, latest.lines, _missing(cluster, status))
                 print((_CLEAR if live else "") + text, flush=True)
@@ -147,7 +147,8 @@ def draw(
     which voters must come back."""
     view = Snapshot.from_status(status)
     leader = view.leader.name if view.leader is not None else "NOBODY"
-    rows = [_row(member, view) for member in _ordered(view)]
+    ordered = sorted(view.members, key=lambda member: natural_order(member.name))
+    rows = [_row(member, view) for member in ordered]
     above = [
         f"leader {leader}   term {view.term}   {quorum_text(status)}   {time.strftime('%H:%M:%S')}",
         *([missing] if missing else []),
@@ -155,7 +156,7 @@ def draw(
     ]
     members = table.lay_out(_HEADER, rows, right=_HEADER[4:], cut=_CUT, optional=_OPTIONAL)
     lines = []
-    if synthetic := [member.name for member in _ordered(view) if member.synthetic]:
+    if synthetic := [member.name for member in ordered if member.synthetic]:
         lines.append(f"synthetic scores and loads: {', '.join(synthetic)}")
     counters = view.counters
     lines += ["", f"pending {counters.get('pending', 0)}   assigned {counters.get('assigned', 0)}"]
@@ -173,10 +174,6 @@ def draw(
 
 def _fit(line: str) -> str:
     return table.fit(in_one_line(line))
-
-
-def _ordered(view: Snapshot) -> list[Member]:
-    return sorted(view.members, key=lambda member: natural_order(member.name))
 
 
 def _row(member: Member, view: Snapshot) -> tuple[object, ...]:
@@ -199,7 +196,3 @@ def _row(member: Member, view: Snapshot) -> tuple[object, ...]:
 
 def _percent(value: object) -> str:
     return f"{value:.0%}" if isinstance(value, (int, float)) else "-"
-
-
-def _no_answer(status: Mapping[str, Any]) -> str:
-    return f"{time.strftime('%H:%M:%S')}  no answer: {in_one_line(status['error'])}"

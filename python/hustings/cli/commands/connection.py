@@ -46,11 +46,15 @@ def connected(
     add_connect(parser)
 
     def call(arguments: Namespace) -> int:
-        for task in getattr(arguments, "task_ids", ()):
+        task_ids = getattr(arguments, "task_ids", [])
+        for task in task_ids:
             check_id(task)
         check(arguments)
         with connect(arguments, getattr(arguments, "reads_pickle", False)) as cluster:
-            complete_ids(cluster, arguments)
+            # Replaces the ends of ids by whole ids.
+            for at, task in enumerate(task_ids):
+                if suffix := suffix_of(task):
+                    task_ids[at] = selection.complete_id(cluster._client, suffix, arguments.timeout)
             return run(cluster, arguments)
 
     return call
@@ -99,12 +103,3 @@ def check_id(text: str) -> None:
     """Refuses what is neither the id of a task nor the end of one."""
     if not suffix_of(text):
         task_id_bytes(text)
-
-
-def complete_ids(cluster: Cluster, arguments: Namespace) -> None:
-    """Replaces the ends of ids by whole ids."""
-    for at, task in enumerate(getattr(arguments, "task_ids", ())):
-        if suffix := suffix_of(task):
-            arguments.task_ids[at] = selection.complete_id(
-                cluster._client, suffix, arguments.timeout
-            )
