@@ -249,10 +249,9 @@ class Config(_Section):
             raise ConfigError(f"{os.environ[_PREFIX + 'CONFIG']}: {error}") from None
         object.__setattr__(self, "profile", str(profile or "lan"))
         object.__setattr__(self, "_resolved", dict(resolved))
-        object.__setattr__(self, "placement", str(resolved["placement"]))
+        for name in _TEXTS:
+            object.__setattr__(self, name, str(resolved[name]))
         object.__setattr__(self, "assign_reach", float(resolved["assign_reach"]))
-        object.__setattr__(self, "out_of_reach", str(resolved["out_of_reach"]))
-        object.__setattr__(self, "external_store", str(resolved["external_store"]))
         object.__setattr__(self, "speculate", bool(resolved["speculate"]))
         distances = distances_from_text(str(resolved["distances"]))
         object.__setattr__(self, "distances", distances)
@@ -376,16 +375,12 @@ def with_store(config: object, store: str | os.PathLike[str] | None) -> Config:
 
 
 def _checked(name: str, value: object, kind: str) -> float | bool:
-    if isinstance(value, bool):
-        if "bool" not in kind:
-            raise ConfigError(f"{name}={value!r}: give a number")
-        return value
-    if not isinstance(value, (int, float)) or "bool" in kind:
-        wanted = "True or False" if "bool" in kind else "a number"
-        raise ConfigError(f"{name}={value!r}: give {wanted}")
+    is_flag = "bool" in kind
+    if not isinstance(value, (int, float)) or isinstance(value, bool) != is_flag:
+        raise ConfigError(f"{name}={value!r}: give {'True or False' if is_flag else 'a number'}")
     if kind.startswith("int") and value != int(value):
         raise ConfigError(f"{name}={value!r}: give a whole number")
-    return float(value)
+    return value if is_flag else float(value)
 
 
 def _section(cls: type[_Section], name: str, resolved: Mapping[str, float | str]) -> _Section:
