@@ -115,15 +115,13 @@ def _behind(row: Row, rows: Sequence[Row], voters: Sequence[str]) -> Iterator[Me
         half = TYPICAL_US if stood is None else (int(stood["at_us"]) - at) // 2
         for voter in (v for v in voters if v not in (node, subject)):
             yield message("poll", "", (node, voter), at, at + half)
-            if stood is not None:
-                term_then = int(stood["term"])
-                if any(_is_vote(r, voter, node, term_then) for r in rows):
-                    yield message("poll", "agree", (voter, node), at + half, at + 2 * half)
+            if stood and _first(rows, "voted", stood["term"], node_name=voter, subject_name=node):
+                yield message("poll", "agree", (voter, node), at + half, at + 2 * half)
     elif kind == "voted" and subject != node:
-        asked = next((r for r in rows if _stands(r, subject, term)), None)
+        asked = _first(rows, "campaigned", term, node_name=subject)
         sent = at - TYPICAL_US if asked is None else min(int(asked["at_us"]), at - 1)
         yield message("vote", "", (subject, node), sent, at)
-        won = next((r for r in rows if r["kind"] == "became_leader" and r["term"] == term), None)
+        won = _first(rows, "became_leader", term)
         back = at + min(at - sent, 5 * TYPICAL_US)
         if won is not None and at < int(won["at_us"]):
             back = min(back, int(won["at_us"]))
@@ -132,7 +130,7 @@ def _behind(row: Row, rows: Sequence[Row], voters: Sequence[str]) -> Iterator[Me
         yield message("vote", "", (subject, node), at - TYPICAL_US, at)
         yield message("vote", "refused", (node, subject), at, at + TYPICAL_US)
     elif kind == "followed" and subject != node:
-        won = next((r for r in rows if r["kind"] == "became_leader" and r["term"] == term), None)
+        won = _first(rows, "became_leader", term)
         sent = at - TYPICAL_US if won is None else max(int(won["at_us"]), at - 5 * TYPICAL_US)
         yield message("heartbeat", "", (subject, node), min(sent, at - 1), at)
     elif kind == "handover_started":
@@ -146,13 +144,9 @@ def _next(rows: Sequence[Row], kind: str, node: str, since_us: int) -> Row | Non
     return next((r for r in found if int(r["at_us"]) >= since_us), None)
 
 
-def _is_vote(row: Row, voter: str, candidate: str, term: int) -> bool:
-    ends = (row["node_name"], row.get("subject_name"))
-    return row["kind"] == "voted" and ends == (voter, candidate) and int(row["term"]) == term
-
-
-def _stands(row: Row, node: str, term: int) -> bool:
-    return (row["kind"], row["node_name"], int(row["term"])) == ("campaigned", node, term)
+def _first(rows: Sequence[Row], kind: str, term: int, **fields: str) -> Row | None:
+    wanted = {"kind": kind, "term": term, **fields}
+    return next((row for row in rows if wanted.items() <= row.items()), None)
 
 
 def find_missing(
