@@ -83,3 +83,4 @@ def save_journals(cluster: BaseCluster, path: str | os.PathLike[str]) -> int:
 
 
 __all__ = ["CheckReport", "Finding", "InlineCluster", "check", "inline", "save_journals"]
+__dir__ = __all__.copy

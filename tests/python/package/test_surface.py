@@ -14,7 +14,7 @@ import hustings as hs
 from harness import ROOT
 
 REFERENCE = ROOT / "docs" / "reference.md"
-MODULES = ["certs", "errors", "loads", "scenes", "viz"]
+MODULES = ["certs", "errors", "loads", "scenes", "testing", "viz"]
 INTEGRATIONS = [
     pytest.param(f"integrations.{name}", marks=pytest.mark.slow)
     for name in ("dask", "django", "joblib")
