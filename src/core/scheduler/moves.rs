@@ -1,13 +1,13 @@
 //! The changes of a task's place. Each has one function here, which updates all indexes.
 //!
 //! ```text
-//!            enqueue          propose, reserve              hold              finish
+//!            enqueue              reserve                   hold              finish
 //!  accepted ─────────▶ queued ────────────────▶ proposed ─────────▶ on a node ───────▶ finished
 //!                        ▲ ◀─── release_reservation ─┘                   │
 //!                        └────────────────────── requeue ────────────────┘
 //! ```
 //!
-//! Only `propose` and `reserve` are the leader's own decisions. All other moves follow the log. A steal is a
+//! Only a reservation is the leader's own decision. All other moves follow the log. A steal is a
 //! reservation on the thief, and then `take_from` the victim and `hold` on the thief.
 
 use super::nodes::TaskCost;
@@ -75,7 +75,8 @@ impl Scheduler {
         if live.is_held {
             return self.pending.delay(live, NEVER);
         }
-        if !self.scan.holds_back(live) && !self.pending.hold(&live.spec.function.name, live.spec.id)
+        if !self.scan.holds_back(live)
+            && !self.pending.keep_if_paused(&live.spec.function.name, live.spec.id)
         {
             let mut cost = self.cost_of(&live.spec);
             let has_other = |_: &_| {
@@ -109,14 +110,14 @@ impl Scheduler {
             true
         } else if self.pending.paused(function).is_some() {
             self.pending.drop_head(head);
-            self.pending.hold(function, head.task)
+            self.pending.keep_if_paused(function, head.task)
         } else {
             false
         }
     }
 
     /// The leader has chosen `node` for the `head` of the queue, or for a new submission.
-    pub(super) fn propose(
+    pub(super) fn reserve_chosen(
         &mut self,
         now: MonotonicTime,
         spec: &TaskSpec,
@@ -164,7 +165,7 @@ impl Scheduler {
     /// Returns true if the task has no place now. That of a steal or a copy is still on its first node.
     fn unreserve(&mut self, task: TaskId, node: NodeId) -> bool {
         if let Some(worker) = self.workers.get_mut(&node) {
-            worker.holds.give_up_on(task);
+            worker.holds.stop_expecting(task);
         }
         self.extensions.copies.void(task, node);
         let was_proposed = self.pending.proposed_to(task) == Some(node);

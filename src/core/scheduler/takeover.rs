@@ -46,7 +46,7 @@ impl Scheduler {
             for holder in live.holder.into_iter().chain(live.copy) {
                 self.hold(now, &live.spec, (holder.node, holder.token), live.copy == Some(holder));
                 if !self.workers.contains_key(&holder.node) {
-                    self.take_from_stranger(live.spec.id, holder.token, step.out);
+                    self.release_from_former_member(live.spec.id, holder.token, step.out);
                 }
             }
             self.watch_attempt(step, live.spec.id);
@@ -59,7 +59,7 @@ impl Scheduler {
     }
 
     /// Queues a task again that the log still assigns to a node that is no longer a member.
-    pub(crate) fn take_from_stranger(
+    pub(crate) fn release_from_former_member(
         &mut self,
         task: TaskId,
         token: FencingToken,

@@ -77,7 +77,7 @@ impl<'a> Candidates<'a> {
     /// The first `looks` nodes of a pool that have enough time left.
     fn first_of(&self, pool: &'a Pool, looks: usize) -> impl Iterator<Item = &'a WorkerState> {
         let all = pool
-            .by_want()
+            .by_rank()
             .filter(|node| !self.avoided.contains(node))
             .filter_map(|node| self.workers.get(&node));
         all.filter(|worker| worker.member.lasts_until(self.until_ms)).take(looks)

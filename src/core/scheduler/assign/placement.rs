@@ -14,7 +14,7 @@ use crate::scheduler::nodes::WorkerState;
 pub(crate) struct Policy {
     /// The node that runs the task; `None`: the task stays in the queue.
     pub choose: fn(&Candidates<'_>, &mut SeededRng) -> Option<NodeId>,
-    /// True if tasks stay with the leader until a window has room.
+    /// True if tasks stay with the leader until a window has room. [`Policy::takes`] and `steal/stalls.rs` read it.
     pub assigns_late: bool,
     /// True if tasks that are expected to take longest go first.
     pub longest_first: bool,
@@ -39,7 +39,7 @@ impl Policy {
         }
     }
 
-    /// True if `worker`, which meets the needs of the task, could be chosen now.
+    /// True if `worker`, which meets the needs of the task, could be chosen now. For explanations.
     pub(crate) fn takes(self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
         from.fits(worker)
             && if self.assigns_late { from.has_place(worker) } else { from.has_room(worker) }

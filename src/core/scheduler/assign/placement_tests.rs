@@ -324,7 +324,7 @@ fn what_a_task_needs_is_no_preference() {
         for _ in 0..20 {
             assert_eq!(field.choose("f", Some(gpu()), &mut rng), Some(4));
         }
-        field.change(3, |worker| worker.holds.give_up_on(TaskId(7)));
+        field.change(3, |worker| worker.holds.stop_expecting(TaskId(7)));
         field.change(4, |worker| worker.open = false);
         assert_eq!(field.choose("f", Some(gpu()), &mut rng), Some(3));
     }

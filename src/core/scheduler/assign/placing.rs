@@ -30,14 +30,14 @@ impl Scheduler {
     /// assigns the task.
     pub(crate) fn place_at_once(&mut self, step: &Step, spec: &TaskSpec) -> Option<NodeId> {
         self.refresh_nodes();
-        let is_next = self.pending.is_hopeless() && !self.scan.is_running();
+        let is_next = self.pending.has_nothing_to_place() && !self.scan.is_running();
         if !self.proposals.may_assign() || !is_next || self.must_queue(spec) {
             return None;
         }
         let cost = self.cost_of(spec);
         let avoided = self.avoided(step.now, (spec, None), &cost);
         let node = self.choose(step, spec, &cost, &avoided).ok()?;
-        self.propose(step.now, spec, None, node, cost);
+        self.reserve_chosen(step.now, spec, None, node, cost);
         Some(node)
     }
 
@@ -86,7 +86,7 @@ impl Scheduler {
         }
         let why = match self.choose(step, spec, &cost, &like.2) {
             Ok(node) => {
-                self.propose(step.now, spec, Some(head), node, cost);
+                self.reserve_chosen(step.now, spec, Some(head), node, cost);
                 return Some(node);
             }
             Err(why) => why,

@@ -98,7 +98,7 @@ struct IndexEntry {
     /// See [`WorkerState::is_far`].
     is_far: bool,
     /// The work that other nodes may steal, in microseconds.
-    rich: Option<(Cell, u64)>,
+    surplus: Option<(Cell, u64)>,
 }
 
 /// Nodes that may get work.
@@ -112,7 +112,7 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// Nodes in the order of their [`Rank`].
-    pub(crate) fn by_want(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn by_rank(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.order.iter().map(|(_, node)| *node)
     }
 
@@ -126,12 +126,12 @@ impl Pool {
         self.roomy.get(at).copied()
     }
 
-    fn seat(&mut self, node: NodeId, rank: Rank, has_room: bool) {
+    fn insert(&mut self, node: NodeId, rank: Rank, has_room: bool) {
         self.order.insert((rank, node));
         self.note_room(node, has_room);
     }
 
-    fn unseat(&mut self, node: NodeId, rank: Rank) {
+    fn remove(&mut self, node: NodeId, rank: Rank) {
         self.order.remove(&(rank, node));
         self.note_room(node, false);
     }
@@ -160,7 +160,7 @@ impl Pool {
 
 #[derive(Debug, Default)]
 pub(crate) struct Pools {
-    seats: SortedVecMap<NodeId, Box<IndexEntry>>,
+    entries: SortedVecMap<NodeId, Box<IndexEntry>>,
     all: Pool,
     /// True once a task has needs or nodes have different registries. Only then are nodes grouped by their offers.
     apart: bool,
@@ -171,7 +171,7 @@ pub(crate) struct Pools {
     slots: u64,
     /// Number of far nodes.
     far: usize,
-    rich: BTreeMap<Cell, BTreeSet<(Reverse<u64>, NodeId)>>,
+    surplus: BTreeMap<Cell, BTreeSet<(Reverse<u64>, NodeId)>>,
     victim_count: usize,
     /// Increases with every change of the offers.
     offers_version: u64,
@@ -188,25 +188,25 @@ impl Pools {
         node_queue: u64,
     ) {
         while let Some(node) = workers.pop_changed() {
-            let old = self.seats.get(node);
-            let known = old.and_then(|seat| seat.eligible.as_ref()).map(|(offer, _)| offer);
+            let old = self.entries.get(node);
+            let known = old.and_then(|entry| entry.eligible.as_ref()).map(|(offer, _)| offer);
             let new = workers
                 .get(&node)
-                .map(|worker| seat_of(worker, known, durations, reach, node_queue));
-            if old.map(|seat| &**seat) == new.as_ref() {
+                .map(|worker| entry_of(worker, known, durations, reach, node_queue));
+            if old.map(|entry| &**entry) == new.as_ref() {
                 continue;
             }
-            let had = old.and_then(|seat| seat.rich).map(|(_, work_us)| work_us);
+            let had = old.and_then(|entry| entry.surplus).map(|(_, work_us)| work_us);
             match new {
-                Some(seat) => {
-                    let has = seat.rich.map(|(_, work_us)| work_us);
+                Some(entry) => {
+                    let has = entry.surplus.map(|(_, work_us)| work_us);
                     match has > had {
                         true => self.new_victims.insert(node),
                         false => has.is_none() && self.new_victims.remove(&node),
                     };
-                    self.reseat(node, seat);
+                    self.replace(node, entry);
                 }
-                None => self.unseat(node),
+                None => self.remove(node),
             }
         }
         if self.registries.len() > 1 {
@@ -220,10 +220,10 @@ impl Pools {
             return;
         }
         self.offers_version += 1;
-        for (node, seat) in self.seats.iter() {
-            if let Some((offer, rank)) = &seat.eligible {
+        for (node, entry) in self.entries.iter() {
+            if let Some((offer, rank)) = &entry.eligible {
                 let pool = self.by_offer.entry(offer.clone()).or_default();
-                pool.seat(node, *rank, seat.has_room);
+                pool.insert(node, *rank, entry.has_room);
             }
         }
     }
@@ -285,66 +285,66 @@ impl Pools {
         cells: &'a [Cell],
         most: usize,
     ) -> impl Iterator<Item = (u64, NodeId)> + 'a {
-        let here = cells.iter().filter_map(|cell| self.rich.get(cell));
-        here.flat_map(move |rich| rich.iter().take(most))
+        let here = cells.iter().filter_map(|cell| self.surplus.get(cell));
+        here.flat_map(move |surplus| surplus.iter().take(most))
             .map(|(Reverse(work_us), node)| (*work_us, *node))
     }
 
     /// Replaces the entries of `node`. Unchanged ones are not touched.
-    fn reseat(&mut self, node: NodeId, seat: IndexEntry) {
-        let Some(old) = self.seats.get(node) else { return self.seat(node, seat) };
-        let (Some((was, from)), Some((is, to))) = (&old.eligible, &seat.eligible) else {
-            self.unseat(node);
-            return self.seat(node, seat);
+    fn replace(&mut self, node: NodeId, entry: IndexEntry) {
+        let Some(old) = self.entries.get(node) else { return self.insert(node, entry) };
+        let (Some((was, from)), Some((is, to))) = (&old.eligible, &entry.eligible) else {
+            self.remove(node);
+            return self.insert(node, entry);
         };
-        if was != is || (old.unreached, old.is_far) != (seat.unreached, seat.is_far) {
-            self.unseat(node);
-            return self.seat(node, seat);
+        if was != is || (old.unreached, old.is_far) != (entry.unreached, entry.is_far) {
+            self.remove(node);
+            return self.insert(node, entry);
         }
-        let turns = old.has_room != seat.has_room;
+        let turns = old.has_room != entry.has_room;
         self.all.move_to(node, from.plain(), to.plain());
         if turns {
-            self.all.note_room(node, seat.has_room);
+            self.all.note_room(node, entry.has_room);
         }
         if let Some(pool) = self.by_offer.get_mut(is) {
             pool.move_to(node, *from, *to);
             if turns {
-                pool.note_room(node, seat.has_room);
+                pool.note_room(node, entry.has_room);
             }
         }
-        let rich = old.rich;
-        if rich != seat.rich {
-            self.unlist(node, rich);
-            self.list(node, seat.rich);
+        let surplus = old.surplus;
+        if surplus != entry.surplus {
+            self.unlist(node, surplus);
+            self.list(node, entry.surplus);
         }
-        if let Some(old) = self.seats.get_mut(node) {
-            **old = seat;
+        if let Some(old) = self.entries.get_mut(node) {
+            **old = entry;
         }
     }
 
-    fn seat(&mut self, node: NodeId, seat: IndexEntry) {
-        if let Some((offer, rank)) = &seat.eligible {
+    fn insert(&mut self, node: NodeId, entry: IndexEntry) {
+        if let Some((offer, rank)) = &entry.eligible {
             self.slots += u64::from(offer.slots);
             let alike = self.registries.entry(offer.registry.clone()).or_default();
             *alike += 1;
             self.offers_version += u64::from(*alike == 1);
-            self.all.seat(node, rank.plain(), seat.has_room);
+            self.all.insert(node, rank.plain(), entry.has_room);
             if self.apart {
                 if !self.by_offer.contains_key(offer) {
                     self.offers_version += 1;
                 }
-                self.by_offer.entry(offer.clone()).or_default().seat(node, *rank, seat.has_room);
+                self.by_offer.entry(offer.clone()).or_default().insert(node, *rank, entry.has_room);
             }
         }
-        self.unreached += usize::from(seat.unreached);
-        self.far += usize::from(seat.is_far);
-        self.list(node, seat.rich);
-        self.seats.insert(node, Box::new(seat));
+        self.unreached += usize::from(entry.unreached);
+        self.far += usize::from(entry.is_far);
+        self.list(node, entry.surplus);
+        self.entries.insert(node, Box::new(entry));
     }
 
-    fn unseat(&mut self, node: NodeId) {
-        let Some(seat) = self.seats.remove(node) else { return };
-        if let Some((offer, rank)) = &seat.eligible {
+    fn remove(&mut self, node: NodeId) {
+        let Some(entry) = self.entries.remove(node) else { return };
+        if let Some((offer, rank)) = &entry.eligible {
             self.slots -= u64::from(offer.slots);
             if let Some(alike) = self.registries.get_mut(&offer.registry) {
                 *alike -= 1;
@@ -353,40 +353,40 @@ impl Pools {
                     self.offers_version += 1;
                 }
             }
-            self.all.unseat(node, rank.plain());
+            self.all.remove(node, rank.plain());
             if let Some(pool) = self.by_offer.get_mut(offer) {
-                pool.unseat(node, *rank);
+                pool.remove(node, *rank);
                 if pool.order.is_empty() {
                     self.by_offer.remove(offer);
                     self.offers_version += 1;
                 }
             }
         }
-        self.unreached -= usize::from(seat.unreached);
-        self.far -= usize::from(seat.is_far);
-        self.unlist(node, seat.rich);
+        self.unreached -= usize::from(entry.unreached);
+        self.far -= usize::from(entry.is_far);
+        self.unlist(node, entry.surplus);
     }
 
-    fn list(&mut self, node: NodeId, rich: Option<(Cell, u64)>) {
-        if let Some((cell, work_us)) = rich {
-            self.rich.entry(cell).or_default().insert((Reverse(work_us), node));
+    fn list(&mut self, node: NodeId, surplus: Option<(Cell, u64)>) {
+        if let Some((cell, work_us)) = surplus {
+            self.surplus.entry(cell).or_default().insert((Reverse(work_us), node));
             self.victim_count += 1;
         }
     }
 
-    fn unlist(&mut self, node: NodeId, rich: Option<(Cell, u64)>) {
-        if let Some((cell, work_us)) = rich
-            && let Some(there) = self.rich.get_mut(&cell)
+    fn unlist(&mut self, node: NodeId, surplus: Option<(Cell, u64)>) {
+        if let Some((cell, work_us)) = surplus
+            && let Some(there) = self.surplus.get_mut(&cell)
         {
             self.victim_count -= usize::from(there.remove(&(Reverse(work_us), node)));
             if there.is_empty() {
-                self.rich.remove(&cell);
+                self.surplus.remove(&cell);
             }
         }
     }
 }
 
-fn seat_of(
+fn entry_of(
     worker: &WorkerState,
     known: Option<&Arc<Offer>>,
     durations: &Durations,
@@ -408,7 +408,7 @@ fn seat_of(
         };
         (offer, rank)
     });
-    let rich = (worker.answers() && worker.queued() > 0).then(|| {
+    let surplus = (worker.answers() && worker.queued() > 0).then(|| {
         let waiting_us = worker.time_us(waiting_us(worker, durations) / worker.slots());
         (reach.cell(worker.member.position), waiting_us)
     });
@@ -417,7 +417,7 @@ fn seat_of(
         has_room: (worker.assigned_count() as u64) < node_queue,
         unreached: worker.eligible() && !reached,
         is_far: worker.is_far(),
-        rich,
+        surplus,
     }
 }
 
@@ -462,7 +462,7 @@ mod tests {
             workers.values().filter(|worker| worker.eligible() && worker.hops.is_some()).collect();
         wanting.sort_by_key(|worker| (tier(worker), worker.wait_us(durations), worker.member.id));
         let wanting: Vec<NodeId> = wanting.iter().map(|worker| worker.member.id).collect();
-        assert_eq!(pools.all().by_want().collect::<Vec<_>>(), wanting);
+        assert_eq!(pools.all().by_rank().collect::<Vec<_>>(), wanting);
         let mut roomy: Vec<NodeId> =
             (0..pools.all().roomy()).filter_map(|at| pools.all().roomy_at(at)).collect();
         roomy.sort_unstable();
@@ -470,13 +470,13 @@ mod tests {
         let mut expected: Vec<NodeId> = wanting.iter().filter(room).copied().collect();
         expected.sort_unstable();
         assert_eq!(roomy, expected);
-        let rich =
+        let surplus =
             workers.values().filter(|worker| worker.answers() && worker.queued() > 0).count();
-        assert_eq!(pools.victim_count(), rich);
+        assert_eq!(pools.victim_count(), surplus);
         assert_eq!(pools.has_far(), workers.values().any(WorkerState::is_far));
         let unreached = workers.values().any(|worker| worker.eligible() && worker.hops.is_none());
         assert_eq!(pools.has_unreached(), unreached);
-        let mut apart: Vec<NodeId> = pools.by_offer.values().flat_map(Pool::by_want).collect();
+        let mut apart: Vec<NodeId> = pools.by_offer.values().flat_map(Pool::by_rank).collect();
         apart.sort_unstable();
         let mut eligible = wanting;
         eligible.sort_unstable();
@@ -519,7 +519,7 @@ mod tests {
                     );
                 }
                 (7, Some(worker)) => drop(worker.holds.let_go(task)),
-                (8, Some(worker)) => worker.holds.give_up_on(task),
+                (8, Some(worker)) => worker.holds.stop_expecting(task),
                 (9, Some(worker)) => worker.status.runners = rng.below(3) as u32,
                 _ => {}
             }

@@ -141,7 +141,7 @@ impl Scheduler {
             return Verdict::Later(due);
         }
         let idle = |worker: &WorkerState| worker.holds.slots() < worker.slots();
-        let first = self.pools.all().by_want().next().and_then(|node| self.workers.get(&node));
+        let first = self.pools.all().by_rank().next().and_then(|node| self.workers.get(&node));
         if self.extensions.copies.out.len() >= self.copies_allowed() || !first.is_some_and(idle) {
             return Verdict::Full;
         }

@@ -112,13 +112,13 @@ pub struct Holdings {
 impl Holdings {
     /// An assignment to this node was proposed.
     pub fn expect(&mut self, task: TaskId, cost: TaskCost) {
-        self.give_up_on(task);
+        self.stop_expecting(task);
         self.add(&cost);
         self.incoming.insert(task, cost);
     }
 
     /// A proposed assignment will not be committed.
-    pub(crate) fn give_up_on(&mut self, task: TaskId) {
+    pub(crate) fn stop_expecting(&mut self, task: TaskId) {
         if let Some(cost) = self.incoming.remove(task) {
             self.subtract(&cost);
         }
@@ -126,7 +126,7 @@ impl Holdings {
 
     /// The assignment is committed.
     pub fn hold(&mut self, now: MonotonicTime, task: TaskId, token: FencingToken, cost: TaskCost) {
-        self.give_up_on(task);
+        self.stop_expecting(task);
         self.let_go(task);
         self.add(&cost);
         self.by_age.insert((token, task), ());
@@ -269,6 +269,7 @@ impl Holdings {
         }
     }
 
+    /// The slots that the attempts take. More than the node has if some wait there.
     pub fn slots(&self) -> u64 {
         self.slots + self.shares.slots()
     }

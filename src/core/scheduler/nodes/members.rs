@@ -155,7 +155,7 @@ impl Scheduler {
             self.idle_workers.forget(node);
             self.failing_nodes.forget_node(node);
             for (task, token) in worker.holds.tokens() {
-                self.take_from_stranger(task, token, out);
+                self.release_from_former_member(task, token, out);
             }
         }
         self.workers.remember(member);

@@ -191,7 +191,7 @@ impl Queue {
     }
 
     /// True if no queued task can run on any node known today.
-    pub(crate) fn is_hopeless(&self) -> bool {
+    pub(crate) fn has_nothing_to_place(&self) -> bool {
         self.lines.len() == self.hopeless
     }
 

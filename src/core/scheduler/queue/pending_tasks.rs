@@ -93,9 +93,9 @@ impl PendingTasks {
         if is_own { function } else { mapped_function(function) }
     }
 
-    /// True if no queued task can use a node now.
-    pub(crate) fn is_hopeless(&self) -> bool {
-        self.queue.is_hopeless() && self.limited.heads.is_hopeless()
+    /// True if the queue is empty, or no node could run any of its tasks.
+    pub(crate) fn has_nothing_to_place(&self) -> bool {
+        self.queue.has_nothing_to_place() && self.limited.heads.has_nothing_to_place()
     }
 
     /// True if some tasks have found no free place, so that later ones are tried.
@@ -175,7 +175,7 @@ impl PendingTasks {
     }
 
     /// Keeps the task and returns true if its function is paused.
-    pub(crate) fn hold(&mut self, function: &str, task: TaskId) -> bool {
+    pub(crate) fn keep_if_paused(&mut self, function: &str, task: TaskId) -> bool {
         let Some(tasks) = self.paused.get_mut(self.pause_of(function)) else { return false };
         tasks.insert(task, ());
         self.places.insert(task, Place::Paused);

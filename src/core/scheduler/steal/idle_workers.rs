@@ -55,14 +55,14 @@ pub(crate) struct IdleWorkers {
 
 impl IdleWorkers {
     pub(crate) fn note(&mut self, node: NodeId, cell: Cell, request: WorkRequest) {
-        self.unseat(node);
+        self.remove_request(node);
         self.turns += 1;
         self.by_node.insert(node, (request, cell, self.turns));
         self.by_cell.entry(cell).or_default().insert((self.turns, node));
     }
 
     pub(crate) fn forget(&mut self, node: NodeId) {
-        self.unseat(node);
+        self.remove_request(node);
         self.hesitant.remove(&node);
     }
 
@@ -95,7 +95,7 @@ impl IdleWorkers {
         next
     }
 
-    fn unseat(&mut self, node: NodeId) {
+    fn remove_request(&mut self, node: NodeId) {
         let Some((_, cell, turn)) = self.by_node.remove(&node) else { return };
         if let Some(there) = self.by_cell.get_mut(&cell) {
             there.remove(&(turn, node));

@@ -31,7 +31,7 @@ impl Scheduler {
         let narrow = || waiting.iter().filter(|(_, held)| held.cost.slots() == 1);
         let is_stalled = self.policy().assigns_late
             && worker.hops.is_some()
-            && !self.pending.is_hopeless()
+            && !self.pending.has_nothing_to_place()
             && (narrow().filter(|(_, held)| held.cost.takes_whole_slots()).count() > 1
                 || narrow().take(1).any(|(live, held)| self.is_overtaken(step.now, live, held)));
         let is_taken = |(live, held): &&(&ActiveTask, &Held)| {

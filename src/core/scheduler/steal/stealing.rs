@@ -106,8 +106,8 @@ impl StealContext<'_> {
     ) -> Result<Steal, StealRefusal> {
         let (thief, free) = self.idle(thief, free_slots, cpu_available)?;
         let victim = self.workers.get(&victim).filter(|worker| worker.member.id != thief.member.id);
-        let rich = victim.filter(|worker| worker.answers() && worker.queued() > 0);
-        let victim = rich.ok_or(StealRefusal::NoVictim)?;
+        let victim = victim.filter(|worker| worker.answers() && worker.queued() > 0);
+        let victim = victim.ok_or(StealRefusal::NoVictim)?;
         if !self.reach.may_steal(&victim.member, &thief.member) {
             return Err(StealRefusal::OutOfReach);
         }
