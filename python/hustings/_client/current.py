@@ -113,4 +113,4 @@ def has_opened_cluster() -> bool:
 def has_local_cluster() -> bool:
     """Return True if nodes that this process has started are running."""
     with lock:
-        return any(vars(cluster).get("_local") for cluster in open_clusters.values())
+        return any(cluster._is_local for cluster in open_clusters.values())
