@@ -328,7 +328,8 @@ impl Peers {
         most: Duration,
     ) -> Result<StatusResponse, String> {
         let mut grpc = self.grpc(address).map_err(|e| e.to_string())?;
-        let (paths, call) = (&self.dialler.paths, async move { grpc.status(question).await });
+        let (paths, call) =
+            (&self.dialler.paths, Box::pin(async move { grpc.status(question).await }));
         let call = async {
             if question.wait_ms == 0 { paths.measure(address, call).await } else { call.await }
         };

@@ -113,7 +113,10 @@ impl AdmissionCalls {
             seat_name: seat_name.to_owned(),
         };
         let mut client = PeerServiceClient::new(self.channel(address)?);
-        let call = self.dialler.paths.measure(address, async move { client.meet(request).await });
+        let call = self
+            .dialler
+            .paths
+            .measure(address, Box::pin(async move { client.meet(request).await }));
         let answer = self.bounded(address, CALL, self.heed(address, call)).await?;
         let malformed =
             |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
@@ -163,7 +166,10 @@ impl AdmissionCalls {
             let mut client = PeerServiceClient::new(dialler.lazily(&endpoint))
                 .max_encoding_message_size(self.message_bytes);
             let request = request.clone();
-            dialler.paths.measure(address, async move { client.join(request).await }).await
+            dialler
+                .paths
+                .measure(address, Box::pin(async move { client.join(request).await }))
+                .await
         };
         let asked = self.heed(address, ask(&self.dialler));
         let answer = match self.bounded(address, within, asked).await {

@@ -308,7 +308,7 @@ impl RaftTransport for GrpcRaftTransport {
         };
         let (paths, address) = (self.dialler.paths.clone(), to.address.clone());
         let call = move |client, request| async move {
-            paths.measure(&address, ask(client, request)).await
+            paths.measure(&address, Box::pin(ask(client, request))).await
         };
         self.unary(to, message, LONGEST_EXCHANGE, call, |answer| {
             Some(wire_raft::probe_answer(answer))

@@ -3,7 +3,7 @@
 use super::progress::Progress;
 use crate::clock::{Clock, START};
 use crate::platform::{lock, spawn};
-use futures::FutureExt;
+use futures::future::BoxFuture;
 use hustings_core::round_trips::{ByPeer, LONGEST_EXCHANGE, Limit, Samples};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -86,11 +86,12 @@ impl Paths {
     }
 
     /// Makes a call that the node answers at once, and measures it. If the caller gives up, the call goes on in the
-    /// background, since a late answer is what shows that the limit is too short.
+    /// background, since a late answer is what shows that the limit is too short. The call is boxed, since each async
+    /// function that passes it on would hold one more copy of it.
     pub(crate) async fn measure<T: Send + 'static>(
         &self,
         address: &str,
-        call: impl Future<Output = Result<T, Status>> + Send + 'static,
+        mut call: BoxFuture<'static, Result<T, Status>>,
     ) -> Result<T, Status> {
         let turn = Arc::new(());
         let is_measured = self.with(address, |path| {
@@ -104,7 +105,6 @@ impl Paths {
             return call.await;
         }
         let (paths, address, clock) = (self.clone(), address.to_owned(), Clock::start());
-        let mut call = call.boxed();
         let measuring = spawn(async move {
             let Ok(answer) = tokio::time::timeout(LONGEST_EXCHANGE, &mut call).await else {
                 return Err(call);
@@ -131,13 +131,14 @@ impl Paths {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
 
     const THERE: &str = "there:1";
 
     /// Makes a call whose answer takes `ms`, and waits until that has arrived. Returns whether it came in time.
     async fn is_in_time(paths: &Paths, ms: u64) -> bool {
         let took = Duration::from_millis(ms);
-        let call = paths.measure(THERE, tokio::time::sleep(took).map(Ok));
+        let call = paths.measure(THERE, tokio::time::sleep(took).map(Ok).boxed());
         let answer = paths.limit(THERE, Duration::from_millis(500), call).await;
         tokio::time::sleep(took).await;
         answer.is_ok()
