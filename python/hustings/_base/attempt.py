@@ -28,7 +28,7 @@ class Suspended(BaseException):
 
 @dataclass(eq=False, repr=False)
 class Assignment:
-    """What the node says. ``src/python/attempt.rs`` gives the first twelve fields by position."""
+    """The fields from the node. ``src/python/attempt.rs`` gives the first twelve by position."""
 
     __slots__ = ()  # `Attempt` has them all; Python 3.10 would give it inherited ones twice
     task_id: str = ""

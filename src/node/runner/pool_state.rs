@@ -97,7 +97,7 @@ pub(super) struct PoolState {
     /// True once an attempt had a bundle.
     has_bundles: bool,
     pub(super) timeline: Timeline,
-    /// Decided, but not yet performed. Whoever causes one takes them all before it releases the lock.
+    /// Decided, but not yet performed. The caller takes them all before it releases the lock.
     pub(super) acts: Vec<Act>,
 }
 

@@ -62,7 +62,7 @@ class StateWatch:
 
     @property
     def analysis(self) -> Analysis | None:
-        """That of the last call."""
+        """The analysis of the last call."""
         return self._last[1]
 
 

@@ -1,4 +1,4 @@
-//! Who may join, and what the leader does when the log admits, moves or removes a member.
+//! Decides which nodes may join, and updates the leader when the log admits, moves or removes a member.
 
 use super::workers::WorkerState;
 use crate::MonotonicTime;
