@@ -287,3 +287,16 @@ impl Error {
 
 /// `Result` with [`enum@Error`] as the default error.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Returns `value` if it lies in `range`. Otherwise the error names `field`.
+pub fn within<T: PartialOrd + std::fmt::Display>(
+    field: &str,
+    value: T,
+    range: std::ops::RangeInclusive<T>,
+) -> Result<T> {
+    if range.contains(&value) {
+        return Ok(value);
+    }
+    let (least, most) = range.into_inner();
+    Err(Error::config(field, format!("{value} is out of bounds; it must lie in [{least}, {most}]")))
+}

@@ -12,7 +12,6 @@
 
 mod agenda;
 mod audit;
-mod bounds;
 pub mod bugs;
 pub mod chronicle;
 pub(crate) mod clients;
@@ -50,14 +49,13 @@ mod worker_transport;
 pub mod workload;
 pub mod world;
 
-use bounds::within;
 use bugs::Bug;
 use chronicle::{Cause, LeadershipPeriod};
 use clients::{Client, Crowd};
 use diary::{Diary, TaskRow};
 use failures::{FailureKind, Failures};
 use hustings_core::config::Config;
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::ids::{LogIndex, NodeId};
 use hustings_core::load::Position;
 use hustings_core::record::RecordKind;

@@ -1,10 +1,9 @@
 //! The loads that simulated nodes measure: given values, or random ones that change with time.
 
-use crate::bounds::within;
 use crate::world::SimVoter;
 use hustings_core::config::Config;
 use hustings_core::election::score::Scorer;
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::load::Load;
 use hustings_core::rng::SeededRng;
 use hustings_node::clock::START;

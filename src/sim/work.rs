@@ -1,11 +1,10 @@
 //! The tasks that simulated clients submit, and the duration and result of each attempt. All follow from ids and the
 //! seed.
 
-use crate::bounds::within;
 use crate::loads::{exponential, unit};
 use bytes::Bytes;
 use hustings_core::config::Limits;
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::ids::{BlobRef, FencingToken, FunctionHash, SessionId, TaskId};
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::{

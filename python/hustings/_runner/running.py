@@ -31,7 +31,7 @@ _lock = threading.Lock()
 
 
 class Process(Host):
-    """What the hosts in a runner have in common. By itself it serves code that has no other host,
+    """The base class of the hosts in a runner. By itself it serves code that has no other host,
     such as a copy of a task's context."""
 
     node = os.environ.get("HUSTINGS_NODE_NAME", "")

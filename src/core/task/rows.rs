@@ -1,6 +1,6 @@
 //! Makes code from the rows of `table.rs`. It has a statement for each row, since some of it runs for every task.
 
-/// What is known of an option apart from its value.
+/// The properties of an option, apart from its value.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     pub(super) field: &'static str,
@@ -26,7 +26,7 @@ pub(super) enum Inheritance {
     Never,
 }
 
-/// What becomes of an option if a failed task is retried with the current options of its function.
+/// The treatment of an option if a failed task is retried with the current options of its function.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnRetry {
     Kept,

@@ -8,7 +8,7 @@
 
 use crate::platform::lock;
 use crate::platform::random::{random_range, random_u64};
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -36,7 +36,7 @@ pub struct LinkFault {
 impl LinkFault {
     /// Returns an error if a value is out of bounds.
     pub fn check(&self) -> Result<()> {
-        check_bounds("drop_ratio", self.drop_ratio, (0.0, 1.0))?;
+        within("drop_ratio", self.drop_ratio, 0.0..=1.0)?;
         check_delay("delay_s", self.delay.as_secs_f64())?;
         check_delay("jitter_s", self.jitter.as_secs_f64()).map(drop)
     }
@@ -44,15 +44,7 @@ impl LinkFault {
 
 /// Converts a delay in seconds, unless it is out of bounds.
 pub(crate) fn check_delay(field: &str, seconds: f64) -> Result<Duration> {
-    check_bounds(field, seconds, (0.0, MAX_DELAY.as_secs_f64())).map(Duration::from_secs_f64)
-}
-
-/// Returns `value`, unless it is out of bounds.
-pub(crate) fn check_bounds(field: &str, value: f64, (least, most): (f64, f64)) -> Result<f64> {
-    if (least..=most).contains(&value) {
-        return Ok(value);
-    }
-    Err(Error::config(field, format!("{value} is out of bounds; it must lie in [{least}, {most}]")))
+    within(field, seconds, 0.0..=MAX_DELAY.as_secs_f64()).map(Duration::from_secs_f64)
 }
 
 /// What happens to one message.

@@ -3,9 +3,9 @@
 use crate::clock::{Clock, RATES};
 use crate::log::history::History;
 use crate::net::fault_injector::FaultInjector;
-use crate::net::faults::{LinkFault, check_bounds, check_delay};
+use crate::net::faults::{LinkFault, check_delay};
 use crate::proto as pb;
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::ids::NodeId;
 use hustings_core::record::{Cause, Fields};
 use hustings_core::record::{Record, RecordKind};
@@ -106,7 +106,7 @@ fn link_in(link: &pb::LinkFault, me: NodeId) -> Result<(NodeId, NodeId, LinkFaul
 }
 
 fn check_rate(rate: f64) -> Result<f64> {
-    check_bounds("clock_rate", rate, RATES)
+    within("clock_rate", rate, RATES.0..=RATES.1)
 }
 
 /// The history records for a changed fault on the link to `to`.

@@ -1,10 +1,9 @@
 //! The parameters of a simulation: machines, tasks, configuration and faults.
 
 use super::workload::Workload;
-use crate::bounds::within;
 use crate::interrupt::Interrupt;
 use hustings_core::config::Config;
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::load::Position;
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! The tasks of a simulation: their durations, their arrival, and what the leader can know about them.
 
-use crate::bounds::within;
 use crate::loads::{exponential, unit};
-use hustings_core::error::{Error, Result};
+use hustings_core::error::{Error, Result, within};
 use hustings_core::rng::SeededRng;
 use std::time::Duration;
 use strum::VariantArray;

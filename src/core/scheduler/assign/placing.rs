@@ -157,7 +157,7 @@ impl Scheduler {
         Policy::of(self.config.placement, self.pools.has_unreached())
     }
 
-    /// What a task costs the node that holds it.
+    /// The cost of a task for the node that holds it.
     pub(crate) fn cost_of(&mut self, spec: &TaskSpec) -> TaskCost {
         if spec.needs.is_some() {
             self.pools.tell_apart();
