@@ -6,7 +6,7 @@
 /// The level of a new cluster, and of the first release.
 pub const FIRST_LEVEL: u32 = 1;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = Feature::Successors.level();
+pub const LATEST_LEVEL: u32 = Feature::Clients.level();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -76,6 +76,10 @@ pub enum Feature {
     ExternalStore,
     /// Runners know the chunks of `map(chunksize="auto")`.
     TimedChunks,
+    /// A task names its client, and may keep its order.
+    Clients,
+    /// The number that an attempt sees omits assignments that never began.
+    UnstartedAttempts,
 }
 
 impl Feature {
@@ -100,6 +104,7 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
+            Clients | UnstartedAttempts => 19,
         }
     }
 

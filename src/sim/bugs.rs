@@ -206,7 +206,7 @@ pub(super) fn distort(
             vec![Command::FireSchedule(Fire { run, ..fire })]
         }
         (Bug::InputsIgnored, Command::Submit { spec, to }) => {
-            let spec = Arc::new(TaskSpec { inputs: Vec::new(), ..(*spec).clone() });
+            let spec = Arc::new(TaskSpec { inputs: Box::default(), ..(*spec).clone() });
             vec![Command::Submit { spec, to }]
         }
         (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => Vec::new(),
@@ -281,7 +281,7 @@ pub(super) fn distort(
                 end.is_some_and(|outcome| !matches!(outcome, Outcome::Value(_)))
             };
             let mut spec = (*spec).clone();
-            spec.inputs.retain(|input| !failed(input));
+            spec.inputs = spec.inputs.into_iter().filter(|input| !failed(input)).collect();
             vec![Command::Submit { spec: Arc::new(spec), to }]
         }
         (Bug::ChildNotJournaled, Command::Submit { mut spec, to }) => {

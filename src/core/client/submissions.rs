@@ -80,7 +80,8 @@ impl<F: Future> Session<F> {
             }
         }
         connection.unanswered += tasks.len();
-        (size > 0).then(|| SubmitRequest { session_id: self.id.clone(), functions, tasks })
+        let client = String::new();
+        (size > 0).then(|| SubmitRequest { session_id: self.id.clone(), functions, tasks, client })
     }
 
     pub(super) fn on_answers(&mut self, answers: SubmitResponse) {

@@ -122,7 +122,7 @@ impl Model {
         let (order, limit) =
             (self.size.order, Limit { key: "k".into(), concurrent: 1, per_second: 0 });
         let spec = TaskSpec {
-            inputs: Vec::from_iter(
+            inputs: Box::from_iter(
                 (order == Order::Inputs && id > 1).then(|| Input::of(TaskId(id - 1))),
             ),
             limit: (order == Order::Limit).then(|| limit.into()),

@@ -9,7 +9,7 @@ use crate::outbox::Outbox;
 use crate::proto::DiagnosisKind;
 use crate::record::{Record, RecordKind};
 use crate::state::active::{ActiveTask, Holder, spec_bytes};
-use crate::state::command::{AssignCause, Command, ReleaseCause, TaskSpec};
+use crate::state::command::{AssignCause, TaskSpec};
 use crate::values::ValueChange;
 
 impl Scheduler {
@@ -175,7 +175,10 @@ impl Scheduler {
         }
         // If the session is not open, the node's inventory will lack the task, and it is sent then.
         if worker.open {
-            self.to_workers.assign(to, Assignment { end_by_ms: self.end_by(live), ..assignment });
+            let attempt = assignment.attempt;
+            let attempt = live.map_or(attempt, |live| live.run_number(attempt));
+            let end_by_ms = self.end_by(live);
+            self.to_workers.assign(to, Assignment { attempt, end_by_ms, ..assignment });
         }
         if live.is_some_and(|live| live.token() == token) {
             self.watch_attempt(step, task);
@@ -187,8 +190,7 @@ impl Scheduler {
         let Some(holder) = step.task(task).and_then(|live| live.holder) else { return };
         let held = self.workers.get(&holder.node).and_then(|worker| worker.holds.get(task));
         if held.is_some_and(|held| held.leaving && held.token == holder.token) {
-            let (replaces, cause) = (holder.token, ReleaseCause::HandedBack);
-            step.out.propose([Command::Release { task, replaces, cause }]);
+            step.out.propose([step.state.release_unstarted(task, holder.token)]);
         }
     }
 

@@ -281,7 +281,7 @@ impl ClusterState {
     /// The task as it waits for the holder of its key. Rounds follow each other, so it is no deeper than the holder.
     fn next_round(&self, spec: &TaskSpec, holder: TaskId) -> TaskSpec {
         let mut next = spec.clone();
-        next.inputs.push(Input::of(holder));
+        next.add_input(Input::of(holder));
         if let (Some(parent), Some(holder)) = (&mut next.parent, self.live.get(&holder))
             && !holder.spec.is_cleanup()
         {

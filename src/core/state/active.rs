@@ -34,6 +34,8 @@ pub struct Activity {
     pub copy: Option<Holder>,
     /// Number of attempts so far.
     pub attempt: u32,
+    /// Those of them that never began, as their node has confirmed.
+    pub(super) unstarted: u32,
     /// How often the task was stolen.
     pub steals: u32,
     /// The last deaths of runners and nodes under this task, for people.
@@ -64,7 +66,7 @@ pub struct Activity {
 record! {
     Activity = pb::UnfinishedTask {
         holder, copy, attempts as attempt, steals, deaths, joined, failures, crashes, reported,
-        output, polls, is_suspended, last_error, is_held
+        output, polls, is_suspended, last_error, is_held, unstarted
     }
     write(it) {
         replaced_task: it.replaced.as_ref().map(|it| it.0).write(),
@@ -97,6 +99,7 @@ const fn no_activity() -> Activity {
         holder: None,
         copy: None,
         attempt: 0,
+        unstarted: 0,
         steals: 0,
         deaths: Vec::new(),
         joined: Vec::new(),
@@ -241,6 +244,20 @@ impl ActiveTask {
     /// Number of live attempts.
     pub fn attempts(&self) -> u32 {
         self.holder.iter().chain(&self.copy).count() as u32
+    }
+
+    /// The number that user code sees for a live attempt.
+    pub(crate) fn run_number(&self, attempt: u32) -> u32 {
+        attempt.saturating_sub(self.unstarted)
+    }
+
+    /// The node has confirmed that an attempt never began, so the next one takes its number. While another attempt is
+    /// live or has a later number, this would give two runs the same.
+    pub(super) fn omit(&mut self, token: FencingToken) {
+        let is_last = |holder: Holder| holder.token == token && holder.attempt == self.attempt;
+        if self.copy.is_none() && self.holder.is_some_and(is_last) {
+            self.unstarted += 1;
+        }
     }
 
     /// The live attempt with this token: the main one or the copy.

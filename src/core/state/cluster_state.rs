@@ -474,6 +474,7 @@ impl ClusterState {
     ) {
         let member = self.members.contains_key(&to);
         let is_copy = cause == AssignCause::Copied;
+        let omits = cause == AssignCause::Stolen && self.supports(Feature::UnstartedAttempts);
         let live = self.live.get_mut(&task).filter(|live| {
             // A node holds at most one attempt of a task, and a task has at most one copy.
             let there = live.holder.iter().chain(&live.copy).any(|holder| holder.node == to);
@@ -494,6 +495,9 @@ impl ClusterState {
             return;
         };
         self.index.assigned.insert(task, ());
+        if omits {
+            live.omit(replaces);
+        }
         // A suspended attempt goes on.
         live.attempt += u32::from(!std::mem::take(&mut live.is_suspended));
         let holder = Some(Holder { node: to, token, attempt: live.attempt });

@@ -256,9 +256,11 @@ pub enum AssignCause {
 /// Why an attempt is taken from its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseCause {
-    /// The node gave it back without starting it, because it drains or because the thief of the task is gone. Costs no
+    /// An operator removes its node, so it may be running. Below feature level 19 also for `Unstarted`. Costs no
     /// budget.
     HandedBack,
+    /// The node gave it back without starting it, for example because it drains. Costs no budget.
+    Unstarted,
     NodeLost {
         /// True if the node had reported the attempt as running. This costs crash budget.
         started: bool,

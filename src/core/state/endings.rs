@@ -21,6 +21,13 @@ const MAX_DEATH: usize = 200;
 const MAX_DEATHS: usize = 16;
 
 impl ClusterState {
+    /// The command for an attempt that its node has given back without starting it.
+    pub(crate) fn release_unstarted(&self, task: TaskId, replaces: FencingToken) -> Command {
+        let is_known = self.supports(Feature::UnstartedAttempts);
+        let cause = if is_known { ReleaseCause::Unstarted } else { ReleaseCause::HandedBack };
+        Command::Release { task, replaces, cause }
+    }
+
     pub(super) fn release(
         &mut self,
         task: TaskId,
@@ -28,12 +35,18 @@ impl ClusterState {
         cause: ReleaseCause,
         out: &mut Vec<Change>,
     ) {
+        if matches!(cause, ReleaseCause::Unstarted | ReleaseCause::NotLoaded)
+            && self.supports(Feature::UnstartedAttempts)
+            && let Some(live) = self.live.get_mut(&task)
+        {
+            live.omit(replaces);
+        }
         let Some(live) = self.live.get(&task) else { return };
         if live.attempt_of(replaces).is_none() {
             return;
         }
         let reason = match cause {
-            ReleaseCause::HandedBack => RequeueReason::HandedBack,
+            ReleaseCause::HandedBack | ReleaseCause::Unstarted => RequeueReason::HandedBack,
             ReleaseCause::NotLoaded => RequeueReason::NotLoaded,
             ReleaseCause::Requeued => {
                 // It has run, so its `queue_timeout` is over.

@@ -55,6 +55,9 @@ impl Batch {
             Command::ClearCache { .. } => Feature::Cache.level(),
             Command::EvictCached(_) => Feature::CacheSlices.level(),
             Command::Release { cause: ReleaseCause::Requeued, .. } => Feature::Requeueing.level(),
+            Command::Release { cause: ReleaseCause::Unstarted, .. } => {
+                Feature::UnstartedAttempts.level()
+            }
             Command::Hold { .. } | Command::EndHold { .. } => Feature::HeldCalls.level(),
             Command::AssignAfter { .. } => Feature::Successors.level(),
             Command::Raise { level } => *level,
@@ -239,7 +242,7 @@ choice! { ExpireCause = pb::ExpireCause { NeverStarted, Deadline } }
 
 choice! {
     ReleaseCause = pb::ReleaseCause {
-        HandedBack, NotLoaded, Requeued;
+        HandedBack, Unstarted, NotLoaded, Requeued;
         NodeLost as NodeLost { started: false }; NodeLostStarted as NodeLost { started: true }
     }
 }

@@ -14,7 +14,7 @@ pub struct Assignment {
     pub spec: Arc<TaskSpec>,
     /// Fencing token.
     pub token: FencingToken,
-    /// Number of the attempt, from 1.
+    /// Number of the attempt, from 1, without those that never began.
     pub attempt: u32,
     /// Deadline of the task, in milliseconds since 1970, so that user code can ask for it; 0: none.
     pub end_by_ms: u64,

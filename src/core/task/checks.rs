@@ -70,6 +70,9 @@ impl TaskSpec {
         if let Some(dedup_key) = &self.dedup_key {
             check_word("key", &dedup_key.key).map_err(invalid)?;
         }
+        if let Some(client) = &self.client {
+            check_word("client", client.name()).map_err(invalid)?;
+        }
         self.limit.as_ref().map_or(Ok(()), |limit| limit.check()).map_err(invalid)?;
         self.needs.as_ref().map_or(Ok(()), |needs| needs.check()).map_err(invalid)
     }

@@ -18,7 +18,7 @@ record! {
         task_id as id, codec, payload, retries, timeout_ms, backoff_ms, idempotent, in_thread,
         keep_ms, drop_arguments, own_options, inputs, memory, parent, shared, limit, blob, bundle,
         checksummed_result, lineage, plain_function_hash as plain_function, cache, reserves_outcome,
-        workflow, concurrency, reduced_concurrency, is_coroutine
+        workflow, concurrency, reduced_concurrency, is_coroutine, client, in_order
     }
     write(it) {
         session_id: it.session.write(),

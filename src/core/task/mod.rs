@@ -5,6 +5,7 @@
 
 mod attempt;
 mod checks;
+mod client;
 mod current_options;
 mod declaration;
 mod encoding;
@@ -21,6 +22,7 @@ mod table;
 
 pub use attempt::{Assignment, Ended, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
+pub use client::Client;
 pub use declaration::{Declaration, ExplicitFields};
 pub use encoding::{digest, digest_bytes, id_bytes, task_id};
 pub use interner::Interner;

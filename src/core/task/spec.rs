@@ -1,6 +1,6 @@
 //! A task as its client submitted it.
 
-use super::{Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, Timing};
+use super::{Client, Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, Timing};
 use crate::feature::Feature;
 use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
 use crate::state::journal::entry::Key;
@@ -55,7 +55,7 @@ pub struct TaskSpec {
     /// Present if the client chose the id itself. Boxed, because most ids are random.
     pub given_id: Option<Box<GivenId>>,
     /// Tasks that must finish before this one starts.
-    pub inputs: Vec<Input>,
+    pub inputs: Box<[Input]>,
     /// Bytes of memory that the runner process may use; 0: no limit.
     pub memory: u64,
     /// The task that submitted this one. Boxed, because most tasks are submitted by scripts.
@@ -86,6 +86,10 @@ pub struct TaskSpec {
     pub is_coroutine: bool,
     /// The priority on Django's finer scale. Only the task itself reads it.
     pub django_priority: Option<i8>,
+    /// `None`: its session; see [`TaskSpec::client_name`].
+    pub client: Option<Arc<Client>>,
+    /// Neither its expected duration nor a retry changes its place among the tasks of its client.
+    pub in_order: bool,
 }
 
 // Every voter keeps one for each unfinished task. The next size of the allocator is a fifth larger.
@@ -296,6 +300,18 @@ impl TaskSpec {
         self.cache.as_ref().is_some_and(|call| !call.parts.is_empty() || !call.files.is_empty())
     }
 
+    /// Makes the task wait for one more.
+    pub(crate) fn add_input(&mut self, input: Input) {
+        self.inputs = std::mem::take(&mut self.inputs).into_iter().chain([input]).collect();
+    }
+
+    pub(crate) fn pop_input(&mut self) -> Option<Input> {
+        let mut inputs = std::mem::take(&mut self.inputs).into_vec();
+        let last = inputs.pop();
+        self.inputs = inputs.into();
+        last
+    }
+
     /// Clears the fields that a cluster at `level` lacks, and that the task can do without.
     pub(crate) fn fit_to_level(self: &mut Arc<Self>, level: u32) {
         if !Feature::Reservations.exists_at(level) && self.has_hints() {
@@ -316,6 +332,10 @@ impl TaskSpec {
         }
         if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
             Arc::make_mut(self).explicit = ExplicitFields::default();
+        }
+        if !Feature::Clients.exists_at(level) && (self.client.is_some() || self.in_order) {
+            let spec = Arc::make_mut(self);
+            (spec.client, spec.in_order) = (None, false);
         }
     }
 

@@ -38,6 +38,7 @@ options! {
     concurrency: Count = concurrency, Scheduler, Kept, SharedRunners "concurrency=";
     memory: Bytes = memory, Workflows, Replaced, TaskOptions "memory=";
     keep_arguments: Hidden = drop_arguments, Workflows, Kept, TaskOptions "keep_arguments=";
+    client: Hidden = client, Never, Kept, Clients "";
 }
 
 impl TaskSpec {
@@ -84,6 +85,7 @@ impl TaskSpec {
         need(self.has_stable_digest(), StableDigests, "");
         need(lineage.is_some_and(|it| it.is_forced), ForcedResumes, "");
         need(self.has_key_parts(), CacheRecords, "");
+        need(self.in_order, Clients, "");
     }
 }
 

@@ -36,7 +36,11 @@ pub fn check(
         }
     }
     let mut tasks = Vec::with_capacity(request.tasks.len());
-    for spec in request.tasks {
+    for mut spec in request.tasks {
+        // The leader gives a child the client of its parent.
+        if spec.client.is_empty() && spec.parent.is_none() {
+            spec.client.clone_from(&request.client);
+        }
         let task_id = spec.task_id.clone();
         let refused = refused_functions.get(&spec.function_name).cloned();
         let checked = match refused {

@@ -131,6 +131,7 @@ fn message_samples() -> Vec<(&'static str, Vec<u8>)> {
         ..Default::default()
     };
     let submit = pb::SubmitRequest {
+        client: "tenant".into(),
         session_id: id.clone(),
         functions: vec![function.to_proto()],
         tasks: vec![spec],

@@ -70,7 +70,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_fi
                 restart(node)
                 node.await_ready()
                 eventually(lambda: client.snapshot().quorum.startswith("3 of 3"), 60)
-            eventually(lambda: level(client) == 18, 60)
+            eventually(lambda: level(client) == 19, 60)
             before = len(futures)
             assert client.options(keep=3600).submit("sample_tasks.square", 3).result(60) == 9
             eventually(lambda: len(futures) > before + 50, 60)
@@ -82,4 +82,4 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_fi
         # What has risen does not go back: a node that knows less says so and ends.
         restart(group["n1"], *old)
         assert group["n1"].wait() not in (0, 3)
-        assert "its cluster is at level 18" in group["n1"].last_words()
+        assert "its cluster is at level 19" in group["n1"].last_words()

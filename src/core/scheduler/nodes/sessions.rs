@@ -78,7 +78,7 @@ impl Scheduler {
             .collect();
         let again = |(task, token): (TaskId, FencingToken)| {
             let live = step.task(task)?;
-            let attempt = live.attempt_of(token)?.attempt;
+            let attempt = live.run_number(live.attempt_of(token)?.attempt);
             let (spec, end_by_ms) = (live.spec.clone(), self.end_by(Some(live)));
             Some(Assignment { spec, token, attempt, end_by_ms })
         };

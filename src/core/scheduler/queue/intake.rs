@@ -12,7 +12,7 @@ use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::task::{Declaration, mapped_function};
+use crate::task::{Client, Declaration, mapped_function};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +34,14 @@ pub(crate) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>)
         Arc::make_mut(&mut spec).plain_function = FunctionHash(0);
     }
     spec
+}
+
+/// A child that names no client belongs to that of its parent.
+fn inherit_client(state: &ClusterState, spec: &mut Arc<TaskSpec>) {
+    let Some(parent) = spec.parent.as_ref().filter(|_| spec.client.is_none()) else { return };
+    let Some(parent) = state.live().get(&parent.task).map(|live| &live.spec) else { return };
+    let by_session = || Arc::new(Client::new(parent.client_name().into_owned()));
+    Arc::make_mut(spec).client = Some(parent.client.clone().unwrap_or_else(by_session));
 }
 
 impl Scheduler {
@@ -87,6 +95,7 @@ impl Scheduler {
             false => spec,
         };
         let mut spec = fit_to_nodes(step.state, limits, without_unused_code(step.state, spec));
+        inherit_client(step.state, &mut spec);
         spec.fit_to_level(step.state.level());
         check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {

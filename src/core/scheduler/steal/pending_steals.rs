@@ -6,7 +6,7 @@ use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::scheduler::nodes::WorkerState;
 use crate::scheduler::{Scheduler, Step};
-use crate::state::command::{AssignCause, Command, ReleaseCause};
+use crate::state::command::{AssignCause, Command};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use strum::VariantArray;
@@ -207,7 +207,7 @@ impl Scheduler {
                         self.steals.end(task, thief);
                         self.steals.refuse(StealRefusal::ThiefGone);
                     }
-                    Command::Release { task, replaces, cause: ReleaseCause::HandedBack }
+                    step.state.release_unstarted(task, replaces)
                 }
             });
         }

@@ -152,14 +152,14 @@ impl ClusterState {
         let input = Input::of(equal);
         self.awaited_by.insert((equal, task, live.spec.inputs.len()), ());
         self.live_bytes += input.size() as u64;
-        Arc::make_mut(&mut live.spec).inputs.push(input);
+        Arc::make_mut(&mut live.spec).add_input(input);
         live.missing_inputs = 1;
         self.index.blocked += 1;
     }
 
     fn stop_awaiting_equal(&mut self, task: TaskId) {
         let Some(live) = self.live.get_mut(&task) else { return };
-        let Some(input) = Arc::make_mut(&mut live.spec).inputs.pop() else { return };
+        let Some(input) = Arc::make_mut(&mut live.spec).pop_input() else { return };
         self.awaited_by.remove(&(input.task, task, live.spec.inputs.len()));
         self.live_bytes -= input.size() as u64;
         live.missing_inputs = 0;

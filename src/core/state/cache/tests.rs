@@ -80,7 +80,7 @@ fn an_input_counts_by_its_value() {
     let mut log = Log::latest(|_| {});
     for (id, input, is_hit) in [(10, "a", false), (20, "b", false), (30, "a", true)] {
         log.submit(&spec(id, 0), None);
-        let inputs = vec![Input { position: 1, ..Input::of(TaskId(id)) }];
+        let inputs = [Input { position: 1, ..Input::of(TaskId(id)) }].into();
         assert!(!hits(&mut log, TaskSpec { inputs, ..call(id + 1, 7) }));
         log.compute(id, value(input));
         if !is_hit {
@@ -183,7 +183,7 @@ fn a_miss_is_told_the_former_parts_while_its_subject_has_results() {
 #[test]
 fn only_calls_that_nobody_wants_are_held_until_one_is_joined() {
     let mut log = Log::latest(|_| {});
-    let after = |id, input| TaskSpec { inputs: vec![Input::of(TaskId(input))], ..call(id, id) };
+    let after = |id, input| TaskSpec { inputs: [Input::of(TaskId(input))].into(), ..call(id, id) };
     let earlier = [
         call(1, 1),
         call(2, 2),
