@@ -25,6 +25,7 @@ TOML_LIMIT_BYTES = 1 << 20
 
 _OF_PACKAGES = {"project", "build-system"}
 """Tables at the top of a ``pyproject.toml``, whose other tables are not ours either."""
+_SWITCHES = ("speculate", "fair_shares")
 _TEXTS = ("placement", "out_of_reach", "external_store")
 _PREFIX = "HUSTINGS_"
 _SETTINGS = (
@@ -226,6 +227,8 @@ class Config(_Section):
     faults: RandomFailures | None = None
     external_store: str | os.PathLike[str] | None = None
     """A shared folder or ``s3://BUCKET/PREFIX`` that keeps large values in place of the voters."""
+    fair_shares: bool | None = None
+    """Whether clients with waiting tasks get equal shares of the slots' time, within a priority."""
 
     def __post_init__(self) -> None:
         """Resolves every knob; raises ``ConfigError``."""
@@ -252,7 +255,8 @@ class Config(_Section):
         for name in _TEXTS:
             object.__setattr__(self, name, str(resolved[name]))
         object.__setattr__(self, "assign_reach", float(resolved["assign_reach"]))
-        object.__setattr__(self, "speculate", bool(resolved["speculate"]))
+        for name in _SWITCHES:
+            object.__setattr__(self, name, bool(resolved[name]))
         distances = distances_from_text(str(resolved["distances"]))
         object.__setattr__(self, "distances", distances)
         for name, cls in _SECTIONS.items():
@@ -352,8 +356,9 @@ def _given(config: Config) -> dict[str, float | bool | str]:
         given["distances"] = distances_to_text(config.distances)
     if config.assign_reach is not None:
         given["assign_reach"] = _checked("assign_reach", config.assign_reach, "float")
-    if config.speculate is not None:
-        given["speculate"] = _checked("speculate", config.speculate, "bool")
+    for name in _SWITCHES:
+        if (value := getattr(config, name)) is not None:
+            given[name] = _checked(name, value, "bool")
     return given
 
 

@@ -9,7 +9,7 @@ use super::task_history::verdict_dict;
 use hustings_core::load::Position;
 use hustings_core::names::choose;
 use hustings_sim::scheduler::workload::{Knowledge, Sizes, Workload};
-use hustings_sim::scheduler::{Churn, Figures, SchedulerSpec, Stays, run};
+use hustings_sim::scheduler::{Churn, ClientFigures, Figures, SchedulerSpec, Stays, run};
 use pyo3::prelude::*;
 use pyo3::types::PyMapping;
 use std::time::Duration;
@@ -26,6 +26,7 @@ pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> Py
     let dict = figures_dict(py, &ran.figures)?;
     dict.set_item("began_us", ran.began_us)?;
     dict.set_item("checked", verdict_dict(py, &ran.verdict)?)?;
+    dict.set_item("unfairness", ran.unfairness)?;
     match wanted {
         true => add_rows(&dict, &ran.rows, &ran.task_rows)?,
         false => add_rows(&dict, &[], &[])?,
@@ -39,7 +40,11 @@ fn stays_tuple(stays: &Stays) -> (f64, f64, f64, f64) {
 }
 
 fn figures_dict<'py>(py: Python<'py>, figures: &Figures) -> PyResult<Dict<'py>> {
+    let of_client =
+        |it: &ClientFigures| (it.makespan.as_secs_f64(), stays_tuple(&it.stays), it.share);
     Ok(dict!(py, figures => {
+        clients: Vec::from_iter(figures.clients.iter().map(of_client)),
+        wide_waits: stays_tuple(&figures.wide_waits),
         tasks, finished, failed,
         makespan_s: figures.makespan.map(|d| d.as_secs_f64()),
         bound_s: figures.bound.as_secs_f64(),
@@ -69,6 +74,8 @@ fn workload_from(spec: &Bound<'_, PyMapping>) -> PyResult<Workload> {
         idempotent: spec.get_item("idempotent")?.extract()?,
         pile_up: spec.get_item("pile_up")?.extract()?,
         rho: spec.get_item("rho")?.extract()?,
+        wide: spec.get_item("wide")?.extract()?,
+        start: seconds(spec, "start_s")?,
     })
 }
 
@@ -80,7 +87,10 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<SchedulerSpec> {
         Ok((Duration::from_secs_f64(least), Duration::from_secs_f64(most)))
     };
     let deaths: Vec<f64> = spec.get_item("leader_dies_at_s")?.extract()?;
+    let others: Vec<Bound<'_, PyMapping>> = spec.get_item("others")?.extract()?;
     Ok(SchedulerSpec {
+        others: others.iter().map(workload_from).collect::<PyResult<_>>()?,
+        bug: None,
         interrupt: Default::default(),
         machines: spec.get_item("workers")?.extract()?,
         slots: spec.get_item("slots")?.extract()?,

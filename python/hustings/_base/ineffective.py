@@ -30,7 +30,8 @@ OWN_CLASSIC_SCORE = Rule("score_fn replaces the classic formula, with its jitter
 PLAIN_OWN_SCORE = Rule("plain Raft elects without scores", "score_fn")
 NO_TASKS = Rule(
     "this simulation has no tasks; give tasks_per_s=",
-    "steal.* placement assign_reach out_of_reach speculate distances external_store limits.*",
+    "steal.* placement assign_reach out_of_reach speculate fair_shares distances "
+    "external_store limits.*",
     "limits.log_entries limits.log_bytes limits.disk_timeout_s",
 )
 ONE_PLACE = Rule(

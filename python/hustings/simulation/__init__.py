@@ -14,7 +14,7 @@ from .results import (
     UnfinishedElection,
     Violation,
 )
-from .scheduling import Stays, TaskRun, TaskSimulation, grid
+from .scheduling import ClientRun, Stays, TaskRun, TaskSimulation, grid
 from .sweeps import Sweep
 from .workloads import WORKLOADS, Workload
 
@@ -24,6 +24,7 @@ __all__ = [
     "MAX_WORKERS",
     "NEIGHBOURS",
     "WORKLOADS",
+    "ClientRun",
     "LeaderChange",
     "Outcome",
     "Run",

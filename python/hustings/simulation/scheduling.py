@@ -36,6 +36,19 @@ class Stays:
 
 
 @dataclass(frozen=True)
+class ClientRun:
+    """The result of one client in a simulated run of tasks."""
+
+    makespan_s: float
+    """From its first submission to its last outcome."""
+    stays: Stays
+    """From a task's submission to its outcome."""
+    share: float
+    """Its part of the slots' time, from the start of the last client until one has started its last
+    task; NaN if there was no such time."""
+
+
+@dataclass(frozen=True)
 class TaskRun:
     """The result of one simulated run of tasks."""
 
@@ -71,7 +84,7 @@ class TaskRun:
     idle_s: float
     """Their sum."""
     busy_s: float
-    """All attempts together, in seconds of workers."""
+    """All attempts together, in seconds of slots."""
     entries: int
     """Entries of the log."""
     late: int
@@ -79,7 +92,8 @@ class TaskRun:
     deaths: int
     """Workers that died."""
     flaws: int
-    """What the checker of histories found: lost, double, invented or contradicting tasks."""
+    """What the checker of histories found: lost, double, invented or contradicting tasks; and one
+    more if there is ``unfairness``."""
     began_s: float
     """When work began, in seconds of the rows."""
     positions: Mapping[str, tuple[float, float]] = field(repr=False)
@@ -91,6 +105,12 @@ class TaskRun:
     """What the leaders wrote down."""
     task_rows: Sequence[Mapping[str, Any]] = field(default=(), repr=False)
     """What the client and the workers saw of tasks, as a checker of histories wants it."""
+    clients: Sequence[ClientRun] = field(default=(), repr=False)
+    """One for each workload."""
+    wide_waits: Stays = field(default=Stays(0.0, 0.0, 0.0, 0.0), repr=False)
+    """How long wide tasks waited as the oldest of their client."""
+    unfairness: str | None = field(default=None, repr=False)
+    """The task that others passed for longer than the scheduler promises, if there is one."""
 
     def __post_init__(self) -> None:
         self.events._with_layout(Layout(self.positions, self.reach, began_s=self.began_s))
@@ -141,7 +161,8 @@ class TaskSimulation:
     Args:
         workers: How many, from 1 to 20 000, called ``w1``, ``w2`` and so on. One of them leads as
             well: the one nearest to the middle.
-        workload: What there is to do; ``None``: a thousand tasks of about 0.1 s.
+        workload: What there is to do, or a list with that of each client; ``None``: a thousand
+            tasks of about 0.1 s.
         slots: Tasks a worker runs at once, from 1 to 1024.
         speeds: Given to the workers in turn, each from 0.01 to 100; 1 is usual.
         positions: Where each worker stands, in a list (see :func:`grid`) or by name; ``None``: all
@@ -170,7 +191,7 @@ class TaskSimulation:
         self,
         workers: int = 16,
         *,
-        workload: Workload | None = None,
+        workload: Workload | Sequence[Workload] | None = None,
         slots: int = 1,
         speeds: Sequence[float] = (1.0,),
         positions: Sequence[tuple[float, float]] | Mapping[str, Position] | None = None,
@@ -182,9 +203,10 @@ class TaskSimulation:
         churn: tuple[float, float] | None = None,
         leader_dies_at_s: Iterable[float] = (),
     ) -> None:
-        workload = workload or Workload()
-        if not isinstance(workload, Workload):
-            raise ConfigError(f"workload={workload!r}: give a hustings.Workload")
+        workload = Workload() if workload is None else workload
+        workloads = list(workload) if isinstance(workload, Sequence) else [workload]
+        if not workloads or not all(isinstance(one, Workload) for one in workloads):
+            raise ConfigError(f"workload={workload!r}: give a hustings.Workload, or a list of them")
         config = config or Config()
         if not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
@@ -213,7 +235,8 @@ class TaskSimulation:
             "slots": whole("slots", slots, 1, 1_024),
             "speeds": given,
             "positions": places,
-            "workload": workload.as_dict(),
+            "workload": workloads[0].as_dict(),
+            "others": [other.as_dict() for other in workloads[1:]],
             "config": config.resolved(),
             "seed": self.seed,
             "latency_s": check_way(latency_s),
@@ -255,7 +278,9 @@ class TaskSimulation:
             ideal=Stays(*result.pop("ideal")),
             idle=Stays(*result.pop("spell")),
             idle_spells=result.pop("spells"),
-            flaws=sum(len(checked[flaw]) for flaw in flaws),
+            flaws=sum(len(checked[flaw]) for flaw in flaws) + bool(result["unfairness"]),
+            clients=[ClientRun(s, Stays(*stays), part) for s, stays, part in result.pop("clients")],
+            wide_waits=Stays(*result.pop("wide_waits")),
             began_s=result.pop("began_us") / 1e6,
             positions=dict(zip(names, places, strict=True)),
             speeds={name: speeds[i % len(speeds)] for i, name in enumerate(names)},
@@ -279,4 +304,4 @@ def grid(columns: int, rows: int, spacing: float = 1.0) -> list[tuple[float, flo
     return [(step * (i % columns), step * (i // columns)) for i in range(columns * rows)]
 
 
-__all__ = ["Stays", "TaskRun", "TaskSimulation", "grid"]
+__all__ = ["ClientRun", "Stays", "TaskRun", "TaskSimulation", "grid"]

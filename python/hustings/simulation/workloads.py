@@ -40,6 +40,8 @@ class Workload:
         pile_up: All tasks are there before the other workers come, 0.1 s later.
         rho: ``None``: all tasks come at once. A number from 0.01 to 2: they come one by one at
             random (Poisson), so that all places together are busy this share of the time.
+        wide: The share of tasks that need all slots of a worker, in [0, 1].
+        start_s: When the first task comes, in seconds after work began.
 
     Raises:
         ConfigError: A value is out of bounds; the text names it.
@@ -58,6 +60,8 @@ class Workload:
     idempotent: bool = False
     pile_up: bool = False
     rho: float | None = None
+    wide: float = 0.0
+    start_s: float = 0.0
 
     def __post_init__(self) -> None:
         """Checks every value."""
@@ -74,6 +78,8 @@ class Workload:
         number("workload.mean_s", self.mean_s, 1e-5, 3_600.0)
         number("workload.straggling", self.straggling, 0.0, 1.0)
         number("workload.slow_spells", self.slow_spells, 0.0, 1.0)
+        number("workload.wide", self.wide, 0.0, 1.0)
+        number("workload.start_s", self.start_s, 0.0, 1e6)
         if self.rho is not None:
             number("workload.rho", self.rho, 0.01, 2.0)
 

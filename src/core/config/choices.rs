@@ -12,7 +12,8 @@ use strum::VariantArray;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Placement {
-    /// `lpt` while all nodes are within the leader's reach; otherwise `p2c` with the longest tasks first.
+    /// `window` while all nodes are within the leader's reach, otherwise `p2c`. Of tasks that were accepted together,
+    /// the longest go first.
     #[default]
     Auto,
     /// Tasks stay with the leader until a node has a free place. A node may hold a few milliseconds of work in advance.

@@ -41,6 +41,9 @@ settings! {
         /// If true, idempotent tasks that take too long get a copy on another node.
         pub(crate) speculate: bool = true, [0.0, 1.0],
             "attempts of idempotent tasks that take too long get a copy elsewhere; the first to end counts";
+        /// If false, the tasks of all clients wait in one queue.
+        pub fair_shares: bool = true, [0.0, 1.0],
+            "within a priority, clients with waiting tasks get equal shares of the slots' time";
         /// Distances between nodes by name. They take precedence over the positions.
         pub(crate) distances: SharedDistances = Arc::default();
         /// See [`StoreUrl`](crate::values::external::StoreUrl); empty: the voters keep large values.

@@ -114,7 +114,7 @@ impl Scheduler {
             Change::Paused { name, paused: true } => self.on_paused(step.state, &name),
             Change::Paused { name, paused: false } => self.on_resumed(&name),
             Change::Admitted { member } => self.on_admitted(step, member),
-            Change::Removed { member } => self.on_removed(step.out, member),
+            Change::Removed { member } => self.on_removed(step, member),
         }
     }
 

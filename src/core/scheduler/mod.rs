@@ -43,7 +43,7 @@ use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::Command;
 use crate::state::notes::Note;
-use assign::{Durations, Kind, Pools, Reach};
+use assign::{Durations, Kind, Pools, Reach, Reservations};
 use explain::Diagnoses;
 use extensions::{Extensions, Schedules, TimeZones};
 use nodes::{FailingNodes, Leases, LoadRecords, Voters, WorkerOutbox, Workers};
@@ -99,6 +99,7 @@ pub struct Scheduler {
     reach: Reach,
     pools: Pools,
     durations: Durations,
+    reservations: Reservations,
     /// The last step has placed a whole slice.
     has_more_to_place: bool,
 

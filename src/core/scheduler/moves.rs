@@ -92,12 +92,14 @@ impl Scheduler {
                 .map(|step| step.node)
                 .filter(|_| live.story.skipped == 0)
                 .filter(has_other);
-            let turn = if cost.avoids.is_some() && live.attempt > 0 {
+            let turn = if (cost.avoids.is_some() || cost.in_order) && live.attempt > 0 {
                 Turn::Accepted(live.number)
             } else {
                 turn
             };
-            self.pending.push(live, turn, cost, &self.durations);
+            // A task that was given back has a new time of arrival, so all others would be in its batch.
+            cost.in_order |= turn != Turn::Last && live.attempt > 0 && cost.avoids.is_none();
+            self.pending.push(live, turn, cost);
         }
     }
 
@@ -123,18 +125,19 @@ impl Scheduler {
         spec: &TaskSpec,
         head: Option<Head>,
         node: NodeId,
-        cost: TaskCost,
+        mut cost: TaskCost,
     ) {
+        cost.deposit_us = self.durations.deposit_us(cost.kind);
         self.failing_nodes.on_chosen(now, &spec.function, node);
         match head {
             Some(head) => {
-                self.pending.propose_head(head, node);
+                self.pending.propose_head(now, head, (node, cost.deposit()));
                 self.durations.note_proposed(now, spec.id);
             }
             None => self.pending.propose_new(spec.id, node),
         }
         self.reserve(node, spec.id, cost);
-        self.update_pools();
+        self.update_pools(now);
     }
 
     /// Counts a task on `node` while its assignment is on its way into the log.
@@ -151,7 +154,7 @@ impl Scheduler {
         if self.unreserve(task, node)
             && let Some(live) = step.task(task).filter(waits)
         {
-            self.enqueue(live, Turn::Last);
+            self.enqueue(live, Turn::Accepted(live.number));
         }
     }
 
@@ -191,7 +194,8 @@ impl Scheduler {
         } else {
             self.watch_last_start(now, spec, node);
         }
-        let cost = self.cost_of(spec);
+        let mut cost = self.cost_of(spec);
+        cost.deposit_us = self.durations.deposit_us(cost.kind);
         if let Some(worker) = self.workers.get_mut(&node) {
             worker.holds.hold(now, spec.id, token, cost);
         }

@@ -18,6 +18,8 @@ pub(super) struct Proposals {
     /// Submissions that are not committed yet.
     in_flight: u64,
     in_flight_bytes: u64,
+    /// The oldest of them, up to the last one that has found no node.
+    unplaced: u64,
     /// Commands that did not enter the log and must. They are proposed again while this node leads.
     retry: Vec<Command>,
     retry_at: Option<MonotonicTime>,
@@ -37,7 +39,18 @@ impl Proposals {
             return;
         }
         self.in_flight = self.in_flight.saturating_sub(1);
+        self.unplaced = self.unplaced.saturating_sub(1);
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
+    }
+
+    /// The last submission will be queued for lack of a place.
+    pub(super) fn note_unplaced(&mut self) {
+        self.unplaced = self.in_flight;
+    }
+
+    /// True if such a submission is still on its way to the queue.
+    pub(super) fn has_unplaced(&self) -> bool {
+        self.unplaced > 0
     }
 
     /// The number and the bytes of unfinished tasks, with those in flight.

@@ -122,9 +122,9 @@ impl Scheduler {
         };
         // Every status asks, so the keys of limits are looked at only if the first task of one is concerned.
         let limited = &self.pending.limited;
-        let is_concerned = limited.heads.lines().any(|(cost, _)| is_missing(cost));
+        let is_concerned = limited.heads.groups().any(|(cost, _)| is_missing(cost));
         let limited = if is_concerned { limited.startable(state) } else { Vec::new() };
-        for (cost, tasks) in self.pending.queue().lines().chain(limited) {
+        for (cost, tasks) in self.pending.queue().groups().chain(limited) {
             if is_missing(cost) {
                 *missing.entry(cost.code.name.to_string()).or_default() += tasks;
             }
@@ -133,6 +133,17 @@ impl Scheduler {
     }
 
     pub(super) fn lines(&self, state: &ClusterState) -> impl Iterator<Item = (&TaskCost, usize)> {
-        self.pending.queue().lines().chain(self.pending.limited.startable(state))
+        self.pending.queue().groups().chain(self.pending.limited.startable(state))
+    }
+
+    /// The number of queued tasks of each client.
+    pub fn waiting_by_client(&self, state: &ClusterState) -> BTreeMap<String, usize> {
+        let mut waiting = BTreeMap::new();
+        for tasks in self.pending.queue().lines().chain(self.pending.limited.lines()) {
+            if let Some(live) = tasks.values().find_map(|waiting| state.live().get(&waiting.task)) {
+                *waiting.entry(live.spec.client_name().into_owned()).or_default() += tasks.len();
+            }
+        }
+        waiting
     }
 }

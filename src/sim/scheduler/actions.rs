@@ -26,11 +26,11 @@ pub(crate) enum Action {
     Wake {
         machine: usize,
     },
-    /// A message of the client arrives at the leader.
-    FromClient(FromClient),
-    /// The client submits these tasks, except finished ones.
+    /// A message of the client with this number arrives at the leader.
+    FromClient(usize, FromClient),
+    /// One client submits these tasks, except finished ones.
     Submit(Range<usize>),
-    /// The client acknowledges the outcomes that it has received.
+    /// The clients acknowledge the outcomes that they have received.
     Acknowledge,
     /// A machine asks to join, and repeats this until it is a member.
     Join {

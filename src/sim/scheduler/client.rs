@@ -1,23 +1,24 @@
-//! The only client of the simulation. It submits tasks, follows them after a change of leader, acknowledges outcomes,
-//! and measures how long tasks take.
+//! The clients of the simulation, one for each workload. They submit tasks, follow them after a change of leader,
+//! acknowledge outcomes, and measure how long tasks take.
 
 use super::actions::Action;
 use super::ideal::lower_bound;
+use super::overtaking::Bug;
 use super::spec::SchedulerSpec;
-use super::workload::Job;
+use super::workload::{Job, Workload};
 use super::{OPENING, SchedulerSim};
 use crate::total_queue::Kind;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Finished, FromClient, Refusal, ToClient};
 use hustings_core::state::command::{Function, FunctionSource, Outcome, TaskSpec};
+use hustings_core::state::needs::Needs;
 use hustings_node::clock::START;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const SESSION: SessionId = SessionId(1);
 /// Tasks in one message.
 const CHUNK: usize = 256;
 /// When a temporarily refused task is submitted again.
@@ -25,12 +26,15 @@ const SEND_AGAIN: Duration = Duration::from_millis(100);
 /// Delay between an outcome and its acknowledgement, to collect several.
 const ACKNOWLEDGE: Duration = Duration::from_millis(10);
 
-pub(super) struct Client {
+pub(super) struct Clients {
+    /// The training tasks, and then those of one client after the other.
     jobs: Vec<Job>,
     /// Number of training tasks, which run before the measurement.
     lessons: usize,
-    idempotent: bool,
-    functions: BTreeMap<u32, Arc<Function>>,
+    /// The measured tasks of each client.
+    ranges: Vec<Range<usize>>,
+    /// By client and class.
+    functions: BTreeMap<(usize, u32), Arc<Function>>,
     sent: Vec<Option<MonotonicTime>>,
     accepted: Vec<bool>,
     done: Vec<Option<MonotonicTime>>,
@@ -40,20 +44,33 @@ pub(super) struct Client {
     pub(super) failed: usize,
 }
 
-impl Client {
+impl Clients {
     pub(super) fn new(spec: &SchedulerSpec) -> Self {
         let capacity = spec.all_speeds().iter().sum::<f64>() * f64::from(spec.slots);
-        let (jobs, lessons) = spec.workload.draw(spec.seed, capacity);
-        let function = |class: u32| {
-            let source = FunctionSource::Reference(format!("imagined:work_{class}"));
-            Arc::new(Function::new(format!("work_{class}"), source))
+        let draw = |(client, workload): (_, &Workload)| {
+            workload.draw(spec.seed, client, (spec.slots, capacity))
         };
-        let functions = jobs.iter().map(|job| (job.class, function(job.class))).collect();
+        let drawn = Vec::from_iter(spec.workloads().enumerate().map(draw));
+        let mut jobs =
+            Vec::from_iter(drawn.iter().flat_map(|(jobs, lessons)| &jobs[..*lessons]).copied());
+        let (lessons, mut ranges) = (jobs.len(), Vec::new());
+        for (own, lessons) in drawn {
+            ranges.push(jobs.len()..jobs.len() + own.len() - lessons);
+            jobs.extend(&own[lessons..]);
+        }
+        let mut functions = BTreeMap::new();
+        for Job { client, class, .. } in jobs.iter().copied() {
+            functions.entry((client, class)).or_insert_with(|| {
+                let name = format!("work_{}", class as usize + client * u64::BITS as usize);
+                let source = FunctionSource::Reference(format!("imagined:{name}"));
+                Arc::new(Function::new(name, source))
+            });
+        }
         let count = jobs.len();
-        Client {
+        Clients {
             jobs,
             lessons,
-            idempotent: spec.workload.idempotent,
+            ranges,
             functions,
             sent: vec![None; count],
             accepted: vec![false; count],
@@ -90,31 +107,25 @@ impl Client {
         self.done[self.lessons..].iter().flatten().count()
     }
 
-    pub(super) fn functions(&self) -> Vec<Arc<Function>> {
-        self.functions.values().cloned().collect()
+    pub(super) fn job(&self, task: TaskId) -> Job {
+        self.jobs[index_of(task)]
     }
 
-    /// Duration of the task on a machine of speed 1.
-    pub(super) fn takes(&self, task: TaskId) -> Duration {
-        self.jobs.get(index_of(task)).map_or(Duration::ZERO, |job| job.takes)
-    }
-
-    /// The time of the last outcome, and for each task the time from submission to outcome.
-    pub(super) fn stays(&self) -> (Option<MonotonicTime>, Vec<Duration>) {
-        let done = &self.done[self.lessons..];
+    /// For the measured tasks of one client or of all: the time of the last outcome, and for each task the time from
+    /// submission to outcome.
+    pub(super) fn stays(&self, client: Option<usize>) -> (Option<MonotonicTime>, Vec<Duration>) {
+        let all = self.lessons..self.jobs.len();
+        let range = client.map_or(all, |client| self.ranges[client].clone());
+        let done = &self.done[range.clone()];
         let stay = |(done, sent): (&Option<MonotonicTime>, &Option<MonotonicTime>)| {
             Some(done.as_ref()?.since((*sent)?))
         };
-        let stays = done.iter().zip(&self.sent[self.lessons..]).filter_map(stay).collect();
+        let stays = done.iter().zip(&self.sent[range]).filter_map(stay).collect();
         (done.iter().flatten().max().copied(), stays)
     }
 
-    fn spec(&self, index: usize) -> Arc<TaskSpec> {
-        let function = &self.functions[&self.jobs[index].class];
-        Arc::new(TaskSpec {
-            idempotent: self.idempotent,
-            ..TaskSpec::new(id_of(index), SESSION, function.to_ref())
-        })
+    fn function(&self, index: usize) -> &Arc<Function> {
+        &self.functions[&(self.jobs[index].client, self.jobs[index].class)]
     }
 }
 
@@ -132,7 +143,13 @@ impl SchedulerSim<'_> {
         let at = START.after(OPENING);
         match self.client.lessons {
             0 => self.submit_work(at),
-            count => self.agenda.add(at, Action::Submit(0..count)),
+            count => {
+                let mut from = 0;
+                for own in self.client.jobs[..count].chunk_by(|a, b| a.client == b.client) {
+                    self.agenda.add(at, Action::Submit(from..from + own.len()));
+                    from += own.len();
+                }
+            }
         }
     }
 
@@ -140,48 +157,74 @@ impl SchedulerSim<'_> {
         self.client.began = at;
         self.starving.begin(at);
         self.tally.begin(self.calls());
-        let (first, last) = (self.client.lessons, self.client.jobs.len());
-        if self.spec.workload.rho.is_some() {
-            for index in first..last {
-                let comes = at.after(self.client.jobs[index].comes);
-                self.agenda.add(comes, Action::Submit(index..index + 1));
+        for (workload, range) in self.spec.workloads().zip(self.client.ranges.clone()) {
+            let size = if workload.rho.is_some() { 1 } else { CHUNK };
+            for (chunk, from) in range.clone().step_by(size).enumerate() {
+                let later = Duration::from_micros(if size == 1 { 0 } else { 200 * chunk as u64 });
+                let comes = at.after(self.client.jobs[from].comes + later);
+                self.agenda.add(comes, Action::Submit(from..(from + size).min(range.end)));
             }
-            return;
-        }
-        for (chunk, from) in (first..last).step_by(CHUNK).enumerate() {
-            let at = at.after(Duration::from_micros(200 * chunk as u64));
-            self.agenda.add(at, Action::Submit(from..(from + CHUNK).min(last)));
         }
     }
 
+    pub(super) fn session_of(&self, client: usize) -> SessionId {
+        SessionId(if self.spec.bug == Some(Bug::SharesIgnored) { 1 } else { client as u128 + 1 })
+    }
+
+    fn task(&self, index: usize) -> Arc<TaskSpec> {
+        let Job { client, slots, .. } = self.client.jobs[index];
+        let function = self.client.function(index).to_ref();
+        let mut spec = TaskSpec::new(id_of(index), self.session_of(client), function);
+        spec.idempotent = self.spec.workload_of(client).idempotent;
+        spec.needs = (slots > 1).then(|| Arc::new(Needs { slots, ..Needs::default() }));
+        spec.priority += u8::from(self.spec.bug == Some(Bug::ReservationsIgnored) && slots == 1);
+        Arc::new(spec)
+    }
+
     pub(super) fn submit(&mut self, range: Range<usize>) {
-        let first = self.client.lessons;
+        let (first, client) = (self.client.lessons, self.client.jobs[range.start].client);
         if range.start == first && self.client.sent.get(first) == Some(&None) {
             self.meter.work_begins();
         }
         let open = range.filter(|index| self.client.done[*index].is_none());
         let open: Vec<usize> = open.collect();
-        let mut tasks = Vec::with_capacity(open.len());
+        let (mut tasks, mut functions) = (Vec::with_capacity(open.len()), Vec::new());
         for index in open {
             if self.client.sent[index].is_none() {
                 self.client.sent[index] = Some(self.cluster.now);
                 self.see(Kind::Submitted, id_of(index));
             }
-            tasks.push(self.client.spec(index));
+            tasks.push(self.task(index));
+            let function = self.client.function(index);
+            if !functions.iter().any(|known| Arc::ptr_eq(known, function)) {
+                functions.push(function.clone());
+            }
         }
-        let functions = self.client.functions();
-        self.send(FromClient::Submit { functions, tasks });
+        self.send(client, FromClient::Submit { functions, tasks });
     }
 
-    fn send(&mut self, message: FromClient) {
+    fn send(&mut self, client: usize, message: FromClient) {
         let at = self.cluster.now.after(self.latency());
-        self.agenda.add(at, Action::FromClient(message));
+        self.agenda.add(at, Action::FromClient(client, message));
+    }
+
+    /// Each client sends a message about its own tasks among these.
+    fn send_each(&mut self, mut tasks: Vec<TaskId>, message: fn(Vec<TaskId>) -> FromClient) {
+        tasks.sort_by_key(|task| self.client.job(*task).client);
+        while let Some(client) = tasks.first().map(|task| self.client.job(*task).client) {
+            let own = tasks.partition_point(|task| self.client.job(*task).client == client);
+            self.send(client, message(tasks.drain(..own).collect()));
+        }
+    }
+
+    fn name_for(&self, task: TaskId) -> Arc<str> {
+        format!("c{}", self.client.job(task).client + 1).into()
     }
 
     fn see(&mut self, kind: Kind, task: TaskId) {
         if self.spec.detail {
             let at = self.cluster.now.since(START);
-            self.diary.client_saw(at, kind, task, &Arc::from("c1"));
+            self.diary.client_saw(at, kind, task, &self.name_for(task));
         }
     }
 
@@ -195,10 +238,7 @@ impl SchedulerSim<'_> {
         for index in lost {
             self.agenda.add(self.cluster.now, Action::Submit(index..index + 1));
         }
-        if !accepted.is_empty() {
-            let tasks = accepted.into_iter().map(id_of).collect();
-            self.send(FromClient::Follow(tasks));
-        }
+        self.send_each(accepted.into_iter().map(id_of).collect(), FromClient::Follow);
     }
 
     pub(super) fn on_answer(&mut self, message: ToClient) {
@@ -246,7 +286,7 @@ impl SchedulerSim<'_> {
             let word = crate::work::word(&finished.outcome);
             if self.spec.detail {
                 let at = self.cluster.now.since(START);
-                self.diary.outcome(at, finished.task, &Arc::from("c1"), true, &word);
+                self.diary.outcome(at, finished.task, &self.name_for(finished.task), true, &word);
             }
             if !matches!(finished.outcome, Outcome::Value(_)) {
                 self.client.failed += 1;
@@ -273,6 +313,6 @@ impl SchedulerSim<'_> {
 
     pub(super) fn acknowledge(&mut self) {
         let tasks = std::mem::take(&mut self.client.held);
-        self.send(FromClient::Acknowledge(tasks));
+        self.send_each(tasks, FromClient::Acknowledge);
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 pub(super) struct Tally {
     /// Tasks that are queued at the leader.
     pub(super) waiting: u64,
+    pub(super) wide_waits: Vec<Duration>,
     /// The figures that are counted as they happen.
     pub(super) figures: Figures,
     /// Requests for work to previous leaders.
@@ -83,6 +84,15 @@ fn quantile(sorted: &[Duration], share: f64) -> Duration {
     sorted.get(rank.max(1) - 1).copied().unwrap_or_default()
 }
 
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClientFigures {
+    /// Time from its first submission to its last outcome.
+    pub makespan: Duration,
+    pub stays: Stays,
+    /// Its part of the slots' time, from the start of the last client until one has started its last task.
+    pub share: f64,
+}
+
 /// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Figures {
@@ -113,22 +123,35 @@ pub struct Figures {
     pub spell: Stays,
     /// Total of these durations.
     pub idle: Duration,
-    /// Total time of all attempts.
+    /// Total time of all attempts, for each of their slots.
     pub busy: Duration,
     pub entries: u64,
     /// Reports of replaced attempts.
     pub late: u64,
     pub deaths: u64,
+    pub clients: Vec<ClientFigures>,
+    /// How long wide tasks have waited as the oldest of their client.
+    pub wide_waits: Stays,
 }
 
 pub(super) fn of(shop: &SchedulerSim<'_>, spells: &[Duration]) -> Figures {
     let (spec, client, tally) = (shop.spec, &shop.client, &shop.tally);
-    let (last, stays) = client.stays();
+    let (last, stays) = client.stays(None);
     let mut calls = shop.calls();
     calls.add(&tally.calls);
     let Calls { asked, refused } = calls.without(&tally.before);
     let makespan = last.filter(|_| client.is_done()).map(|last| last.since(client.began()));
+    let last_start = spec.workloads().map(|workload| workload.start).max().unwrap_or_default();
+    let shares = shop.usage.shares(client.began().after(last_start));
+    let of_client = |(number, share)| {
+        let (last, stays) = client.stays(Some(number));
+        let first = client.began().after(spec.workload_of(number).start);
+        let makespan = last.map_or(Duration::ZERO, |last| last.since(first));
+        ClientFigures { makespan, stays: Stays::of(stays), share }
+    };
     Figures {
+        clients: shares.into_iter().enumerate().map(of_client).collect(),
+        wide_waits: Stays::of(tally.wide_waits.clone()),
         tasks: client.jobs().len(),
         finished: client.finished(),
         failed: client.failed,
@@ -141,6 +164,6 @@ pub(super) fn of(shop: &SchedulerSim<'_>, spells: &[Duration]) -> Figures {
         spells: spells.len(),
         spell: Stays::of(spells.to_vec()),
         idle: spells.iter().sum(),
-        ..tally.figures
+        ..tally.figures.clone()
     }
 }

@@ -5,20 +5,22 @@ use std::time::Duration;
 
 /// `max(work / speed of all slots, longest task / fastest slot)`.
 pub(crate) fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration {
-    let work: f64 = jobs.iter().map(|job| job.takes.as_secs_f64()).sum();
+    let work: f64 = jobs.iter().map(Job::work).sum();
     let longest = jobs.iter().map(|job| job.takes.as_secs_f64()).fold(0.0, f64::max);
     let fastest = speeds.iter().copied().fold(0.0, f64::max);
     let together = speeds.iter().sum::<f64>() * f64::from(slots);
     Duration::from_secs_f64((work / together).max(longest / fastest))
 }
 
-/// The time of each task if one queue, first in first out, feeds the fastest free slot at once.
+/// The time of each task if one queue, first in first out, feeds the fastest free slot at once. A wide task takes one too.
 pub(crate) fn central_queue(jobs: &[Job], speeds: &[f64], slots: u32) -> Vec<Duration> {
     let mut places: Vec<(Duration, f64)> =
         speeds.iter().flat_map(|speed| (0..slots).map(|_| (Duration::ZERO, *speed))).collect();
     // Sort by speed, so that the first free slot is the fastest.
     places.sort_by(|a, b| b.1.total_cmp(&a.1));
     let mut stays = Vec::with_capacity(jobs.len());
+    let mut jobs = Vec::from_iter(jobs);
+    jobs.sort_by_key(|job| job.comes);
     for job in jobs {
         let free = places.iter().position(|(free_at, _)| *free_at <= job.comes);
         let soonest = || {
@@ -40,7 +42,7 @@ mod tests {
 
     fn job(takes_ms: u64, comes_ms: u64) -> Job {
         let (takes, comes) = (Duration::from_millis(takes_ms), Duration::from_millis(comes_ms));
-        Job { takes, comes, class: 0 }
+        Job { takes, comes, class: 0, client: 0, slots: 1 }
     }
 
     #[test]

@@ -39,6 +39,7 @@ impl SchedulerSim<'_> {
         self.tally.figures.entries += 1;
         entry.changes.iter().for_each(|change| self.count(change));
         if self.spec.detail {
+            entry.changes.iter().for_each(|change| self.watch_order(change));
             self.starving.see_waiting(self.cluster.now, self.tally.waiting > 0);
         }
         self.measure(Phase::Decide, |cluster| cluster.announce(entry));
@@ -54,6 +55,21 @@ impl SchedulerSim<'_> {
             Change::Assigned { cause: AssignCause::Stolen, .. } => tally.figures.steals += 1,
             Change::Finished { from: None, .. } => tally.waiting = tally.waiting.saturating_sub(1),
             Change::LateCompletion { .. } => tally.figures.late += 1,
+            _ => {}
+        }
+    }
+
+    fn watch_order(&mut self, change: &Change) {
+        let now = self.cluster.now;
+        match change {
+            Change::Submitted { spec } | Change::Requeued { spec, .. } => {
+                self.overtaking.see_queued(now, self.client.job(spec.id).client, spec.id);
+            }
+            Change::Assigned { spec, from: None, .. } => {
+                let job = self.client.job(spec.id);
+                let waited = self.overtaking.see_taken(now, job.client, spec.id);
+                self.tally.wide_waits.extend((job.slots > 1).then_some(waited));
+            }
             _ => {}
         }
     }
@@ -82,6 +98,7 @@ impl SchedulerSim<'_> {
         self.cluster.step_down(id_of(last));
         self.cluster.fail_proposals(id_of(last));
         self.cluster.elect(id_of(self.leader));
+        self.overtaking.see_death(self.cluster.now);
         self.react(self.leader);
         self.submit_again();
     }

@@ -3,7 +3,7 @@
 use super::actions::Action;
 use super::meter::Phase;
 use super::spec::SchedulerSpec;
-use super::workload::STRAGGLER;
+use super::workload::{Job, STRAGGLER};
 use super::{SchedulerSim, id_of};
 use crate::loads::{exponential, unit};
 use crate::machines::{has_joined, member};
@@ -54,17 +54,19 @@ impl SchedulerSim<'_> {
 
     pub(super) fn begin_attempt(&mut self, machine: usize, assignment: &Assignment) {
         let (task, token) = (assignment.spec.id, assignment.token);
-        let takes = self.client.takes(task);
+        let Job { takes, client, .. } = self.client.job(task);
+        let workload = self.spec.workload_of(client);
         // Decides by task and number of the attempt whether it takes longer. The result is the same on any machine and
         // with any configuration.
         let draw = self.spec.seed ^ (task.0 as u64).rotate_left(20) ^ u64::from(assignment.attempt);
-        let straggles = unit(&mut SeededRng::seeded(draw)) < self.spec.workload.straggling;
+        let straggles = unit(&mut SeededRng::seeded(draw)) < workload.straggling;
         // A machine can also be slow for a second. This affects all attempts that start then.
         let second = self.cluster.now.since(START).as_secs();
         let draw = self.spec.seed ^ (machine as u64 + 1).rotate_left(40) ^ second.rotate_left(8);
-        let slow = unit(&mut SeededRng::seeded(draw)) < self.spec.workload.slow_spells;
+        let slow = unit(&mut SeededRng::seeded(draw)) < workload.slow_spells;
         let takes = takes * if straggles || slow { STRAGGLER } else { 1 };
         let takes = takes.div_f64(self.spec.speed(machine));
+        self.overtaking.see_attempt(takes);
         let report = Report::Value(value(token));
         self.agenda
             .add(self.cluster.now.after(takes), Action::Ended { machine, task, token, report });
@@ -79,7 +81,10 @@ impl SchedulerSim<'_> {
         report: Report,
     ) {
         if let Some(took) = self.cluster.end_attempt(id_of(machine), (task, token), report) {
-            self.tally.figures.busy += took;
+            let (Job { client, slots, .. }, now) = (self.client.job(task), self.cluster.now);
+            self.tally.figures.busy += took * slots;
+            let began = MonotonicTime(now.0 - took.as_micros() as u64);
+            self.usage.add(client, (began, took, slots));
             self.see_attempt(Kind::Ended, machine, task, token);
             self.react(machine);
         }
@@ -99,7 +104,8 @@ impl SchedulerSim<'_> {
         }
         let node = self.node(machine);
         let (is_up, queued) = (node.is_up(), node.engine.worker().queued());
-        let free = is_up && queued == 0 && node.attempts().len() < node.member.slots as usize;
+        let busy: u32 = node.attempts().map(|(task, _)| self.client.job(task).slots).sum();
+        let free = is_up && queued == 0 && busy < node.member.slots;
         self.starving.see_machine(self.cluster.now, machine, is_up && queued > 0, free);
     }
 
@@ -156,6 +162,7 @@ impl SchedulerSim<'_> {
         self.agenda.add(back.after(next), Action::Die { machine });
         self.cluster.kill(id_of(machine));
         self.tally.figures.deaths += 1;
+        self.overtaking.see_death(self.cluster.now);
         self.react(machine);
     }
 

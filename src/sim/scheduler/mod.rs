@@ -11,13 +11,16 @@ pub(crate) mod ideal;
 mod leaders;
 mod machines;
 mod meter;
+mod overtaking;
 mod spec;
 mod starving;
+mod usage;
 pub mod workload;
 
-pub use figures::{Figures, Stays};
+pub use figures::{ClientFigures, Figures, Stays};
 pub(crate) use meter::Unmeasured;
 pub use meter::{Meter, Phase};
+pub use overtaking::Bug;
 pub use spec::{Churn, SchedulerSpec};
 
 use crate::agenda::Agenda;
@@ -27,7 +30,7 @@ use crate::machines::{id_of, machine_of};
 use crate::total_queue::Verdict;
 use crate::world::Row;
 use actions::Action;
-use client::Client;
+use client::Clients;
 use figures::Tally;
 use hustings_core::MonotonicTime;
 use hustings_core::engine::EngineOptions;
@@ -39,9 +42,11 @@ use hustings_core::state::command::Report;
 use hustings_core::testing::{Delivery, Notice, TestCluster, TestNode};
 use hustings_node::clock::START;
 use machines::Machine;
+use overtaking::Overtaking;
 use starving::Starving;
 use std::sync::Arc;
 use std::time::Duration;
+use usage::Usage;
 
 /// The machines have joined by then, and the measurement starts.
 const OPENING: Duration = Duration::from_secs(1);
@@ -51,6 +56,8 @@ const LATE: Duration = Duration::from_millis(100);
 const FAILOVER: Duration = Duration::from_millis(20);
 /// How long the leader needs to notice that a process has ended: three refused connections.
 const REFUSALS: Duration = Duration::from_millis(20);
+/// More than the work that a machine holds in advance for each slot.
+const WINDOW: Duration = Duration::from_millis(100);
 /// Longest run: this many times the lower bound, but at least this duration.
 const PATIENCE: (u32, Duration) = (100, Duration::from_secs(600));
 
@@ -64,6 +71,8 @@ pub struct SchedulerRun {
     pub task_rows: Vec<TaskRow>,
     /// The checker's result for `task_rows`.
     pub verdict: Verdict,
+    /// The violation of the invariant in `overtaking.rs`, if there is one.
+    pub unfairness: Option<String>,
     /// Start of the measurement, in the time of `rows`.
     pub began_us: u64,
 }
@@ -82,7 +91,9 @@ pub(super) struct SchedulerSim<'a> {
     /// When the last entry will be committed. Later ones do not overtake it.
     committed_until: MonotonicTime,
     machines: Vec<Machine>,
-    client: Client,
+    client: Clients,
+    overtaking: Overtaking,
+    usage: Usage,
     starving: Starving,
     tally: Tally,
     diary: Diary,
@@ -117,7 +128,9 @@ impl<'a> SchedulerSim<'a> {
             term: 0,
             committed_until: START,
             machines: (0..spec.machines).map(|i| Machine::new(i, spec, places[i])).collect(),
-            client: Client::new(spec),
+            client: Clients::new(spec),
+            overtaking: Overtaking::new(spec.clients(), spec.config.fair_shares),
+            usage: Usage::new(spec.clients()),
             starving: Starving::new(&places, spec.config.steal.reach),
             tally: Tally::default(),
             diary: Diary::default(),
@@ -128,7 +141,7 @@ impl<'a> SchedulerSim<'a> {
         sim.agenda.add(START, Action::Elected);
         let late = START.after(OPENING + LATE);
         for machine in 0..spec.machines {
-            let waits = spec.workload.pile_up && machine != spec.first_leader();
+            let waits = spec.workloads().any(|it| it.pile_up) && machine != spec.first_leader();
             sim.start(machine, if waits { late } else { START.after(Duration::from_millis(1)) });
         }
         sim.submit_first();
@@ -165,8 +178,8 @@ impl<'a> SchedulerSim<'a> {
                 self.end_attempt(machine, task, token, report);
             }
             Action::Wake { machine } => self.wake(machine),
-            Action::FromClient(message) => {
-                self.tell_leader(Event::FromClient { session: client::SESSION, message });
+            Action::FromClient(client, message) => {
+                self.tell_leader(Event::FromClient { session: self.session_of(client), message });
             }
             Action::Submit(range) => self.submit(range),
             Action::Acknowledge => self.acknowledge(),
@@ -262,8 +275,10 @@ impl<'a> SchedulerSim<'a> {
         let verdict = self.diary.judge(self.client.is_done());
         let spells = std::mem::take(&mut self.starving).end(self.cluster.now);
         let figures = figures::of(&self, &spells);
+        let delay = 2 * (self.spec.latency.1 + self.spec.commit.1) + WINDOW;
         SchedulerRun {
             figures,
+            unfairness: self.overtaking.judge(delay).filter(|_| self.spec.assigns_late()),
             rows: self.rows,
             task_rows: self.diary.take_rows(),
             verdict,
@@ -278,5 +293,7 @@ fn draw(chance: &mut SeededRng, (least, most): (Duration, Duration)) -> Duration
     least + Duration::from_micros(chance.below(span + 1) as u64)
 }
 
+#[cfg(test)]
+mod fairness_tests;
 #[cfg(test)]
 mod tests;

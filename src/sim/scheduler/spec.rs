@@ -1,13 +1,15 @@
 //! The parameters of a simulation: machines, tasks, configuration and faults.
 
-use super::workload::Workload;
+use super::overtaking::Bug;
+use super::workload::{MAX_TASKS, Workload};
 use crate::interrupt::Interrupt;
-use hustings_core::config::Config;
+use hustings_core::config::{Config, Placement};
 use hustings_core::error::{Error, Result, within};
 use hustings_core::load::Position;
 use std::time::Duration;
 
 pub(crate) const MAX_MACHINES: usize = 20_000;
+const MAX_CLIENTS: usize = 10_000;
 /// Leaders that die in one run.
 const MAX_ELECTIONS: usize = 1_000;
 
@@ -30,8 +32,10 @@ pub struct SchedulerSpec {
     pub speeds: Vec<f64>,
     /// One position for each machine; or empty, and all are at the same place.
     pub positions: Vec<Position>,
-    /// The tasks.
+    /// The tasks of the first client.
     pub workload: Workload,
+    /// The tasks of each further client.
+    pub others: Vec<Workload>,
     /// The configuration of all nodes.
     pub config: Config,
     /// Seed of all random numbers. The tasks depend only on it, not on the configuration.
@@ -47,6 +51,7 @@ pub struct SchedulerSpec {
     pub elections: Vec<Duration>,
     /// Keep rows for plots, and observe idle machines. Both take time.
     pub detail: bool,
+    pub bug: Option<Bug>,
     pub interrupt: Interrupt,
 }
 
@@ -60,6 +65,8 @@ impl Default for SchedulerSpec {
             speeds: vec![1.0],
             positions: Vec::new(),
             workload: Workload::default(),
+            others: Vec::new(),
+            bug: None,
             config: Config::default(),
             seed: 0,
             latency: (us(200), us(600)),
@@ -75,7 +82,9 @@ impl Default for SchedulerSpec {
 impl SchedulerSpec {
     pub fn check(&self) -> Result<()> {
         self.config.validate()?;
-        self.workload.check()?;
+        self.workloads().try_for_each(Workload::check)?;
+        within("workload: clients", self.clients(), 1..=MAX_CLIENTS)?;
+        within("workload.tasks", self.workloads().map(|it| it.tasks).sum(), 1..=MAX_TASKS)?;
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
         within("workers", self.machines, 1..=MAX_MACHINES)?;
         within("slots", self.slots, 1..=1_024)?;
@@ -109,6 +118,26 @@ impl SchedulerSpec {
             return bound("leader_dies_at_s", problem);
         }
         Ok(())
+    }
+
+    pub(crate) fn clients(&self) -> usize {
+        1 + self.others.len()
+    }
+
+    pub(crate) fn workloads(&self) -> impl Iterator<Item = &Workload> {
+        std::iter::once(&self.workload).chain(&self.others)
+    }
+
+    pub(crate) fn workload_of(&self, client: usize) -> &Workload {
+        client.checked_sub(1).map_or(&self.workload, |other| &self.others[other])
+    }
+
+    /// True if tasks wait at the leader, which can then keep their order.
+    pub(crate) fn assigns_late(&self) -> bool {
+        match self.config.placement {
+            Placement::Auto => self.config.assign_reach.is_infinite(),
+            placement => matches!(placement, Placement::Window | Placement::Lpt),
+        }
     }
 
     pub(crate) fn speed(&self, machine: usize) -> f64 {

@@ -17,11 +17,12 @@ fn spec(seed: u64) -> SchedulerSpec {
     spec
 }
 
-fn check(spec: &SchedulerSpec) -> SchedulerRun {
+pub(super) fn check(spec: &SchedulerSpec) -> SchedulerRun {
     let ran = run(spec).unwrap();
     let figures = &ran.figures;
     assert_eq!((figures.finished, figures.failed), (figures.tasks, 0), "{figures:?}");
     assert!(ran.verdict.findings.is_empty(), "{:?}", ran.verdict.findings);
+    assert_eq!(ran.unfairness, None);
     assert!(figures.makespan.unwrap() >= figures.bound, "{figures:?}");
     ran
 }

@@ -79,6 +79,10 @@ pub struct Workload {
     pub pile_up: bool,
     /// `Some`: tasks arrive one by one (Poisson) and use this share of all slots; `None`: all arrive at once.
     pub rho: Option<f64>,
+    /// Share of tasks that need all slots of a machine.
+    pub wide: f64,
+    /// When the first task arrives, after the start of the measurement.
+    pub start: Duration,
 }
 
 impl Default for Workload {
@@ -93,6 +97,8 @@ impl Default for Workload {
             idempotent: false,
             pile_up: false,
             rho: None,
+            wide: 0.0,
+            start: Duration::ZERO,
         }
     }
 }
@@ -101,10 +107,20 @@ impl Default for Workload {
 pub struct Job {
     /// Duration on a machine of speed 1, if the attempt is not slow.
     pub takes: Duration,
-    /// Arrival after the first task.
+    /// Arrival after the start of the measurement.
     pub(crate) comes: Duration,
     /// Number of the function: the duration as a power of two in microseconds, or 0.
     pub class: u32,
+    /// The position of its workload.
+    pub(crate) client: usize,
+    pub(crate) slots: u32,
+}
+
+impl Job {
+    /// Seconds of slots of speed 1.
+    pub(crate) fn work(&self) -> f64 {
+        self.takes.as_secs_f64() * f64::from(self.slots)
+    }
 }
 
 /// Training tasks of each function before the measurement.
@@ -121,7 +137,11 @@ impl Workload {
             let problem = format!("{:?} is out of bounds; it must lie in [10 us, 1 h]", self.mean);
             return bound("workload.mean_s", problem);
         }
-        for (name, share) in [("straggling", self.straggling), ("slow_spells", self.slow_spells)] {
+        for (name, share) in [
+            ("straggling", self.straggling),
+            ("slow_spells", self.slow_spells),
+            ("wide", self.wide),
+        ] {
             if !(0.0..=1.0).contains(&share) {
                 let problem = format!("{share} is out of bounds; shares lie in [0, 1]");
                 return bound(&format!("workload.{name}"), problem);
@@ -134,22 +154,32 @@ impl Workload {
         Ok(())
     }
 
-    /// Draws the tasks from `seed`, for slots with the total speed `capacity`. The training tasks come first; also
-    /// returns their number.
-    pub(crate) fn draw(&self, seed: u64, capacity: f64) -> (Vec<Job>, usize) {
+    /// Draws the tasks from `seed`, for machines with so many `slots` each, and the total speed `capacity`. The
+    /// training tasks come first; also returns their number.
+    pub(crate) fn draw(
+        &self,
+        seed: u64,
+        client: usize,
+        (slots, capacity): (u32, f64),
+    ) -> (Vec<Job>, usize) {
+        let seed = seed ^ (client as u64).rotate_left(44);
         let mut chance = SeededRng::seeded(seed ^ 0x0073_697a_6573);
         let named = self.knowledge != Knowledge::Nothing;
         let job = |takes: Duration| {
             let takes = takes.max(Duration::from_micros(1));
             let class = if named { takes.as_micros().ilog2() } else { 0 };
-            Job { takes, comes: Duration::ZERO, class }
+            Job { takes, comes: self.start, class, client, slots: 1 }
         };
         let mut jobs: Vec<Job> =
             (0..self.tasks).map(|_| job(self.sizes.draw(&mut chance, self.mean))).collect();
+        if self.wide > 0.0 {
+            let wide = jobs.iter_mut().filter(|_| unit(&mut chance) < self.wide);
+            wide.for_each(|job| job.slots = slots);
+        }
         if let Some(rho) = self.rho {
-            let work: f64 = jobs.iter().map(|job| job.takes.as_secs_f64()).sum();
+            let work: f64 = jobs.iter().map(Job::work).sum();
             let every = work / jobs.len() as f64 / (rho * capacity);
-            let mut at = Duration::ZERO;
+            let mut at = self.start;
             for job in &mut jobs {
                 job.comes = at;
                 at += exponential(&mut chance, Duration::from_secs_f64(every));
@@ -180,7 +210,7 @@ mod tests {
         for sizes in Sizes::VARIANTS {
             let name = sizes.into_str();
             let workload = Workload { tasks: 200_000, sizes: *sizes, ..Workload::default() };
-            let (jobs, taught) = workload.draw(7, 4.0);
+            let (jobs, taught) = workload.draw(7, 0, (1, 4.0));
             let mean = jobs.iter().map(|j| j.takes.as_secs_f64()).sum::<f64>() / jobs.len() as f64;
             // About a tenth of the work of the Pareto distribution is beyond its bound.
             let least = if *sizes == Sizes::Pareto { 0.085 } else { 0.098 };
@@ -191,7 +221,7 @@ mod tests {
     #[test]
     fn tasks_that_come_one_by_one_keep_the_asked_share_busy() {
         let workload = Workload { tasks: 50_000, rho: Some(0.8), ..Workload::default() };
-        let (jobs, _) = workload.draw(3, 10.0);
+        let (jobs, _) = workload.draw(3, 0, (1, 10.0));
         let work: f64 = jobs.iter().map(|job| job.takes.as_secs_f64()).sum();
         let rho = work / 10.0 / jobs.last().unwrap().comes.as_secs_f64();
         assert!((rho - 0.8).abs() < 0.02, "{rho}");
@@ -201,7 +231,7 @@ mod tests {
     fn lessons_show_every_name_before_and_names_bound_times_to_a_factor_of_two() {
         let workload =
             Workload { sizes: Sizes::Pareto, knowledge: Knowledge::Lessons, ..Workload::default() };
-        let (jobs, taught) = workload.draw(5, 4.0);
+        let (jobs, taught) = workload.draw(5, 0, (1, 4.0));
         let (lessons, jobs) = jobs.split_at(taught);
         assert_eq!(jobs.len(), workload.tasks);
         for job in jobs {

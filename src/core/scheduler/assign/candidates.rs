@@ -6,9 +6,11 @@
 
 use super::durations::Durations;
 use super::pools::{Pool, Pools, draw};
+use super::reservations::Reservations;
 use crate::ids::NodeId;
 use crate::rng::SeededRng;
 use crate::scheduler::nodes::{TaskCost, WorkerState, Workers};
+use crate::state::needs::Needs;
 
 /// Random nodes that a push policy tries before it takes the node that is first in order.
 const DRAWS: usize = 8;
@@ -18,6 +20,9 @@ const LOOKS: usize = 64;
 const WIDE_WINDOW_US: u64 = 30_000;
 /// The queue is long if it has this many times as many tasks for each slot as the node.
 const LONG_QUEUE: u64 = 4;
+/// While tasks compete, one waits on a node only behind tasks that take less than so many times the delay of an
+/// assignment. A slot is then idle for less than a twentieth of its time.
+const DELAYS_PER_WAIT: u64 = 20;
 
 /// The nodes that a policy can choose from for one task.
 pub(crate) struct Candidates<'a> {
@@ -36,6 +41,9 @@ pub(crate) struct Candidates<'a> {
     is_spread: bool,
     /// Tasks in the leader's queue for each slot of the cluster.
     queued_per_slot: u64,
+    reservations: Option<&'a Reservations>,
+    /// Clients or a wide task compete for the slots, so the next task is best chosen when one is free.
+    is_contended: bool,
 }
 
 impl<'a> Candidates<'a> {
@@ -61,7 +69,15 @@ impl<'a> Candidates<'a> {
             result_bytes: window_bytes.div_ceil(slots),
             is_spread,
             queued_per_slot: queued as u64 / slots,
+            reservations: None,
+            is_contended: false,
         }
+    }
+
+    /// Respects these reservations, and the shares of the clients if `several_wait`.
+    pub(super) fn beside(self, reservations: &'a Reservations, several_wait: bool) -> Self {
+        let reservations = Some(reservations).filter(|all| !all.is_empty());
+        Candidates { reservations, is_contended: several_wait || reservations.is_some(), ..self }
     }
 
     /// Excludes these nodes.
@@ -90,7 +106,7 @@ impl<'a> Candidates<'a> {
 
     /// True if some nodes of the pools may not fit.
     fn is_selective(&self) -> bool {
-        self.cost.needs.is_some() || !self.avoided.is_empty()
+        self.cost.needs.is_some() || !self.avoided.is_empty() || self.reservations.is_some()
     }
 
     /// True if no node could run the task even when idle.
@@ -100,7 +116,8 @@ impl<'a> Candidates<'a> {
 
     /// The first node in order that has a place for this task.
     pub(super) fn with_a_place(&self) -> Option<NodeId> {
-        let looks = if self.is_selective() || self.is_spread { LOOKS } else { 1 };
+        let looks =
+            if self.is_selective() || self.is_spread || self.is_contended { LOOKS } else { 1 };
         let first = |pool: &&'a Pool| {
             let mut fitting = self.first_of(pool, looks);
             fitting.find(|worker| self.fits(worker) && self.has_place(worker))
@@ -146,13 +163,21 @@ impl<'a> Candidates<'a> {
         worker.wait_us(self.durations).saturating_add(own)
     }
 
-    /// True if the node has the required resources and time, and is not avoided.
+    /// True if the node has the required resources free, and no reservation keeps the task out. Several slots must be
+    /// free too, since smaller tasks would pass in the node's queue.
     pub(crate) fn fits(&self, worker: &WorkerState) -> bool {
-        let needs = self.cost.needs.as_ref();
+        let is_free = |needs: &Needs| {
+            needs.fits(&worker.member, worker.holds.taken())
+                && (needs.slots <= 1 || worker.holds.slots() + self.cost.slots() <= worker.slots())
+        };
+        self.cost.needs.as_deref().is_none_or(is_free)
+            && self.allows(worker)
+            && self.reservations.is_none_or(|all| all.admit(worker, self.cost, self.durations))
+    }
 
-        needs.is_none_or(|needs| needs.fits(&worker.member, worker.holds.taken()))
-            && worker.member.lasts_until(self.until_ms)
-            && !self.avoided.contains(&worker.member.id)
+    /// True if the node has enough time left, and is not avoided.
+    pub(super) fn allows(&self, worker: &WorkerState) -> bool {
+        worker.member.lasts_until(self.until_ms) && !self.avoided.contains(&worker.member.id)
     }
 
     pub(crate) fn has_room(&self, worker: &WorkerState) -> bool {
@@ -166,6 +191,9 @@ impl<'a> Candidates<'a> {
         if worker.is_stalled && busy >= slots {
             return false;
         }
+        if busy >= slots && self.is_contended && !self.frees_slot_soon(worker) {
+            return false;
+        }
         if busy <= slots {
             return self.has_room(worker);
         }
@@ -174,10 +202,21 @@ impl<'a> Candidates<'a> {
         if self.queued_per_slot * slots >= LONG_QUEUE * busy {
             window_us = window_us.max(WIDE_WINDOW_US);
         }
+        // Short tasks beside the long ones of another client need a window too, or their slots would mostly be idle.
+        let is_short = worker.backlog_us(self.durations) < window_us
+            || (self.is_contended && worker.holds.has_waiting_below(window_us, self.durations));
         // Tasks in windows run before those that would use up their results, so the store must have room for them all.
         self.has_room(worker)
-            && worker.backlog_us(self.durations) < window_us
+            && is_short
             && worker.holds.result_bytes(self.durations) < self.result_bytes.saturating_mul(slots)
+    }
+
+    /// Calls that share a slot leave it only for a task that waits on their node.
+    fn frees_slot_soon(&self, worker: &WorkerState) -> bool {
+        let delay_us = worker.status.round_trip.as_micros() as u64 + self.durations.entry_us();
+        let shortest_us = worker.time_us(worker.holds.shortest_us(self.durations));
+        shortest_us < (DELAYS_PER_WAIT * delay_us).max(WIDE_WINDOW_US)
+            || worker.holds.shares().calls() > 0
     }
 }
 

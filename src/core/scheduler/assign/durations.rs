@@ -30,6 +30,9 @@ const FADING: f64 = 0.99;
 /// A new node starts as if this many tasks had taken their usual time on it.
 const PRIOR: f64 = 10.0;
 
+/// The bound of a deposit is at least this, which is more than the work that a node holds in advance for a slot.
+const MIN_DEPOSIT_US: u64 = 50_000;
+
 /// Weight of the newest entry in the average time that entries take.
 const ENTRY_WEIGHT: f64 = 0.2;
 /// Upper bound of that time, so that a slow disk does not fill the queues of nodes.
@@ -46,6 +49,8 @@ pub struct Kind(u32);
 pub(crate) struct Durations {
     names: BTreeMap<String, BTreeMap<u32, Kind>>,
     known: Vec<Known>,
+    /// The tasks of all kinds together.
+    all: Known,
     entry_us: f64,
     /// An assignment that is proposed, and since when.
     awaited: Option<(TaskId, MonotonicTime)>,
@@ -66,6 +71,11 @@ impl Known {
     fn weight(&self) -> f64 {
         WEIGHT.max(1.0 / f64::from(self.ended.max(1)))
     }
+
+    fn add(&mut self, took_us: f64) {
+        self.ended = self.ended.saturating_add(1);
+        self.mean_us += self.weight() * (took_us - self.mean_us);
+    }
 }
 
 impl Default for Durations {
@@ -74,6 +84,7 @@ impl Default for Durations {
         Durations {
             names: BTreeMap::new(),
             known: vec![Known::default()],
+            all: Known { mean_us: UNKNOWN_US as f64, ..Known::default() },
             entry_us: 0.0,
             awaited: None,
         }
@@ -147,20 +158,25 @@ impl Durations {
         u64::BITS - self.expected_us(kind).leading_zeros()
     }
 
-    /// Notes the duration of a task. Returns true if [`Durations::length`] has changed.
-    pub(crate) fn learn(&mut self, kind: Kind, took: Duration) -> bool {
-        let before = self.length(kind);
+    /// What a client pays for a slot until its task ends: the expected duration, but at most the usual time until any
+    /// task ends. So a client with long tasks gets its part of the slots as fast as they become free.
+    pub(crate) fn deposit_us(&self, kind: Kind) -> u64 {
+        let most = (self.all.mean_us as u64).max(MIN_DEPOSIT_US);
+        self.known_us(kind).map_or(most, |expected| expected.clamp(1, most))
+    }
+
+    /// Notes the duration of a task.
+    pub(crate) fn learn(&mut self, kind: Kind, took: Duration) {
+        let took_us = took.as_micros() as f64;
+        self.all.add(took_us);
         if let Some(known) = self.known.get_mut(kind.0 as usize) {
-            known.ended = known.ended.saturating_add(1);
-            let took_us = took.as_micros() as f64;
-            known.mean_us += known.weight() * (took_us - known.mean_us);
+            known.add(took_us);
             known.usual_us = match (known.ended, took_us > known.usual_us) {
                 (1, _) => took_us,
                 (_, true) => known.usual_us * (1.0 + USUAL.1 * USUAL.0),
                 (_, false) => known.usual_us * (1.0 - USUAL.1 * (1.0 - USUAL.0)),
             };
         }
-        self.length(kind) != before
     }
 
     /// Notes the bytes that the result of the last task of this kind takes in the store of large values.
@@ -255,8 +271,8 @@ pub(crate) mod tests {
         let mut durations = Durations::default();
         let kind = durations.kind_of(&spec("f", 0));
         assert_eq!((durations.known_us(kind), durations.expected_us(kind)), (None, UNKNOWN_US));
-        assert!(durations.learn(kind, MS), "a millisecond is of another length than a guess");
-        assert!(!durations.learn(kind, MS));
+        durations.learn(kind, MS);
+        assert_eq!(durations.length(kind), 10);
         assert_eq!(durations.known_us(kind), Some(1_000));
         for _ in 0..200 {
             durations.learn(kind, 4 * MS);

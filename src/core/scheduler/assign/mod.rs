@@ -2,18 +2,21 @@
 //!
 //! `placing.rs` takes the three steps: `candidates.rs` filters, `preference.rs` prefers, and `placement.rs` has the
 //! policies. They read the order of the nodes from `pools.rs`, distances from `reach.rs`, and estimates from
-//! `durations.rs`.
+//! `durations.rs`. `reservations.rs` keeps room for wide tasks, by what `forecast.rs` expects of a node.
 
 mod candidates;
 pub(super) mod durations;
+mod forecast;
 mod placement;
 mod placing;
 mod pools;
 mod preference;
 mod reach;
+mod reservations;
 
 pub(super) use candidates::Candidates;
 pub(super) use durations::{Durations, Kind, Speed, remaining_us};
 pub(super) use pools::Pools;
 pub(super) use preference::Preference;
 pub(super) use reach::{Cell, Reach};
+pub(super) use reservations::Reservations;

@@ -8,6 +8,7 @@ use crate::config::Placement;
 use crate::ids::NodeId;
 use crate::rng::SeededRng;
 use crate::scheduler::nodes::WorkerState;
+use crate::scheduler::queue::Order;
 
 /// A placement policy. It only sees nodes that are eligible, in reach, and meet the needs of the task.
 #[derive(Clone, Copy)]
@@ -16,23 +17,29 @@ pub(crate) struct Policy {
     pub choose: fn(&Candidates<'_>, &mut SeededRng) -> Option<NodeId>,
     /// True if tasks stay with the leader until a window has room. [`Policy::takes`] and `steal/stalls.rs` read it.
     pub assigns_late: bool,
-    /// True if tasks that are expected to take longest go first.
-    pub longest_first: bool,
+    pub order: Order,
 }
 
 impl Policy {
-    pub(super) const WINDOW: Policy =
-        Policy { choose: |from, _| from.with_a_place(), assigns_late: true, longest_first: false };
+    pub(super) const WINDOW: Policy = Policy {
+        choose: |from, _| from.with_a_place(),
+        assigns_late: true,
+        order: Order::Accepted,
+    };
     const RANDOM: Policy =
-        Policy { choose: |from, rng| from.drawn(rng), assigns_late: false, longest_first: false };
-    const P2C: Policy = Policy { choose: better_of_two, assigns_late: false, longest_first: false };
+        Policy { choose: |from, rng| from.drawn(rng), assigns_late: false, order: Order::Accepted };
+    const P2C: Policy =
+        Policy { choose: better_of_two, assigns_late: false, order: Order::Accepted };
 
     /// The policy for the configured name. `has_unreached`: some node is out of the leader's reach.
     pub(crate) fn of(placement: Placement, has_unreached: bool) -> Policy {
         match placement {
             // Nodes out of the leader's reach only get work by stealing. A window would leave nothing to steal.
-            Placement::Auto if has_unreached => Policy { longest_first: true, ..Policy::P2C },
-            Placement::Auto | Placement::Lpt => Policy { longest_first: true, ..Policy::WINDOW },
+            Placement::Auto if has_unreached => {
+                Policy { order: Order::LongestOfBatch, ..Policy::P2C }
+            }
+            Placement::Auto => Policy { order: Order::LongestOfBatch, ..Policy::WINDOW },
+            Placement::Lpt => Policy { order: Order::Longest, ..Policy::WINDOW },
             Placement::Window => Policy::WINDOW,
             Placement::Random => Policy::RANDOM,
             Placement::P2c => Policy::P2C,

@@ -4,6 +4,7 @@
 //! The choice is only a proposal. The node gets the task once the log has committed it; see `moves.rs`.
 
 use super::candidates::Candidates;
+use super::durations::Kind;
 use super::placement::Policy;
 use super::preference::Preference;
 use crate::MonotonicTime;
@@ -22,33 +23,48 @@ use std::sync::Arc;
 const MAX_FAILURES: usize = 256;
 
 /// The kinds of tasks that have found no place in this step. Others of the same kind will not either. A kind is what a
-/// task takes of a node, the registries that run it, the nodes that it avoids, and whether it keeps its order.
-type Unplaced = BTreeSet<(Footprint, Option<Vec<usize>>, Vec<NodeId>, bool)>;
+/// task takes of a node, the registries that run it, the nodes that it avoids, whether it keeps its order, and what
+/// decides whether a reservation lets it pass.
+type Unplaced = BTreeSet<(Footprint, Option<Vec<usize>>, Vec<NodeId>, bool, Option<(Kind, bool)>)>;
 
 impl Scheduler {
     /// Reserves a node for a new submission, if no queued task could use it. Then one entry of the log both accepts and
     /// assigns the task.
     pub(crate) fn place_at_once(&mut self, step: &Step, spec: &TaskSpec) -> Option<NodeId> {
-        self.refresh_nodes();
-        let is_next = self.pending.has_nothing_to_place() && !self.scan.is_running();
-        if !self.proposals.may_assign() || !is_next || self.must_queue(spec) {
+        self.refresh_nodes(step.now);
+        if self.must_queue(spec) {
             return None;
         }
-        let cost = self.cost_of(spec);
-        let avoided = self.avoided(step.now, (spec, None), &cost);
-        let node = self.choose(step, spec, &cost, &avoided).ok()?;
-        self.reserve_chosen(step.now, spec, None, node, cost);
-        Some(node)
+        let is_next = self.pending.has_nothing_to_place()
+            && !self.proposals.has_unplaced()
+            && !self.scan.is_running();
+        if is_next && self.proposals.may_assign() {
+            let cost = self.cost_of(spec);
+            let avoided = self.avoided(step.now, (spec, None), &cost);
+            match self.choose(step, spec, &cost, &avoided) {
+                Ok(node) => {
+                    self.reserve_chosen(step.now, spec, None, node, cost);
+                    return Some(node);
+                }
+                Err(Parked::NoOffer) => return None,
+                Err(Parked::NoPlace) => {}
+            }
+        }
+        self.proposals.note_unplaced();
+        None
     }
 
     /// Assigns queued tasks until no node has room.
     pub(crate) fn place_waiting(&mut self, step: &mut Step) {
         let (mut unplaced, mut handled) = (Unplaced::new(), 0);
-        self.refresh_nodes();
+        self.refresh_nodes(step.now);
         self.refresh_queue(step);
+        self.pending.update_accounts(step.now);
+        self.review_reservations(step);
         self.has_more_to_place = false;
         while self.proposals.may_assign() && unplaced.len() < MAX_FAILURES {
-            let Some((head, cost)) = self.pending.head(self.policy().longest_first) else { break };
+            let order = (self.policy().order, &self.durations);
+            let Some((head, cost)) = self.pending.head(step.now, order) else { break };
             if handled == self.slice {
                 self.has_more_to_place = true;
                 break;
@@ -69,7 +85,7 @@ impl Scheduler {
         }
     }
 
-    /// Reserves a node for the first task of the queue. If there is none, its line is parked, so that others go first.
+    /// Reserves a node for the first task of the queue. If there is none, its group is parked, so that others go first.
     fn place(
         &mut self,
         step: &Step,
@@ -79,7 +95,10 @@ impl Scheduler {
     ) -> Option<NodeId> {
         let (spec, keeps_order) = (&*live.spec, self.keeps_order(&live.spec));
         let avoided = self.avoided(step.now, (spec, Some(live)), &cost);
-        let like = (cost.footprint(), self.pools.who_runs(&cost.code), avoided, keeps_order);
+        let passes_by =
+            (!self.reservations.is_empty() && !cost.in_order).then_some((cost.kind, cost.is_child));
+        let runners = self.pools.who_runs(&cost.code);
+        let like = (cost.footprint(), runners, avoided, keeps_order, passes_by);
         if unplaced.contains(&like) || self.must_wait(spec) {
             self.pending.park(head, Parked::NoPlace);
             return None;
@@ -87,14 +106,20 @@ impl Scheduler {
         let why = match self.choose(step, spec, &cost, &like.2) {
             Ok(node) => {
                 self.reserve_chosen(step.now, spec, Some(head), node, cost);
+                if self.update_reservations(step.now, spec, node) {
+                    // Earlier tasks may have waited for that reservation.
+                    unplaced.clear();
+                    self.pending.unpark(false);
+                }
                 return Some(node);
             }
             Err(why) => why,
         };
+        self.reserve_if_wide(step.now, spec, &cost, &like.2);
         // Later tasks pass such a task only if no member could run it, even one that is away for a moment.
         let blocks = keeps_order && self.workers.values().any(|worker| worker.could_run(&cost));
         self.pending.park(head, if blocks { Parked::NoPlace } else { why });
-        // After `NoOffer` the other lines are still tried, so that each is marked as well.
+        // After `NoOffer` the other groups are still tried, so that each is marked as well.
         if blocks || (why == Parked::NoPlace && cost.avoids.is_none()) {
             unplaced.insert(like);
         }
@@ -130,6 +155,7 @@ impl Scheduler {
         let bounds = (self.limits.get().node_queue, self.window_bytes());
         let queued = self.pending.queue().len();
         Candidates::new(&self.workers, &self.pools, &self.durations, cost, bounds, queued)
+            .beside(&self.reservations, self.pending.accounts.is_contended())
     }
 
     /// The candidates that are not avoided, and will not stop before the task's timeout is over.
@@ -168,22 +194,28 @@ impl Scheduler {
         if !code.is_of(spec) {
             *code = Arc::new(Code::of(spec));
         }
-        TaskCost::of(spec, kind, code.clone())
+        let mut cost = TaskCost::of(spec, kind, code.clone());
+        if !self.config.fair_shares {
+            cost.account.client = 0;
+        }
+        cost
     }
 
     /// Updates the pools, and the queue for tasks that may find a node now.
-    pub(crate) fn refresh_nodes(&mut self) {
+    pub(crate) fn refresh_nodes(&mut self, now: MonotonicTime) {
         self.update_reach();
         if !self.workers.has_changed() {
             return;
         }
         let offers = self.pools.offers_version();
-        self.update_pools();
+        self.update_pools(now);
         self.pending.unpark(offers != self.pools.offers_version());
     }
 
-    /// Updates the pools from the nodes.
-    pub(crate) fn update_pools(&mut self) {
+    /// Updates the pools and the accounts of the clients from the nodes.
+    pub(crate) fn update_pools(&mut self, now: MonotonicTime) {
+        self.workers
+            .take_charges(|account, charge| self.pending.accounts.charge(now, account, charge));
         let cap = self.config.limits.node_queue;
         self.pools.follow(&mut self.workers, &self.durations, &self.reach, cap);
     }

@@ -1,5 +1,6 @@
 //! Explains to people why a task is in its current state, as a sentence and as data, with its history.
 
+use super::rivals::about_rivals;
 use super::survey::{Survey, lacking, unknown};
 use super::suspension::suspension;
 use crate::MonotonicTime;
@@ -397,7 +398,11 @@ impl Question<'_> {
             }
         };
         let facts = facts.into_iter().map(|(name, value)| (name, Fact::Number(value))).collect();
-        Explanation { kind, sentence, facts, ..Explanation::default() }
+        let mut answer = Explanation { kind, sentence, facts, ..Explanation::default() };
+        if matches!(kind, "full" | "queued") {
+            about_rivals(self.leader, &live.spec, &mut answer);
+        }
+        answer
     }
 
     /// The part of an explanation that names the sick nodes.

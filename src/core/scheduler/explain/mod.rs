@@ -4,6 +4,7 @@ mod deadlocks;
 pub mod demand;
 mod diagnoses;
 pub mod explanation;
+mod rivals;
 mod survey;
 pub mod suspension;
 

@@ -191,6 +191,6 @@ pub(super) fn lacking(leader: &Scheduler, needs: &Needs) -> String {
     format!("no member could run it, however idle: it needs {}", parts.join(" and "))
 }
 
-fn whole(thousandths: u64) -> f64 {
+pub(super) fn whole(thousandths: u64) -> f64 {
     thousandths as f64 / THOUSANDTHS as f64
 }

@@ -2,8 +2,7 @@
 //! only keys with a free place have their first task among the `heads`, which the leader looks at. The tasks of a key
 //! go in the order of their acceptance; only those that no member could run are passed.
 //!
-//! There the keys take turns, however many tasks each has, by start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM
-//! 1996).
+//! There a task waits for the turn of its client, and the keys of one client take turns, however many tasks each has.
 
 use super::starts::Starts;
 use crate::MonotonicTime;
@@ -37,11 +36,9 @@ pub struct Limited {
     lanes: BTreeMap<u32, Lane>,
     by_key: BTreeMap<Arc<str>, u32>,
     groups: BTreeMap<u32, Group>,
-    by_like: BTreeMap<(u32, Like), u32>,
+    by_like: BTreeMap<GroupKey, u32>,
     /// The first tasks of the keys that have a free place.
     pub(crate) heads: Queue,
-    /// True if the last task that got a node had no limit.
-    pub(crate) is_next: bool,
     /// Lanes whose places may have changed.
     touched: BTreeSet<u32>,
     /// Lanes that wait for their next start.
@@ -77,7 +74,14 @@ struct Lane {
     due: Option<MonotonicTime>,
 }
 
-/// Tasks of one key that can run on the same nodes.
+/// The lane, the client, the urgency and the needs of a group.
+type GroupKey = (u32, u64, u8, Like);
+
+fn group_key(lane: u32, cost: &TaskCost) -> GroupKey {
+    (lane, cost.client, cost.account.urgency, like(cost))
+}
+
+/// Tasks of one key, client and priority that can run on the same nodes.
 #[derive(Debug)]
 struct Group {
     lane: u32,
@@ -89,6 +93,11 @@ impl Limited {
     /// The first task of each group.
     pub(crate) fn firsts(&self) -> impl Iterator<Item = TaskId> {
         self.groups.values().filter_map(|group| Some(group.tasks.first_key_value()?.1.task))
+    }
+
+    /// The tasks of each group. They have one client.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &SharedMap<Key, Waiting>> {
+        self.groups.values().map(|group| &group.tasks)
     }
 
     /// Number of tasks by priority, from 0 to 9.
@@ -136,7 +145,7 @@ impl Limited {
         key: &Arc<str>,
     ) -> Lot {
         let lane = self.lane_of(key);
-        let by = (lane, like(&cost));
+        let by = group_key(lane, &cost);
         let group = match self.by_like.get(&by) {
             Some(group) => *group,
             None => {
@@ -168,7 +177,7 @@ impl Limited {
                 .for_each(|(_, spot)| self.heads.remove(spot));
         }
         if let Some(group) = is_empty.then(|| self.groups.remove(&at)).flatten() {
-            self.by_like.remove(&(lane, like(&group.cost)));
+            self.by_like.remove(&group_key(lane, &group.cost));
         }
         self.touched.insert(lane);
         self.forget_unused(lane);
@@ -369,7 +378,6 @@ impl Limited {
                     (key.0 + lane.turn, Turn::Last),
                     first.since_ms,
                     group.cost.clone(),
-                    0,
                 ),
             };
             lane.heads.push((*key, spot));

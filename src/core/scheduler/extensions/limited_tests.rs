@@ -3,6 +3,7 @@
 use super::*;
 use crate::scheduler::assign::durations::Durations;
 use crate::scheduler::assign::durations::tests::spec;
+use crate::scheduler::queue::Order;
 
 const NOW: MonotonicTime = MonotonicTime(0);
 
@@ -16,7 +17,9 @@ fn take(limited: &mut Limited, lots: &BTreeMap<TaskId, Lot>, count: usize) -> Ve
     let mut order = Vec::new();
     while order.len() < count {
         limited.follow(NOW, &clock, &state);
-        let Some((_, task, _)) = limited.heads.first(false) else { break };
+        let order_of_heads = (Order::Accepted, &Durations::default());
+        let first = limited.heads.first(Default::default(), order_of_heads);
+        let Some((_, task, _)) = first else { break };
         let lane = limited.take(lots[&task]).unwrap();
         limited.give_back(lane);
         order.push(task.0);

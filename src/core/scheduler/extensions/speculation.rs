@@ -112,7 +112,7 @@ impl Scheduler {
                     self.extensions.copies.note(task, to);
                     let cause = AssignCause::Copied;
                     step.out.propose([Command::Assign { task, to, cause, replaces: beside }]);
-                    self.refresh_nodes();
+                    self.refresh_nodes(step.now);
                 }
             }
         }

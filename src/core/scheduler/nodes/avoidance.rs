@@ -6,7 +6,7 @@
 //! The log has the nodes on which a task has failed, but not which nodes are sick.
 
 use super::failing_nodes::LONGEST;
-use super::holdings::TaskCost;
+use super::task_cost::TaskCost;
 use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::ids::NodeId;

@@ -1,74 +1,20 @@
 //! The tasks that one node holds or will soon get, and how much work they are.
 
+use super::task_cost::TaskCost;
 use crate::MonotonicTime;
-use crate::ids::{FencingToken, NodeId, TaskId};
-use crate::registry::Code;
+use crate::ids::{FencingToken, TaskId};
 use crate::scheduler::assign::{Durations, Kind, remaining_us};
+use crate::scheduler::queue::{Account, Charge};
 use crate::scheduler::sorted_vec_map::SortedVecMap;
-use crate::state::command::TaskSpec;
-use crate::state::needs::{Needs, Taken};
-use crate::task::shares::{Share, Shares};
+use crate::state::needs::Taken;
+use crate::task::shares::Shares;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Kinds that are counted separately on one node. All others count as one.
 const KINDS: usize = 16;
 /// Oldest tasks of a node that are checked for running ones.
 const LOOKS: usize = 64;
-
-/// What a task costs the node that holds it.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct TaskCost {
-    pub kind: Kind,
-    /// `None`: one slot.
-    pub needs: Option<Arc<Needs>>,
-    /// What the node must know to run the task.
-    pub code: Arc<Code>,
-    /// The timeout as a power of two. Short tasks must not wait behind one that no node has time for.
-    pub(crate) timeout_class: u8,
-    /// Set if it takes only a part of a slot.
-    pub(crate) share: Option<Share>,
-    /// The node that a queued retry has failed on last. Other tasks must not wait behind it while that node is free.
-    pub(crate) avoids: Option<NodeId>,
-    /// True if it has large inputs. It must not wait behind a task that is held back until the store has room.
-    pub(crate) frees_room: bool,
-}
-
-/// Tasks with equal footprints find a place on the same nodes, if these know their functions.
-pub(crate) type Footprint = (Option<Arc<Needs>>, u8, Option<Share>);
-
-impl TaskCost {
-    pub(crate) fn of(spec: &TaskSpec, kind: Kind, code: Arc<Code>) -> Self {
-        let timeout_class = (u64::BITS - spec.timeout_ms.leading_zeros()) as u8;
-        TaskCost {
-            kind,
-            needs: spec.needs.clone(),
-            code,
-            timeout_class,
-            share: spec.share(),
-            avoids: None,
-            frees_room: spec.has_large_inputs(),
-        }
-    }
-
-    pub(crate) fn footprint(&self) -> Footprint {
-        (self.needs.clone(), self.timeout_class, self.share)
-    }
-
-    pub(crate) fn takes_whole_slots(&self) -> bool {
-        self.share.is_none()
-    }
-
-    /// How many such tasks share a slot.
-    pub(crate) fn per_slot(&self) -> u64 {
-        self.share.map_or(1, |share| Share::WHOLE / share.weight)
-    }
-
-    pub fn slots(&self) -> u64 {
-        self.needs.as_ref().map_or(1, |needs| u64::from(needs.slots.max(1)))
-    }
-}
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Held {
@@ -107,6 +53,31 @@ pub struct Holdings {
     leaving: usize,
     paused: usize,
     age_us: i64,
+    charges: Charges,
+}
+
+/// The changes that the accounts of the clients do not have yet.
+#[derive(Clone, Debug, Default)]
+struct Charges(Vec<(Account, Charge)>);
+
+impl Charges {
+    fn of(&mut self, cost: &TaskCost) -> &mut Charge {
+        if self.0.last().is_none_or(|(account, _)| *account != cost.account) {
+            self.0.push((cost.account, Charge::default()));
+        }
+        let last = self.0.len() - 1;
+        &mut self.0[last].1
+    }
+
+    /// Applies a change that may let an attempt run or stop.
+    fn follow(&mut self, held: &mut Held, change: impl FnOnce(&mut Held)) {
+        let runs = |held: &Held| i64::from(held.started.is_some() && !held.paused);
+        let before = runs(held);
+        change(held);
+        if runs(held) != before {
+            self.of(&held.cost).running += (runs(held) - before) * held.cost.weight();
+        }
+    }
 }
 
 impl Holdings {
@@ -157,17 +128,25 @@ impl Holdings {
     }
 
     /// The node reported that this attempt ended, so others may take its place.
-    pub fn end(&mut self, task: TaskId, token: FencingToken) {
-        if self.assigned.get(task).is_some_and(|held| held.token == token) {
-            self.let_go(task);
-            self.ended.insert(task, token);
-        }
+    pub fn end(
+        &mut self,
+        now: MonotonicTime,
+        task: TaskId,
+        (token, took): (FencingToken, Duration),
+    ) {
+        let Some(held) = self.assigned.get(task).filter(|held| held.token == token) else { return };
+        let known = held.started.map_or(Duration::ZERO, |started| now.since(started));
+        let unknown = took.min(now.since(held.since)).saturating_sub(known);
+        self.charges.of(&held.cost).used += held.cost.slot_time(unknown.as_micros() as u64);
+        self.let_go(task);
+        self.ended.insert(task, token);
     }
 
     /// The log no longer assigns the task to this node.
     pub fn let_go(&mut self, task: TaskId) -> Option<Held> {
         self.ended.remove(task);
-        let held = self.assigned.remove(task)?;
+        let mut held = self.assigned.remove(task)?;
+        self.charges.follow(&mut held, |held| held.started = None);
         self.by_age.remove((held.token, task));
         self.waiting.remove((held.token, task));
         self.age_us -= held.age_us;
@@ -179,6 +158,19 @@ impl Holdings {
             self.subtract(&held.cost);
         }
         Some(held)
+    }
+
+    pub(crate) fn take_charges(&mut self) -> impl Iterator<Item = (Account, Charge)> {
+        self.charges.0.drain(..)
+    }
+
+    /// The node is gone, so its tasks take no slots.
+    pub(super) fn clear(&mut self) {
+        let incoming = self.incoming.iter().map(|(task, _)| task);
+        for task in self.assigned.iter().map(|(task, _)| task).chain(incoming).collect::<Vec<_>>() {
+            self.let_go(task);
+            self.stop_expecting(task);
+        }
     }
 
     /// The attempt that the log assigns to this node, also if it has ended.
@@ -205,6 +197,13 @@ impl Holdings {
     /// Assigned attempts, newest first.
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = (TaskId, &Held)> {
         self.by_age.iter().rev().filter_map(|(by, _)| self.with(by))
+    }
+
+    /// Assigned and proposed attempts in the order in which the node gets them. Proposed ones have no [`Held`].
+    pub(crate) fn in_order(&self) -> impl Iterator<Item = (TaskId, &TaskCost, Option<&Held>)> {
+        let assigned = self.by_age.iter().filter_map(|(by, _)| self.with(by));
+        let incoming = self.incoming.iter().map(|(task, cost)| (task, cost, None));
+        assigned.map(|(task, held)| (task, &held.cost, Some(held))).chain(incoming)
     }
 
     /// The oldest attempts, among which are the running ones.
@@ -256,7 +255,7 @@ impl Holdings {
         let changed: Vec<TaskId> = changed.map(|(task, _)| task).collect();
         for task in changed {
             let Some(held) = self.assigned.get_mut(task) else { continue };
-            held.paused = !held.paused;
+            self.charges.follow(held, |held| held.paused = !held.paused);
             self.age_us -= std::mem::take(&mut held.age_us);
             let (paused, cost) = (held.paused, held.cost.clone());
             if paused {
@@ -294,6 +293,24 @@ impl Holdings {
         whole.saturating_add_signed(self.age_us)
     }
 
+    /// The shortest expected duration among the attempts that do not share a slot.
+    pub(crate) fn shortest_us(&self, durations: &Durations) -> u64 {
+        let kinds = self.kinds.iter().filter(|(_, count)| *count > 0);
+        kinds.map(|(kind, _)| durations.expected_us(*kind)).min().unwrap_or(0)
+    }
+
+    /// True if the attempts that are not known to run are expected to take less than `bound_us` together.
+    pub(crate) fn has_waiting_below(&self, bound_us: u64, durations: &Durations) -> bool {
+        let waiting = self.waiting.iter().filter_map(|(by, _)| self.with(by));
+        let costs =
+            waiting.map(|(_, held)| &held.cost).chain(self.incoming.iter().map(|(_, it)| it));
+        let mut sum_us = 0;
+        costs.enumerate().all(|(count, cost)| {
+            sum_us += durations.expected_us(cost.kind);
+            sum_us < bound_us && count < LOOKS
+        })
+    }
+
     /// Expected bytes of the large results of all attempts that do not share a slot.
     pub(crate) fn result_bytes(&self, durations: &Durations) -> u64 {
         let bytes =
@@ -322,7 +339,7 @@ impl Holdings {
     /// Notes that an attempt has probably started.
     pub fn begin(&mut self, now: MonotonicTime, task: TaskId) {
         if let Some(held) = self.assigned.get_mut(task) {
-            held.started.get_or_insert(now);
+            self.charges.follow(held, |held| held.started = held.started.or(Some(now)));
             self.waiting.remove((held.token, task));
         }
     }
@@ -342,8 +359,9 @@ impl Holdings {
             if held.started.is_none() {
                 begun.push(*task);
                 self.waiting.remove((held.token, *task));
+                self.charges.follow(held, |held| held.started = Some(now));
             }
-            let age = now.since(*held.started.get_or_insert(now));
+            let age = now.since(held.started.unwrap_or(now));
             if held.paused {
                 continue;
             }
@@ -373,6 +391,7 @@ impl Holdings {
     }
 
     fn add_work(&mut self, cost: &TaskCost) {
+        self.charges.of(cost).deposit += cost.deposit();
         if let Some(share) = cost.share {
             self.shared_kind = cost.kind;
             return self.shares.add(share);
@@ -386,6 +405,7 @@ impl Holdings {
     }
 
     fn subtract_work(&mut self, cost: &TaskCost) {
+        self.charges.of(cost).deposit -= cost.deposit();
         if let Some(share) = cost.share {
             return self.shares.remove(share);
         }

@@ -146,8 +146,8 @@ impl Scheduler {
         self.reach.on_moved();
     }
 
-    pub(crate) fn on_removed(&mut self, out: &mut Outbox, member: Member) {
-        let node = member.id;
+    pub(crate) fn on_removed(&mut self, step: &mut Step, member: Member) {
+        let (node, out) = (member.id, &mut *step.out);
         self.limits.outdate();
         // Take back assignments that entered the log after the node was given up and before it was removed.
         if let Some(mut worker) = self.workers.remove(&node) {
@@ -156,6 +156,10 @@ impl Scheduler {
             self.failing_nodes.forget_node(node);
             for (task, token) in worker.holds.tokens() {
                 self.release_from_former_member(task, token, out);
+            }
+            worker.holds.clear();
+            for (account, charge) in worker.holds.take_charges() {
+                self.pending.accounts.charge(step.now, account, charge);
             }
         }
         self.workers.remember(member);

@@ -7,15 +7,17 @@ mod leases;
 mod load_records;
 mod members;
 mod sessions;
+mod task_cost;
 mod time_left;
 mod voters;
 mod worker_outbox;
 pub(crate) mod workers;
 
 pub(super) use failing_nodes::{Ban, FailingNodes};
-pub(super) use holdings::{Footprint, Held, TaskCost};
+pub(super) use holdings::Held;
 pub(super) use leases::Leases;
 pub(super) use load_records::LoadRecords;
+pub(super) use task_cost::{Footprint, TaskCost};
 pub(super) use time_left::{check_timeout, needed_until};
 pub(super) use voters::Voters;
 pub(super) use worker_outbox::WorkerOutbox;

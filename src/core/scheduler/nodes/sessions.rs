@@ -136,7 +136,7 @@ impl Scheduler {
                     self.learn(step.now, node, &ended);
                 }
                 self.pending.limited.note_begun(step.now, task, node);
-                self.note_end(step, node, (task, token));
+                self.note_end(step, node, &ended);
                 let Ended { mut report, output, .. } = ended;
                 if has_successors && let Report::Value(result) = &report {
                     self.expect_success(step, (task, token), result);
@@ -204,9 +204,10 @@ impl Scheduler {
 
     /// An attempt ended on the node, so its next one has probably started. Another task may take its place at once, and
     /// shares the log entry that says how the attempt ended.
-    fn note_end(&mut self, step: &Step, node: NodeId, (task, token): (TaskId, FencingToken)) {
+    fn note_end(&mut self, step: &Step, node: NodeId, ended: &Ended) {
+        let (task, attempt) = (ended.task, (ended.token, ended.took));
         let worker = self.workers.get_mut(&node);
-        if let Some(next) = worker.and_then(|worker| worker.note_end(step.now, task, token)) {
+        if let Some(next) = worker.and_then(|worker| worker.note_end(step.now, task, attempt)) {
             self.watch_attempt(step, next);
         }
     }
@@ -230,9 +231,7 @@ impl Scheduler {
         {
             worker.speed.learn(usual_us, took);
         }
-        if self.durations.learn(kind, took) {
-            self.pending.on_duration(kind, &self.durations);
-        }
+        self.durations.learn(kind, took);
         if let Report::Value(result) = &ended.report {
             self.durations.learn_result(kind, result.blob.map_or(0, |blob| blob.size));
         }

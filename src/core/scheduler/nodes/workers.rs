@@ -1,11 +1,13 @@
 //! The leader's view of each node: its session, its tasks, its speed, and when it was last heard.
 
-use super::holdings::{Holdings, TaskCost};
+use super::holdings::Holdings;
+use super::task_cost::TaskCost;
 use crate::MonotonicTime;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::NodeStatus;
 use crate::registry::{Code, Registry};
 use crate::scheduler::assign::{Durations, Speed};
+use crate::scheduler::queue::{Account, Charge};
 use crate::scheduler::sorted_vec_map::SortedVecMap;
 use crate::state::command::Member;
 use std::collections::{BTreeMap, VecDeque};
@@ -127,9 +129,9 @@ impl WorkerState {
         &mut self,
         now: MonotonicTime,
         task: TaskId,
-        token: FencingToken,
+        attempt: (FencingToken, Duration),
     ) -> Option<TaskId> {
-        self.holds.end(task, token);
+        self.holds.end(now, task, attempt);
         self.is_stalled = false;
         self.status.running.retain(|running| *running != task);
         let is_known = self.holds.taken().is_empty() && self.holds.shares().calls() == 0;
@@ -240,6 +242,14 @@ impl Workers {
     /// True if [`Workers::pop_changed`] has a node.
     pub(crate) fn has_changed(&self) -> bool {
         !self.touched.is_empty()
+    }
+
+    /// Passes on what the nodes that have changed charge the clients.
+    pub(crate) fn take_charges(&mut self, mut take: impl FnMut(Account, Charge)) {
+        for node in &self.touched {
+            let Some(worker) = self.states.get_mut(*node) else { continue };
+            worker.holds.take_charges().for_each(|(account, charge)| take(account, charge));
+        }
     }
 
     /// The next node that has changed or was removed.

@@ -1,27 +1,21 @@
-//! The queue of tasks without a node. Tasks with the same kind and needs form one line. Lines are served by priority,
-//! then by arrival or longest task first.
+//! The queue of tasks without a node. Tasks with the same kind and needs are a group: if one finds no node, none does.
+//! Within a group, the tasks of each client and priority form a line.
 //!
-//! Among tasks of the same priority, those submitted by other tasks go first, the deepest before all. So work that has
-//! begun is finished before more begins, and few parents wait at once.
-//!
-//! "Longest first" gives each task a head start equal to its expected duration: it passes tasks that arrived at most
-//! that much earlier. Tasks that arrive together therefore run strictly by length, which is best for a fixed set
-//! (Graham, SIAM J. Appl. Math. 17(2), 1969). With a steady stream of tasks, none is passed for ever.
+//! `accounts.rs` says whose turn it is. Among the tasks of that client, those submitted by other tasks go first, the
+//! deepest before all. So work that has begun is finished before more begins, and few parents wait at once. Then
+//! `order.rs` decides.
 
+use super::accounts::Account;
+use super::order::{Contender, Order};
 use crate::ids::{FunctionHash, NodeId, TaskId};
-use crate::scheduler::assign::Kind;
+use crate::scheduler::assign::{Durations, Kind};
 use crate::scheduler::nodes::TaskCost;
 use crate::shared_map::SharedMap;
 use crate::state::needs::Needs;
-use crate::task::rank::{MAX_DEPTH, TURN_BITS, priority_of, rank_of, urgency};
+use crate::task::rank::{TURN_BITS, priority_of, rank_of};
 use crate::task::shares::Share;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// With longest first, every eighth task is the oldest instead.
-const TURN: u64 = 8;
-/// The longest head start, as a power of two in microseconds: twelve days.
-const MAX_LENGTH: u32 = 40;
 
 pub(crate) const PRIORITIES: usize = 10;
 
@@ -63,7 +57,7 @@ impl Spot {
     }
 }
 
-/// Why a line is skipped.
+/// Why a group is skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Parked {
     /// No node has a free place. Skipped until some node changes.
@@ -72,8 +66,10 @@ pub(crate) enum Parked {
     NoOffer,
 }
 
-/// The key of a line: its tasks can run on the same nodes, and all or none of them have large inputs.
-pub(crate) type Like = (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Option<NodeId>, bool);
+/// The key of a group: its tasks can run on the same nodes. They agree in whether they have large inputs, have a
+/// parent, and keep their order.
+pub(crate) type Like =
+    (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Option<NodeId>, [bool; 3]);
 
 /// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
 /// not determine it.
@@ -90,16 +86,27 @@ pub(crate) fn like(cost: &TaskCost) -> Like {
         cost.timeout_class,
         cost.share,
         cost.avoids,
-        cost.frees_room,
+        [cost.frees_room, cost.is_child, cost.in_order],
     )
 }
 
 #[derive(Debug)]
-struct Line {
+struct Group {
     cost: TaskCost,
-    tasks: SharedMap<Key, Waiting>,
-    length: u32,
+    /// By urgency and client.
+    lines: BTreeMap<(u8, u64), u32>,
+    len: usize,
     parked: Option<Parked>,
+}
+
+#[derive(Debug)]
+struct Line {
+    group: u32,
+    client: u64,
+    account: Account,
+    tasks: SharedMap<Key, Waiting>,
+    /// Its group is parked, and it is left out of the heads.
+    is_hidden: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -121,20 +128,25 @@ pub(crate) fn oldest_of(tasks: &SharedMap<Key, Waiting>) -> Option<u64> {
 
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
+    groups: BTreeMap<u32, Group>,
+    by_like: BTreeMap<Like, u32>,
     lines: BTreeMap<u32, Line>,
-    by_cost: BTreeMap<Like, u32>,
-    /// The first task of each line that is not parked.
-    by_age: BTreeSet<(Key, u32)>,
-    /// The same tasks, sorted by arrival minus head start.
-    by_length: BTreeSet<(u8, i64, u64, u32)>,
+    /// The first task of each line that is not hidden.
+    heads: BTreeSet<(Account, Key, u32)>,
+    /// The lines that are hidden for `NoPlace`. Only those that are in the way get hidden, so a full cluster costs no
+    /// time for each client.
+    hidden: Vec<u32>,
     parked: BTreeSet<u32>,
-    /// Number of lines parked with `NoOffer`.
+    /// Number of groups parked with `NoOffer`.
     hopeless: usize,
+    /// For each account, the number of its lines in the other groups.
+    feasible: BTreeMap<Account, usize>,
+    /// The accounts for which that number has changed.
+    pub(super) changed: Vec<Account>,
     /// Number of tasks by priority.
     depths: [usize; PRIORITIES],
-    next_line: u32,
+    last_id: u32,
     arrivals: u64,
-    taken: u64,
     len: usize,
 }
 
@@ -145,7 +157,7 @@ impl Queue {
 
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
+        self.len == 0 && self.groups.is_empty() && self.by_like.is_empty() && self.lines.is_empty()
     }
 
     /// Number of tasks by priority, from 0 to 9.
@@ -153,14 +165,26 @@ impl Queue {
         self.depths
     }
 
-    /// The needs and the number of tasks of each line.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = (&TaskCost, usize)> {
-        self.lines.values().map(|line| (&line.cost, line.tasks.len()))
+    /// The needs and the number of tasks of each group.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&TaskCost, usize)> {
+        self.groups.values().map(|group| (&group.cost, group.len))
     }
 
-    /// The first and the last task of each parked line.
+    /// The tasks of each line. They have one client.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &SharedMap<Key, Waiting>> {
+        self.lines.values().map(|line| &line.tasks)
+    }
+
+    fn lines_parked(&self, why: Parked) -> impl Iterator<Item = &Line> {
+        let groups = self.parked.iter().filter_map(|group| self.groups.get(group));
+        let lines =
+            groups.filter(move |it| it.parked == Some(why)).flat_map(|it| it.lines.values());
+        lines.filter_map(|line| self.lines.get(line))
+    }
+
+    /// The first and the last task of each line whose group is parked. Those that no node could run come first.
     pub(super) fn parked_ends(&self) -> impl Iterator<Item = TaskId> {
-        let lines = self.parked.iter().filter_map(|line| self.lines.get(line));
+        let lines = self.lines_parked(Parked::NoOffer).chain(self.lines_parked(Parked::NoPlace));
         let ends = lines.flat_map(|line| {
             let mut tasks = line.tasks.values();
             [tasks.next(), tasks.next_back()]
@@ -170,7 +194,7 @@ impl Queue {
 
     /// Arrival of the oldest task, by the clock of the log.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
-        self.lines.values().filter_map(|line| oldest_of(&line.tasks)).min()
+        self.lines().filter_map(oldest_of).min()
     }
 
     /// True if some tasks have found no free place.
@@ -180,32 +204,40 @@ impl Queue {
 
     /// True if no node could run the tasks of this line.
     pub(crate) fn has_no_offer(&self, spot: Spot) -> bool {
-        self.lines.get(&spot.line).is_some_and(|line| line.parked == Some(Parked::NoOffer))
+        let group = self.lines.get(&spot.line).and_then(|line| self.groups.get(&line.group));
+        group.is_some_and(|group| group.parked == Some(Parked::NoOffer))
     }
 
     /// The tasks that no node could run.
     pub(super) fn without_offer(&self) -> impl Iterator<Item = TaskId> {
-        let lines = self.parked.iter().filter_map(|line| self.lines.get(line));
-        let lines = lines.filter(|line| line.parked == Some(Parked::NoOffer));
+        let lines = self.lines_parked(Parked::NoOffer);
         lines.flat_map(|line| line.tasks.values().map(|waiting| waiting.task))
     }
 
     /// True if no queued task can run on any node known today.
     pub(crate) fn has_nothing_to_place(&self) -> bool {
-        self.lines.len() == self.hopeless
+        self.groups.len() == self.hopeless
     }
 
-    /// Adds a task that has waited since `since_ms`. `length` is
-    /// [`Durations::length`](crate::scheduler::assign::durations::Durations::length) of its kind.
+    /// True if all groups are parked.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.groups.len() == self.parked.len()
+    }
+
+    /// True if the account has tasks that some node could run.
+    pub(super) fn has_tasks_of(&self, account: Account) -> bool {
+        self.feasible.contains_key(&account)
+    }
+
+    /// Adds a task that has waited since `since_ms`.
     pub(crate) fn push(
         &mut self,
         task: TaskId,
         (priority, depth, turn): (u8, u32, Turn),
         since_ms: u64,
         cost: TaskCost,
-        length: u32,
     ) -> Spot {
-        self.push_ranked(task, (rank_of(priority, depth), turn), since_ms, cost, length)
+        self.push_ranked(task, (rank_of(priority, depth), turn), since_ms, cost)
     }
 
     /// Adds a task whose rank contains its turn.
@@ -215,51 +247,108 @@ impl Queue {
         (rank, turn): (u64, Turn),
         since_ms: u64,
         cost: TaskCost,
-        length: u32,
     ) -> Spot {
         self.arrivals += 1;
         let key = (rank, turn.number(self.arrivals));
-        let by = like(&cost);
-        let line = match self.by_cost.get(&by) {
-            Some(line) => *line,
-            None => {
-                self.next_line = self.next_line.wrapping_add(1);
-                let line = Line { cost, tasks: SharedMap::default(), length, parked: None };
-                self.lines.insert(self.next_line, line);
-                self.by_cost.insert(by, self.next_line);
-                self.next_line
-            }
-        };
+        let line = self.line_for(cost);
         self.change(line, |line| line.tasks.insert(key, Waiting { task, since_ms }));
         self.len += 1;
         self.depths[priority_of(key.0)] += 1;
         Spot { line, key }
     }
 
-    pub(crate) fn remove(&mut self, spot: Spot) {
-        let left = self.change(spot.line, |line| line.tasks.remove(&spot.key));
-        if left.flatten().is_none() {
-            return;
+    /// The line for one more task.
+    fn line_for(&mut self, cost: TaskCost) -> u32 {
+        let (client, account) = (cost.client, cost.account);
+        let mut new_id = || {
+            self.last_id = self.last_id.wrapping_add(1);
+            self.last_id
+        };
+        let id = *self.by_like.entry(like(&cost)).or_insert_with(&mut new_id);
+        let new = || Group { cost, lines: BTreeMap::new(), len: 0, parked: None };
+        let group = self.groups.entry(id).or_insert_with(new);
+        group.len += 1;
+        if let Some(line) = group.lines.get(&(account.urgency, client)) {
+            return *line;
         }
+        let (line, tasks) = (new_id(), SharedMap::default());
+        group.lines.insert((account.urgency, client), line);
+        // The new line may have a higher priority than a reservation that has kept the others out.
+        if group.parked.take_if(|why| *why == Parked::NoPlace).is_some() {
+            self.parked.remove(&id);
+        }
+        let is_hidden = group.parked.is_some();
+        self.lines.insert(line, Line { group: id, client, account, tasks, is_hidden });
+        if !is_hidden {
+            self.count_feasible(account, true);
+        }
+        line
+    }
+
+    pub(crate) fn remove(&mut self, spot: Spot) {
+        let removed = self.change(spot.line, |line| {
+            line.tasks.remove(&spot.key).map(|_| (line.group, line.tasks.is_empty()))
+        });
+        let Some((id, is_last)) = removed.flatten() else { return };
         self.len -= 1;
         self.depths[priority_of(spot.key.0)] -= 1;
-        let done = self.lines.get(&spot.line).is_some_and(|line| line.tasks.is_empty());
-        if let Some(line) = done.then(|| self.lines.remove(&spot.line)).flatten() {
-            self.hopeless -= usize::from(line.parked == Some(Parked::NoOffer));
-            self.parked.remove(&spot.line);
-            self.by_cost.remove(&like(&line.cost));
+        let Some(group) = self.groups.get_mut(&id) else { return };
+        group.len -= 1;
+        let Some(line) = is_last.then(|| self.lines.remove(&spot.line)).flatten() else { return };
+        group.lines.remove(&(line.account.urgency, line.client));
+        let is_hopeless = group.parked == Some(Parked::NoOffer);
+        if group.len == 0 {
+            self.hopeless -= usize::from(is_hopeless);
+            self.parked.remove(&id);
+            self.by_like.remove(&like(&group.cost));
+            self.groups.remove(&id);
+        }
+        if !is_hopeless {
+            self.count_feasible(line.account, false);
         }
     }
 
-    /// The next task from the lines that are not parked.
-    pub(crate) fn first(&self, longest_first: bool) -> Option<(Spot, TaskId, &TaskCost)> {
-        let line = match longest_first && !self.taken.is_multiple_of(TURN) {
-            true => self.by_length.first().map(|(_, _, _, line)| *line),
-            false => self.by_age.first().map(|(_, line)| *line),
-        }?;
-        let found = self.lines.get(&line)?;
-        let (key, waiting) = found.tasks.first_key_value()?;
-        Some((Spot { line, key: *key }, waiting.task, &found.cost))
+    /// The next task of an account, from the groups that are not parked.
+    pub(crate) fn first(
+        &mut self,
+        account: Account,
+        (order, durations): (Order, &Durations),
+    ) -> Option<(Spot, TaskId, TaskCost)> {
+        let (key, oldest) = loop {
+            let (key, id) = self.heads_of(account).next()?;
+            if self.parked.is_empty() || !self.parked.contains(&self.lines.get(&id)?.group) {
+                break (key, id);
+            }
+            self.change(id, |line| line.is_hidden = true);
+            self.hidden.push(id);
+        };
+        let id = match order == Order::Accepted || self.groups.len() == 1 {
+            true => oldest,
+            false => {
+                let alike = |(other, _): &(Key, u32)| other.0 >> TURN_BITS == key.0 >> TURN_BITS;
+                let lines = self.heads_of(account).take_while(alike);
+                let contenders = lines.filter_map(|(_, line)| self.contender(line, durations));
+                order.choose(contenders).unwrap_or(oldest)
+            }
+        };
+        let line = self.lines.get(&id)?;
+        let (key, waiting) = line.tasks.first_key_value()?;
+        let cost =
+            TaskCost { client: line.client, account, ..self.groups.get(&line.group)?.cost.clone() };
+        Some((Spot { line: id, key: *key }, waiting.task, cost))
+    }
+
+    fn heads_of(&self, account: Account) -> impl Iterator<Item = (Key, u32)> {
+        let heads = self.heads.range((account, (0, 0), 0)..);
+        heads.map_while(move |&(of, key, line)| (of == account).then_some((key, line)))
+    }
+
+    fn contender(&self, id: u32, durations: &Durations) -> Option<Contender> {
+        let line = self.lines.get(&id)?;
+        let cost = &self.groups.get(&line.group).filter(|group| group.parked.is_none())?.cost;
+        let (since_ms, length) =
+            (line.tasks.first_key_value()?.1.since_ms, durations.length(cost.kind));
+        Some(Contender { line: id, since_ms, length, in_order: cost.in_order })
     }
 
     /// The first task of the line at `spot`.
@@ -267,46 +356,65 @@ impl Queue {
         Some(self.lines.get(&spot.line)?.tasks.first_key_value()?.1.task)
     }
 
-    /// Removes a task that got a node.
-    pub(crate) fn take(&mut self, spot: Spot) {
-        self.taken = self.taken.wrapping_add(1);
-        self.remove(spot);
-    }
-
-    /// Skips the line at `spot` from now on, because its first task finds no node.
+    /// Skips the group of the task at `spot` from now on, because that task finds no node.
     pub(crate) fn park(&mut self, spot: Spot, why: Parked) {
-        self.change(spot.line, |line| line.parked = Some(why));
-        self.parked.insert(spot.line);
+        let Some(id) = self.lines.get(&spot.line).map(|line| line.group) else { return };
+        let Some(group) = self.groups.get_mut(&id) else { return };
+        group.parked = Some(why);
+        self.parked.insert(id);
+        if why == Parked::NoOffer {
+            self.set_hopeless(id, true);
+        }
     }
 
-    /// Stops skipping lines: `all` of them, or only those without a free place.
+    /// Stops skipping groups: `all` of them, or only those without a free place.
     pub(crate) fn unpark(&mut self, all: bool) {
-        if self.parked.is_empty() {
+        if self.parked.is_empty() && self.hidden.is_empty() {
             return;
         }
-        let waiting = |line: &u32| {
-            all || self.lines.get(line).is_some_and(|l| l.parked == Some(Parked::NoPlace))
-        };
-        let lines: Vec<u32> = self.parked.iter().copied().filter(waiting).collect();
-        for line in lines {
-            self.parked.remove(&line);
-            self.change(line, |line| line.parked = None);
+        for id in std::mem::take(&mut self.hidden) {
+            let group = self.lines.get(&id).and_then(|line| self.groups.get(&line.group));
+            if group.is_some_and(|group| group.parked != Some(Parked::NoOffer)) {
+                self.change(id, |line| line.is_hidden = false);
+            }
+        }
+        let mut hopeless = Vec::new();
+        self.parked.retain(|id| {
+            let Some(group) = self.groups.get_mut(id) else { return false };
+            let ended = group.parked.take_if(|why| all || *why == Parked::NoPlace);
+            hopeless.extend((ended == Some(Parked::NoOffer)).then_some(*id));
+            ended.is_none()
+        });
+        hopeless.into_iter().for_each(|id| self.set_hopeless(id, false));
+    }
+
+    /// A client does not count as waiting for tasks that no node could run.
+    fn set_hopeless(&mut self, group: u32, is_hopeless: bool) {
+        self.hopeless = if is_hopeless { self.hopeless + 1 } else { self.hopeless - 1 };
+        let lines = self.groups.get(&group).into_iter().flat_map(|group| group.lines.values());
+        for id in lines.copied().collect::<Vec<_>>() {
+            let account = self.change(id, |line| {
+                line.is_hidden = is_hopeless;
+                line.account
+            });
+            account.into_iter().for_each(|account| self.count_feasible(account, !is_hopeless));
         }
     }
 
-    /// Sets the new expected length of all tasks of a kind.
-    pub(super) fn set_length(&mut self, kind: Kind, length: u32) {
-        let first = (kind, None, Knowing::default(), 0, None, None, false);
-        let of_kind = self.by_cost.range(first..).take_while(|((k, ..), _)| *k == kind);
-        let lines: Vec<u32> = of_kind.map(|(_, line)| *line).collect();
-        for line in lines {
-            self.change(line, |line| line.length = length);
+    fn count_feasible(&mut self, account: Account, is_added: bool) {
+        let lines = self.feasible.entry(account).or_default();
+        *lines = if is_added { *lines + 1 } else { *lines - 1 };
+        if *lines == 0 {
+            self.feasible.remove(&account);
         }
+        self.changed.push(account);
     }
 
-    /// Number of tasks before this one by priority, depth and arrival, counted up to `most`.
+    /// Number of tasks with a higher priority, and of those that its client has before this one; at most `most`.
     pub(crate) fn ahead(&self, spot: Spot, most: usize) -> usize {
-        let lines = self.lines.values();
+        let Some(own) = self.lines.get(&spot.line).map(|line| line.account) else { return 0 };
+        let counts = |line: &&Line| line.account == own || line.account.urgency < own.urgency;
+        let lines = self.lines.values().filter(counts);
         lines
             .flat_map(|line| line.tasks.keys().take_while(|key| **key < spot.key))
             .take(most)
@@ -315,160 +423,27 @@ impl Queue {
 
     /// The first task by priority, depth and arrival.
     pub(crate) fn oldest(&self) -> Option<TaskId> {
-        let heads = self.lines.values().filter_map(|line| line.tasks.first_key_value());
+        let heads = self.lines().filter_map(|tasks| tasks.first_key_value());
         heads.min_by_key(|(key, _)| **key).map(|(_, waiting)| waiting.task)
     }
 
-    /// Changes a line and updates the entries of its first task.
+    /// Changes a line and updates the entry of its first task.
     fn change<T>(&mut self, at: u32, change: impl FnOnce(&mut Line) -> T) -> Option<T> {
+        let head = |line: &Line| line.tasks.first_key().copied().filter(|_| !line.is_hidden);
         let line = self.lines.get_mut(&at)?;
         let before = head(line);
-        self.hopeless -= usize::from(line.parked == Some(Parked::NoOffer));
         let changed = change(line);
-        self.hopeless += usize::from(line.parked == Some(Parked::NoOffer));
         let after = head(line);
-        if let Some((key, due)) = before.filter(|_| before != after) {
-            self.by_age.remove(&(key, at));
-            self.by_length.remove(&(urgency(key.0), due, key.1, at));
-        }
-        if let Some((key, due)) = after.filter(|_| before != after) {
-            self.by_age.insert((key, at));
-            self.by_length.insert((urgency(key.0), due, key.1, at));
+        if before != after {
+            if let Some(key) = before {
+                self.heads.remove(&(line.account, key, at));
+            }
+            self.heads.extend(after.map(|key| (line.account, key, at)));
         }
         Some(changed)
     }
 }
 
-/// The first task of a line, with its arrival minus head start in microseconds.
-fn head(line: &Line) -> Option<(Key, i64)> {
-    let (key, waiting) = line.tasks.first_key_value().filter(|_| line.parked.is_none())?;
-    let since_us = i64::try_from(waiting.since_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
-    let depth = (MAX_DEPTH - ((key.0 >> TURN_BITS) & MAX_DEPTH)) as i64;
-    // Each level of depth is a longer head start than any expected duration.
-    let start_us = (1 << line.length.min(MAX_LENGTH)) + (depth << (MAX_LENGTH + 1));
-    Some((*key, since_us - start_us))
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::scheduler::assign::durations::Durations;
-    use crate::scheduler::assign::durations::tests::spec;
-
-    /// Charges of three kinds.
-    fn costs() -> [TaskCost; 3] {
-        let mut durations = Durations::default();
-        ["short", "long", "other"].map(|name| {
-            let kind = durations.kind_of(&spec(name, 0));
-            TaskCost { kind, ..TaskCost::default() }
-        })
-    }
-
-    fn drain(queue: &mut Queue, longest_first: bool) -> Vec<u128> {
-        let mut order = Vec::new();
-        while let Some((spot, task, _)) = queue.first(longest_first) {
-            queue.take(spot);
-            order.push(task.0);
-        }
-        order
-    }
-
-    #[test]
-    fn priority_comes_before_arrival_whatever_the_line() {
-        let [short, long, _] = costs();
-        let mut queue = Queue::default();
-        queue.push(TaskId(1), (5, 0, Turn::Last), 0, short.clone(), 1);
-        queue.push(TaskId(2), (5, 0, Turn::Last), 0, long.clone(), 9);
-        queue.push(TaskId(3), (9, 0, Turn::Last), 0, short.clone(), 1);
-        queue.push(TaskId(4), (0, 0, Turn::Last), 0, long, 9);
-        queue.push(TaskId(5), (5, 0, Turn::Last), 0, short, 1);
-        let depths = [1, 0, 0, 0, 0, 3, 0, 0, 0, 1];
-        assert_eq!((queue.depths(), queue.oldest_ms()), (depths, Some(0)));
-        assert_eq!(drain(&mut queue, false), [3, 1, 2, 5, 4]);
-        assert_eq!((queue.depths(), queue.oldest_ms()), ([0; PRIORITIES], None));
-        assert!(queue.is_empty() && queue.lines.is_empty() && queue.by_cost.is_empty());
-    }
-
-    #[test]
-    fn tasks_of_tasks_come_first_the_deepest_before_all_whatever_takes_longest() {
-        let [short, long, _] = costs();
-        for longest_first in [false, true] {
-            let mut queue = Queue::default();
-            queue.push(TaskId(1), (5, 0, Turn::Last), 0, long.clone(), 30);
-            queue.push(TaskId(2), (5, 1, Turn::Last), 5, short.clone(), 1);
-            queue.push(TaskId(3), (5, 2, Turn::Last), 9, short.clone(), 1);
-            queue.push(TaskId(4), (9, 0, Turn::Last), 9, short.clone(), 1);
-            assert_eq!(queue.oldest_ms(), Some(0));
-            assert_eq!(drain(&mut queue, longest_first), [4, 3, 2, 1]);
-        }
-    }
-
-    #[test]
-    fn longest_first_but_every_eighth_is_the_one_that_came_first() {
-        let [short, long, _] = costs();
-        let mut queue = Queue::default();
-        for id in 0..20 {
-            let cost = if id < 4 { short.clone() } else { long.clone() };
-            queue.push(TaskId(id), (5, 0, Turn::Last), 0, cost, if id < 4 { 1 } else { 9 });
-        }
-        let order = drain(&mut queue, true);
-        assert_eq!(order[..8], [0, 4, 5, 6, 7, 8, 9, 10]);
-        assert_eq!(order[8], 1);
-        assert_eq!(order.len(), 20);
-    }
-
-    #[test]
-    fn a_task_passes_those_that_came_no_earlier_than_it_takes() {
-        let [short, long, _] = costs();
-        let mut queue = Queue::default();
-        // The expected durations are about 1 ms and 1 s.
-        let came_ms = [5_000, 5_900, 6_100];
-        for (id, ms) in (0..).zip(came_ms) {
-            queue.push(TaskId(id), (5, 0, Turn::Last), ms, short.clone(), 10);
-        }
-        queue.push(TaskId(9), (5, 0, Turn::Last), 6_900, long, 20);
-        // The first turn takes the oldest task.
-        assert_eq!(drain(&mut queue, true), [0, 9, 1, 2]);
-        let [short, long, _] = costs();
-        let mut queue = Queue::default();
-        for (id, ms) in (0..).zip(came_ms) {
-            queue.push(TaskId(id), (5, 0, Turn::Last), ms, short.clone(), 10);
-        }
-        queue.push(TaskId(9), (5, 0, Turn::Last), 7_100, long, 20);
-        assert_eq!(drain(&mut queue, true), [0, 1, 9, 2]);
-    }
-
-    #[test]
-    fn a_kind_that_turns_out_long_moves_ahead() {
-        let [short, long, _] = costs();
-        let mut queue = Queue::default();
-        queue.push(TaskId(0), (5, 0, Turn::Last), 0, short.clone(), 5);
-        queue.push(TaskId(1), (5, 0, Turn::Last), 0, short, 5);
-        queue.push(TaskId(2), (5, 0, Turn::Last), 0, long.clone(), 5);
-        queue.set_length(long.kind, 20);
-        assert_eq!(drain(&mut queue, true), [0, 2, 1], "the first turn is for age");
-    }
-
-    #[test]
-    fn parked_lines_are_passed_over_and_their_tasks_still_counted() {
-        let [short, long, other] = costs();
-        let mut queue = Queue::default();
-        let spots: Vec<Spot> = [short, long, other]
-            .into_iter()
-            .zip(1..)
-            .map(|(cost, id)| queue.push(TaskId(id), (5, 0, Turn::Last), 0, cost, 1))
-            .collect();
-        queue.park(spots[0], Parked::NoPlace);
-        queue.park(spots[1], Parked::NoOffer);
-        let first = |queue: &Queue| queue.first(false).map(|(_, task, _)| task.0);
-        assert_eq!(first(&queue), Some(3));
-        assert_eq!((queue.len(), queue.ahead(spots[2], 10)), (3, 2));
-        assert_eq!(queue.oldest(), Some(TaskId(1)));
-        queue.unpark(false);
-        assert_eq!(first(&queue), Some(1));
-        queue.remove(spots[0]);
-        assert_eq!(first(&queue), Some(3), "the second waits for another kind of node");
-        queue.unpark(true);
-        assert_eq!(first(&queue), Some(2));
-    }
-}
+#[path = "lines_tests.rs"]
+mod tests;

@@ -1,15 +1,18 @@
 //! Tasks without a node, from their submission until their turn.
 
+mod accounts;
 mod cancellation;
 mod deadlines;
 mod followers;
 mod functions;
 mod intake;
 mod lines;
+mod order;
 mod pauses;
 mod pending_tasks;
 mod scan;
 
+pub(super) use accounts::{Account, Charge, SLOT, SlotTime};
 pub(super) use cancellation::Cancellations;
 pub(super) use deadlines::{Deadlines, LOOK_AGAIN, TimeLimits, first_limit_ms};
 pub(super) use followers::Followers;
@@ -18,5 +21,6 @@ pub(super) use intake::without_unused_code;
 pub(super) use lines::{
     Key, Like, PRIORITIES, Parked, Queue, Spot, Turn, Waiting, like, oldest_of,
 };
+pub(super) use order::Order;
 pub(super) use pending_tasks::{Head, NEVER, PendingTasks, Place};
 pub(super) use scan::Scan;

@@ -1,9 +1,11 @@
 //! The tasks that have no node yet, and where each of them waits.
 
+use super::accounts::{Account, Accounts, SlotTime};
 use super::lines::{Parked, Queue, Spot, Turn};
+use super::order::Order;
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
-use crate::scheduler::assign::{Durations, Kind};
+use crate::scheduler::assign::Durations;
 use crate::scheduler::extensions::{Limited, Lot};
 use crate::scheduler::nodes::TaskCost;
 use crate::shared_map::SharedMap;
@@ -38,6 +40,9 @@ pub(crate) struct PendingTasks {
     places: SharedMap<TaskId, Place>,
     queue: Queue,
     pub limited: Limited,
+    pub accounts: Accounts,
+    /// Groups were unparked since the last [`PendingTasks::head`].
+    is_unparked: bool,
     /// True for those that wait for no retry. `postponed` is their number.
     delayed: SharedMap<(MonotonicTime, TaskId), bool>,
     postponed: usize,
@@ -52,6 +57,7 @@ pub(crate) struct PendingTasks {
 pub(crate) struct Head {
     pub task: TaskId,
     pub is_limited: bool,
+    account: Account,
     spot: Spot,
 }
 
@@ -109,13 +115,7 @@ impl PendingTasks {
         delayed.into_iter().chain(self.limited.next()).min()
     }
 
-    pub(crate) fn push(
-        &mut self,
-        live: &ActiveTask,
-        turn: Turn,
-        cost: TaskCost,
-        durations: &Durations,
-    ) {
+    pub(crate) fn push(&mut self, live: &ActiveTask, turn: Turn, cost: TaskCost) {
         let (spec, task) = (&live.spec, live.spec.id);
         // A task with large inputs goes before others of its priority, because its end makes room in the store.
         let lead =
@@ -127,10 +127,9 @@ impl PendingTasks {
                 Place::Limited(self.limited.push(task, order, live.ready_ms, cost, &limit.key))
             }
             None => {
-                let length = durations.length(cost.kind);
                 let since_ms =
                     if cost.avoids.is_some() { live.story.submitted_ms } else { live.ready_ms };
-                Place::Queued(self.queue.push(task, rank, since_ms, cost, length))
+                Place::Queued(self.queue.push(task, rank, since_ms, cost))
             }
         };
         self.places.insert(task, place);
@@ -207,28 +206,74 @@ impl PendingTasks {
         }
     }
 
-    /// The next task for a node. Tasks with and without a limit take turns.
-    pub(crate) fn head(&self, longest_first: bool) -> Option<(Head, TaskCost)> {
-        let plain = self.queue.first(longest_first);
-        let limited = self.limited.heads.first(false).filter(|(head, ..)| {
+    /// The next task for a node: one of the client whose turn it is.
+    pub(crate) fn head(
+        &mut self,
+        now: MonotonicTime,
+        order: (Order, &Durations),
+    ) -> Option<(Head, TaskCost)> {
+        self.update_accounts(now);
+        while !(self.queue.is_exhausted() && self.limited.heads.is_exhausted()) {
+            let account = self.accounts.first(now)?;
+            match self.head_of(account, order) {
+                Some(head) => return Some(head),
+                None => self.accounts.skip_first(),
+            }
+        }
+        None
+    }
+
+    /// Tasks with and without a limit take turns.
+    fn head_of(
+        &mut self,
+        account: Account,
+        (order, durations): (Order, &Durations),
+    ) -> Option<(Head, TaskCost)> {
+        let turns = self.accounts.turns(account);
+        let plain = self.queue.first(account, (order.for_turn(turns.count), durations));
+        let limited = self.limited.heads.first(account, (Order::Accepted, durations));
+        let limited = limited.filter(|(head, ..)| {
             plain.as_ref().is_none_or(|(first, ..)| match head.class().cmp(&first.class()) {
-                Ordering::Equal => self.limited.is_next,
+                Ordering::Equal => !turns.last_had_limit,
                 order => order == Ordering::Less,
             })
         });
         let is_limited = limited.is_some();
         let (spot, task, cost) = limited.or(plain)?;
-        Some((Head { task, is_limited, spot }, cost.clone()))
+        Some((Head { task, is_limited, account, spot }, cost))
     }
 
-    /// The task is proposed for `node`.
-    pub(crate) fn propose_head(&mut self, head: Head, node: NodeId) {
+    /// Tells the accounts who waits. A client whose next task of a limit follows at once does not stop waiting.
+    pub(crate) fn update_accounts(&mut self, now: MonotonicTime) {
+        if std::mem::take(&mut self.is_unparked) {
+            self.accounts.unskip(now);
+        }
+        let PendingTasks { queue, limited: Limited { heads, .. }, accounts, .. } = self;
+        if queue.changed.is_empty() && heads.changed.is_empty() {
+            return;
+        }
+        let mut changed = std::mem::take(&mut queue.changed);
+        changed.append(&mut heads.changed);
+        for account in changed.drain(..) {
+            let is_waiting = queue.has_tasks_of(account) || heads.has_tasks_of(account);
+            accounts.set_waiting(now, account, is_waiting);
+        }
+        queue.changed = changed;
+    }
+
+    /// The task is proposed for `node`, and its account pays this `deposit`.
+    pub(crate) fn propose_head(
+        &mut self,
+        now: MonotonicTime,
+        head: Head,
+        (node, deposit): (NodeId, SlotTime),
+    ) {
         let lane = match self.place(head.task) {
             Some(&Place::Limited(lot)) => self.limited.take(lot),
             _ => None,
         };
-        self.queue_of(head).take(head.spot);
-        self.limited.is_next = !head.is_limited;
+        self.queue_of(head).remove(head.spot);
+        self.accounts.on_turn(now, head.account, (deposit, head.is_limited));
         self.places.insert(head.task, Place::Proposed(node, lane));
     }
 
@@ -266,11 +311,7 @@ impl PendingTasks {
         }
         self.queue.unpark(all);
         self.limited.heads.unpark(all);
-    }
-
-    /// The usual duration of `kind` has changed.
-    pub(crate) fn on_duration(&mut self, kind: Kind, durations: &Durations) {
-        self.queue.set_length(kind, durations.length(kind));
+        self.is_unparked = true;
     }
 
     fn queue_of(&mut self, head: Head) -> &mut Queue {

@@ -206,7 +206,7 @@ impl Scheduler {
         else {
             return;
         };
-        self.refresh_nodes();
+        self.refresh_nodes(step.now);
         match self.plan_steal(step, thief, request.free_slots, request.cpu_available) {
             Ok(steal) => self.begin_steal(step.now, thief, steal),
             Err(why) => self.idle_workers.note_refusal(step.now, thief, why),

@@ -118,7 +118,7 @@ impl Scheduler {
         cpu_available: f64,
     ) {
         // This renews no lease: it has a connection of its own, and may come from a node that gets no assignments.
-        self.refresh_nodes();
+        self.refresh_nodes(step.now);
         self.steals.asked += 1;
         self.note_request(step.now, thief, free_slots, cpu_available);
         if self.steals.is_served(step.now, thief) {
@@ -142,6 +142,7 @@ impl Scheduler {
             state: step.state,
             durations: &self.durations,
             reach: &self.reach,
+            reservations: &self.reservations,
             failing_nodes: &self.failing_nodes,
             policy: &self.config.steal,
             cost_us: self.steals.cost_us as u64,

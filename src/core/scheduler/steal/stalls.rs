@@ -27,15 +27,15 @@ impl Scheduler {
             .filter(|(task, held)| is_due(held.since) && !held.leaving && !running.contains(task))
             .filter_map(|(task, held)| Some((step.task(task)?, held)))
             .collect();
-        // A task that needs several slots gets them only by waiting on a node.
-        let narrow = || waiting.iter().filter(|(_, held)| held.cost.slots() == 1);
         let is_stalled = self.policy().assigns_late
             && worker.hops.is_some()
             && !self.pending.has_nothing_to_place()
-            && (narrow().filter(|(_, held)| held.cost.takes_whole_slots()).count() > 1
-                || narrow().take(1).any(|(live, held)| self.is_overtaken(step.now, live, held)));
+            && (waiting.iter().filter(|(_, held)| held.cost.takes_whole_slots()).count() > 1
+                || waiting
+                    .first()
+                    .is_some_and(|(live, held)| self.is_overtaken(step.now, live, held)));
         let is_taken = |(live, held): &&(&ActiveTask, &Held)| {
-            (is_stalled && held.cost.slots() == 1) || self.avoids_in_vain(step.now, live, held)
+            is_stalled || self.avoids_in_vain(step.now, live, held)
         };
         let tasks: Vec<TaskId> =
             waiting.iter().filter(is_taken).map(|(live, _)| live.spec.id).collect();

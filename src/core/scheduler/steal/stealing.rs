@@ -5,7 +5,7 @@ use crate::MonotonicTime;
 use crate::config::StealPolicy;
 use crate::ids::{NodeId, TaskId};
 use crate::rng::SeededRng;
-use crate::scheduler::assign::{Durations, Pools, Reach};
+use crate::scheduler::assign::{Durations, Pools, Reach, Reservations};
 use crate::scheduler::nodes::{FailingNodes, Held, WorkerState, Workers, needed_until};
 use crate::state::ClusterState;
 use crate::state::needs::Taken;
@@ -38,7 +38,7 @@ pub(crate) struct Steal {
 pub(crate) enum StealRefusal {
     /// The node is no member, has no open session, or drains.
     NotEligible,
-    /// The node has no free slot, or work for it is on its way.
+    /// The node has no free slot, work for it is on its way, or it is reserved for a wide task.
     NotIdle,
     /// Other processes use the node's CPU.
     CpuFloor,
@@ -68,6 +68,7 @@ pub(crate) struct StealContext<'a> {
     pub state: &'a ClusterState,
     pub durations: &'a Durations,
     pub reach: &'a Reach,
+    pub(crate) reservations: &'a Reservations,
     pub(crate) failing_nodes: &'a FailingNodes,
     pub(crate) policy: &'a StealPolicy,
     /// Expected time from the request to the assignment of a steal, in microseconds.
@@ -125,7 +126,7 @@ impl StealContext<'_> {
         let thief = self.workers.get(&thief).filter(|worker| worker.eligible());
         let thief = thief.ok_or(StealRefusal::NotEligible)?;
         let free = thief.slots().saturating_sub(thief.holds.slots()).min(u64::from(free));
-        if free == 0 {
+        if free == 0 || self.reservations.has_node(thief.member.id) {
             return Err(StealRefusal::NotIdle);
         }
         // NaN counts as a busy CPU.

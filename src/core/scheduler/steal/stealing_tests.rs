@@ -94,6 +94,7 @@ impl Field {
             pools: &self.pools,
             state: &self.state,
             durations: &self.durations,
+            reservations: &Default::default(),
             reach: &reach,
             failing_nodes: &FailingNodes::default(),
             policy: &self.config.steal,

@@ -4,6 +4,7 @@ mod attempts;
 mod backlog;
 mod bundles;
 mod cancellations;
+mod clients;
 mod copies;
 mod diagnoses;
 mod full_store;
@@ -25,6 +26,7 @@ mod stories;
 mod successors;
 mod time_left;
 mod times;
+mod wide_tasks;
 
 use super::Scheduler;
 use super::explain::explanation::explain;
@@ -241,16 +243,19 @@ impl Bench {
     }
 
     fn report(&mut self, task: u128, report: Report) {
-        let holder = self.state().live()[&TaskId(task)].holder.unwrap();
-        let took = Duration::from_millis(1);
-        let reports = vec![Ended {
-            task: TaskId(task),
-            token: holder.token,
-            report,
-            output: Bytes::new(),
-            took,
-        }];
-        self.hear(holder.node, ToLeader::Reports(reports));
+        let message = self.end_of(task, report, 1);
+        self.hear(self.holder(task).unwrap(), message);
+    }
+
+    fn succeed_after(&mut self, task: u128, ms: u64) {
+        let message = self.end_of(task, value(), ms);
+        self.hear(self.holder(task).unwrap(), message);
+    }
+
+    fn end_of(&self, task: u128, report: Report, ms: u64) -> ToLeader {
+        let (task, took) = (TaskId(task), Duration::from_millis(ms));
+        let token = self.state().live()[&task].token();
+        ToLeader::Reports(vec![Ended { task, token, report, output: Bytes::new(), took }])
     }
 
     /// The node that runs the copy of a task.
