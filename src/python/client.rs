@@ -35,6 +35,7 @@ use hustings_node::client::{
     words,
 };
 use hustings_node::dashboard::{Texts, answer_page, describe, description};
+use hustings_node::net::task_filter::TaskFilter;
 use pyo3::IntoPyObjectExt;
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -98,6 +99,16 @@ fn field<'py, T: FromPyObjectOwned<'py> + Default>(given: &Dict<'py>, name: &str
     given.get_item(name)?.map_or(Ok(T::default()), |value| value.extract().map_err(Into::into))
 }
 
+fn task_filter(given: &Dict<'_>) -> PyResult<TaskFilter> {
+    Ok(TaskFilter {
+        function: field(given, "name")?,
+        key: field(given, "key")?,
+        id_suffix: field(given, "id_suffix")?,
+        client: field(given, "client")?,
+        limit_key: field(given, "limit_key")?,
+    })
+}
+
 /// Builds a filter for failed tasks from a dict with the fields of `FailedFilter`.
 fn failed_filter(given: &Dict<'_>) -> PyResult<FailedFilter> {
     let ids: Vec<Vec<u8>> = field(given, "task_ids")?;
@@ -109,6 +120,8 @@ fn failed_filter(given: &Dict<'_>) -> PyResult<FailedFilter> {
         node: field(given, "node")?,
         since_ms: field(given, "since_ms")?,
         until_ms: field(given, "until_ms")?,
+        client: field(given, "client")?,
+        limit_key: field(given, "limit_key")?,
     })
 }
 
@@ -390,7 +403,7 @@ impl Client {
         Ok(Json(json::status(&ask!(self.status(address.as_deref(), timeout.0))?)))
     }
 
-    /// `only` is a function, a key and the end of an id; each may be empty.
+    /// `only` may have a function as `name`, a `key`, an `id_suffix`, a `client` and a `limit_key`.
     #[pyo3(signature = (state=None, limit=1000, timeout=Timeout::s(5), only=None,
                         newest_first=false))]
     fn tasks(
@@ -398,11 +411,10 @@ impl Client {
         state: Option<&str>,
         limit: u32,
         timeout: Timeout,
-        only: Option<(String, String, String)>,
+        only: Option<Dict<'_>>,
         newest_first: bool,
     ) -> PyResult<Vec<Json>> {
-        let (function, key, id_suffix) = only.unwrap_or_default();
-        let only = hustings_node::net::task_filter::TaskFilter { function, key, id_suffix };
+        let only = only.as_ref().map(task_filter).transpose()?.unwrap_or_default();
         let wanted = state.map(words::state).transpose().map_err(raise)?;
         let listed = ask!(self.find_tasks(wanted, &only, (limit, newest_first), timeout.0))?;
         Ok(listed.tasks.iter().map(json::task).map(Json).collect())
@@ -791,6 +803,12 @@ impl Client {
         self.own()?.client.set_addresses(&addresses).map_err(raise)
     }
 
+    /// Names the client of the tasks that are sent from now on.
+    fn set_name(&self, name: String) -> PyResult<()> {
+        self.own()?.client.set_name(name);
+        Ok(())
+    }
+
     /// Lets the cluster keep unread outcomes after this client has closed.
     fn keep_unread(&self) {
         self.home.client.keep_unread();
@@ -866,8 +884,9 @@ impl Call {
     /// Queues a task and returns at once. A refusal arrives as the future's exception.
     ///
     /// `inputs` are futures whose values become arguments. Each has its position, counted from 1, or 0 and a name.
-    /// `key` replaces the key in the options.
-    #[pyo3(signature = (payload, traceparent=None, inputs=None, key=None, cache=None))]
+    /// `key` replaces the key in the options. `in_order` is the field of `TaskSpec`.
+    #[pyo3(signature = (payload, traceparent=None, inputs=None, key=None, cache=None, in_order=false))]
+    #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn submit(
         &self,
         py: Python<'_>,
@@ -876,9 +895,11 @@ impl Call {
         inputs: Option<Vec<(Py<Future>, u32, String)>>,
         key: Option<String>,
         cache: Option<CacheKey<'_>>,
+        in_order: bool,
     ) -> PyResult<Future> {
         self.home.client.check("client")?;
         let (mut task, mut attachments) = (self.task.clone(), Attachments::default());
+        task.in_order = in_order;
         if let Some(key) = &key {
             task.key.clone_from(key);
         }

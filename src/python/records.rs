@@ -150,6 +150,8 @@ pub(super) fn failed_dict<'py>(py: Python<'py>, failed: &FailedTask) -> PyResult
         node: (!failed.node_name.is_empty()).then_some(&failed.node_name),
         attempts: outcome.map_or(0, |outcome| outcome.attempts),
         key: (!task.key.is_empty()).then_some(&task.key),
+        client: (!failed.client.is_empty()).then_some(&failed.client),
+        limit_key: task.limit.as_ref().map(|limit| &limit.key),
         submitted_at: failed.submitted_ms as f64 / 1_000.0,
         failed_at: failed.finished_ms as f64 / 1_000.0,
         retried_as: task_text(&failed.retried_as),

@@ -27,8 +27,9 @@ pub(super) struct StoredTask {
 impl StoredTask {
     /// `None` if its arguments are not kept.
     pub(super) fn new(home: Arc<Home>, mut stored: pb::DescribeResponse) -> Option<Self> {
-        let (task, attempt) =
-            (stored.task.take().filter(|_| stored.has_arguments), stored.info.as_ref()?.attempt);
+        let (task, info) =
+            (stored.task.take().filter(|_| stored.has_arguments), stored.info.as_ref()?);
+        let attempt = info.attempt.saturating_sub(info.unstarted);
         let assignment =
             Assignment::from_proto(pb::Assignment { task, attempt, ..Default::default() }).ok()?;
         Some(StoredTask { home, assignment, stored, saved: Default::default() })

@@ -64,6 +64,8 @@ use table::{MAX_PENDING, Stage, Table};
 /// The state of one client, across its connections.
 pub struct Session<F: Future> {
     id: Bytes,
+    /// The client of its tasks; empty: the cluster names it after the id.
+    name: String,
     table: Table<F>,
     connection: Connection,
     downloads: Downloads<F>,
@@ -90,6 +92,7 @@ impl<F: Future> Session<F> {
     pub fn new(id: SessionId) -> Self {
         Session {
             id: id_bytes(id.to_bytes()),
+            name: String::new(),
             table: Table::new(),
             connection: Connection::default(),
             downloads: Downloads::new(),
@@ -106,6 +109,11 @@ impl<F: Future> Session<F> {
             rng: SeededRng::seeded(id.0 as u64),
             output: VecDeque::new(),
         }
+    }
+
+    /// Names the client of the tasks that are sent from now on.
+    pub fn set_name(&mut self, name: String) {
+        self.name = name;
     }
 
     /// Lets the cluster keep unread outcomes after this client has closed.

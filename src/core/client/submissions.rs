@@ -80,8 +80,12 @@ impl<F: Future> Session<F> {
             }
         }
         connection.unanswered += tasks.len();
-        let client = String::new();
-        (size > 0).then(|| SubmitRequest { session_id: self.id.clone(), functions, tasks, client })
+        (size > 0).then(|| SubmitRequest {
+            session_id: self.id.clone(),
+            functions,
+            tasks,
+            client: self.name.clone(),
+        })
     }
 
     pub(super) fn on_answers(&mut self, answers: SubmitResponse) {
@@ -207,6 +211,7 @@ fn size_of(task: &TaskSpec) -> usize {
     let inputs = task.inputs.iter().map(|input| input.value.as_ref());
     task.payload.len()
         + task.function_name.len()
+        + task.client.len()
         + inputs.map(|value| value.map_or(32, |value| value.body.len() + 96)).sum::<usize>()
         + task.plain_function_hash.len()
         + task.cache.as_ref().map_or(0, |call| call.modules.len() + 24)

@@ -208,15 +208,26 @@ fn a_session_that_keeps_unread_outcomes_never_ends() {
 
 #[test]
 fn a_call_does_not_overtake_one_of_its_limit_that_lacks_a_value() {
+    check_order_behind_a_missing_value(false);
+}
+
+#[test]
+fn a_call_in_order_does_not_overtake_another_that_lacks_a_value() {
+    check_order_behind_a_missing_value(true);
+}
+
+/// Three of four calls are `in_order`, or else have a limit.
+fn check_order_behind_a_missing_value(in_order: bool) {
     let mut session = connected();
     let large = BlobRef { id: crate::ids::BlobId([1; 32]), size: 1 << 20 };
     for id in 1..=4 {
-        let limit = (id < 4).then(|| {
+        let limit = (id < 4 && !in_order).then(|| {
             pb::Limit { key: "account".into(), concurrent: 1, ..Default::default() }.into()
         });
         let task = TaskSpec {
             function_name: "f".into(),
             limit,
+            in_order: id < 4 && in_order,
             blob: (id == 1).then(|| large.to_proto().into()),
             ..Default::default()
         };

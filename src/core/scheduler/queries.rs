@@ -77,6 +77,22 @@ impl Scheduler {
         self.leading && (is_new || state.next_level(self.voters.ids()).is_some())
     }
 
+    /// The slots that the running attempts of each client take. A call that shares a slot counts as its fraction.
+    pub fn slots_by_client(&self, state: &ClusterState) -> BTreeMap<String, f64> {
+        let mut by_key = BTreeMap::new();
+        let workers = self.workers.values().filter(|worker| !worker.lost);
+        for (task, held) in workers.flat_map(|worker| worker.holds.iter()) {
+            if held.started.is_some()
+                && !(held.paused || held.leaving)
+                && let Some(live) = state.live().get(&task)
+            {
+                let slots = held.cost.slots() as f64 / held.cost.per_slot() as f64;
+                by_key.entry(live.spec.client_key()).or_insert((&live.spec, 0.0)).1 += slots;
+            }
+        }
+        by_key.into_values().map(|(spec, slots)| (spec.client_name().into_owned(), slots)).collect()
+    }
+
     pub fn steals(&self) -> &PendingSteals {
         &self.steals
     }
@@ -134,5 +150,14 @@ impl Scheduler {
 
     pub(super) fn lines(&self, state: &ClusterState) -> impl Iterator<Item = (&TaskCost, usize)> {
         self.pending.queue().lines().chain(self.pending.limited.startable(state))
+    }
+
+    /// The number of tasks without a node, by client.
+    pub fn waiting_by_client(&self, state: &ClusterState) -> BTreeMap<String, usize> {
+        let mut waiting = BTreeMap::new();
+        for live in state.live().values().filter(|live| live.holder.is_none()) {
+            *waiting.entry(live.spec.client_name().into_owned()).or_default() += 1;
+        }
+        waiting
     }
 }

@@ -35,7 +35,7 @@ pub struct Activity {
     /// Number of attempts so far.
     pub attempt: u32,
     /// Those of them that never began, as their node has confirmed.
-    pub(super) unstarted: u32,
+    pub unstarted: u32,
     /// How often the task was stolen.
     pub steals: u32,
     /// The last deaths of runners and nodes under this task, for people.
@@ -247,7 +247,7 @@ impl ActiveTask {
     }
 
     /// The number that user code sees for a live attempt.
-    pub(crate) fn run_number(&self, attempt: u32) -> u32 {
+    pub fn run_number(&self, attempt: u32) -> u32 {
         attempt.saturating_sub(self.unstarted)
     }
 

@@ -417,7 +417,8 @@ impl ClusterState {
         let (last_attempt, is_listing) = ((live.holder, live.is_suspended), self.lists_uploads());
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
-        self.retention.keep(finished.clone(), live, (self.clock_ms, is_listing), &mut self.blobs);
+        let terms = (self.clock_ms, is_listing, self.supports(Feature::Clients));
+        self.retention.keep(finished.clone(), live, terms, &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
         } else if self.failures.lacks_inputs()

@@ -13,7 +13,7 @@ use crate::ids::{FunctionHash, TaskId};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
 use crate::shared_map::SharedMap;
-use crate::task::{Limit, Payload, TaskSpec};
+use crate::task::{Interner, Limit, Payload, TaskSpec};
 use crate::values::table::{Use as ValueUse, ValueTable};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -120,9 +120,12 @@ impl Failures {
         &mut self,
         mut kept: pb::KeptFailure,
         function_bytes: impl Fn(FunctionHash) -> u64,
+        interner: &mut Interner,
     ) -> Result<(), String> {
         let limit = kept.newest_limit.take().map(Limit::from_proto).transpose()?;
-        let task = FailedTask::read(kept, Some(&bytes::Bytes::copy_from_slice))?;
+        let mut task = FailedTask::read(kept, Some(&bytes::Bytes::copy_from_slice))?;
+        interner.intern(&mut task.spec);
+        Arc::make_mut(&mut task.done).intern(interner);
         let bytes = function_bytes(task.spec.function.hash);
         self.insert(task, bytes);
         limit.into_iter().for_each(|limit| self.note_limit(&Arc::new(limit)));

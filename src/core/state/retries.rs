@@ -5,8 +5,9 @@ use super::failures::FailedTask;
 use super::journal::entry::{EntryState, Key};
 use super::renewal::derived_id;
 use super::retention::End;
+use crate::feature::Feature;
 use crate::ids::{SessionId, TaskId};
-use crate::task::{GivenId, Lineage, OnDuplicate, Parent, TaskSpec, Timing};
+use crate::task::{Client, GivenId, Lineage, OnDuplicate, Parent, TaskSpec, Timing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -214,6 +215,9 @@ impl ClusterState {
             id,
             dedup_key,
             session: request.session,
+            client: self
+                .supports(Feature::Clients)
+                .then(|| Client::passed_on(&spec.client, spec.session)),
             timing: Timing { delay_ms: 0, ..spec.timing },
             trace: None,
             reduced_concurrency: 0,

@@ -233,13 +233,13 @@ impl ClusterState {
             Record::Failed(kept) => {
                 let ClusterState { functions, failures, .. } = self;
                 let bytes_of = |hash| functions.get(&hash).map_or(0, |f| f.source.size() as u64);
-                failures.take(kept, bytes_of)?;
+                failures.take(kept, bytes_of, interner)?;
             }
             Record::LimitedKey(known) => self.limited_keys.take_key(known)?,
             Record::Blob(held) => self.blobs.take(&held)?,
             Record::FreedBlob(_) => {}
             Record::Journal(journal) => self.journals.take(journal, keep)?,
-            Record::Child(child) => self.journals.take_child(child, keep)?,
+            Record::Child(child) => self.journals.take_child(child, keep, interner)?,
             Record::Adopted(pair) => {
                 self.adopted.insert(task_id(&pair.task_id)?, task_id(&pair.existing)?);
             }
@@ -252,7 +252,7 @@ impl ClusterState {
             | Record::Acknowledged(_)
             | Record::UndatedByAge(_)
             | Record::Unsuccessful(_)
-            | Record::Joined(_) => self.retention.take(record, keep)?,
+            | Record::Joined(_) => self.retention.take(record, keep, interner)?,
         }
         Ok(())
     }

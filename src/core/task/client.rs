@@ -3,6 +3,7 @@
 use super::TaskSpec;
 use crate::ids::SessionId;
 use std::borrow::Cow;
+use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The client of all runs of schedules.
@@ -15,7 +16,7 @@ pub struct Client {
     name: String,
 }
 
-convert!(Option<std::sync::Arc<Client>> = String, |it| match it {
+convert!(Option<Arc<Client>> = String, |it| match it {
     Some(client) => client.name.clone(),
     None => String::new(),
 }, |name, _| Ok((!name.is_empty()).then(|| Client::new(name).into())));
@@ -36,6 +37,11 @@ impl Client {
             None if session == SessionId::default() => Cow::Borrowed(SCHEDULES),
             None => Cow::Owned(String::from_utf8_lossy(&name_of(session)).into_owned()),
         }
+    }
+
+    /// The same client, for a task of another session.
+    pub(crate) fn passed_on(client: &Option<Arc<Client>>, session: SessionId) -> Arc<Client> {
+        client.clone().unwrap_or_else(|| Client::new(Client::shown(None, session).into()).into())
     }
 }
 

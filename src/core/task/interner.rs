@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// Parts of one type that are remembered. With one more, all are forgotten.
 const MAX_PARTS: usize = 1_024;
-/// The same for clients, which are small.
+/// The same for clients and the keys of limits, which are small.
 const MAX_CLIENTS: usize = 16_384;
 
 #[derive(Debug, Default)]
@@ -17,6 +17,7 @@ pub struct Interner {
     limits: BTreeSet<Arc<Limit>>,
     bundles: BTreeSet<Arc<SharedPart>>,
     clients: BTreeSet<Arc<Client>>,
+    limit_keys: BTreeSet<Arc<str>>,
 }
 
 impl Interner {
@@ -29,9 +30,19 @@ impl Interner {
         intern(&mut self.bundles, spec.bundle.as_mut(), MAX_PARTS);
         intern(&mut self.clients, spec.client.as_mut(), MAX_CLIENTS);
     }
+
+    /// The same for what a finished task keeps.
+    pub(crate) fn intern_names(
+        &mut self,
+        client: Option<&mut Arc<Client>>,
+        limit_key: Option<&mut Arc<str>>,
+    ) {
+        intern(&mut self.clients, client, MAX_CLIENTS);
+        intern(&mut self.limit_keys, limit_key, MAX_CLIENTS);
+    }
 }
 
-fn intern<T: Ord>(known: &mut BTreeSet<Arc<T>>, part: Option<&mut Arc<T>>, most: usize) {
+fn intern<T: Ord + ?Sized>(known: &mut BTreeSet<Arc<T>>, part: Option<&mut Arc<T>>, most: usize) {
     let Some(part) = part else { return };
     if let Some(equal) = known.get(part) {
         return *part = equal.clone();

@@ -1,8 +1,8 @@
 //! Converts a cluster's answers to JSON, for the dashboard and for Python.
 
 use crate::client::messages::{
-    Counters, ExplainResponse, LimitStatus, LinkFault, Load, Member, MemberStatus, RankedVoter,
-    Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
+    ClientStatus, Counters, ExplainResponse, LimitStatus, LinkFault, Load, Member, MemberStatus,
+    RankedVoter, Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
 };
 use crate::client::words::{author, node_text, number, task_text};
 use crate::proto::SlowPart;
@@ -62,6 +62,8 @@ pub fn task(task: &TaskInfo) -> Value {
         waits_for: text(&task.waits_for),
         is_cleanup,
         cached_code: (task.cached_code != 0).then(|| format!("{:016x}", task.cached_code)),
+        client: text(&task.client),
+        limit_key: text(&task.limit_key),
     })
 }
 
@@ -183,6 +185,14 @@ fn limit(status: &LimitStatus) -> Value {
     })
 }
 
+fn client(status: &ClientStatus) -> Value {
+    object!(status => {
+        name,
+        slots: number(status.slots),
+        waiting,
+    })
+}
+
 fn store(StoreStatus { values, bytes, limit, lost, is_overfull: overfull }: StoreStatus) -> Value {
     json!({ "values": values, "bytes": bytes, "limit": limit, "lost": lost, "overfull": overfull })
 }
@@ -255,6 +265,8 @@ pub fn status(status: &StatusResponse) -> Value {
         steals: status.steals.as_ref().map(steals),
         limits: status.limits.iter().map(limit).collect::<Vec<_>>(),
         limited_keys,
+        clients: status.clients.iter().map(client).collect::<Vec<_>>(),
+        client_count,
         missing_functions: waiting(&status.missing_functions),
         paused_functions: waiting(&status.paused_functions),
         paused_workflows: paused_workflows(status),

@@ -41,7 +41,7 @@ pub use recovery::Survey;
 /// The protobuf messages that a cluster answers with.
 pub mod messages {
     pub(crate) use crate::proto::{
-        Counters, LimitStatus, RankedVoter, Refusals, Steals, TaskState,
+        ClientStatus, Counters, LimitStatus, RankedVoter, Refusals, Steals, TaskState,
     };
     pub use crate::proto::{
         ExplainResponse, FailedFilter, FailedTask, InjectFaultsRequest, LinkFault,
@@ -450,6 +450,11 @@ impl Client {
     pub fn set_addresses(&self, addresses: &[String]) -> Result<()> {
         self.shared.peers.set_seeds(address::check_all(addresses)?);
         Ok(())
+    }
+
+    /// Names the client of the tasks that are sent from now on.
+    pub fn set_name(&self, name: String) {
+        lock(&self.shared.state).session.set_name(name);
     }
 
     /// Lets the cluster keep unread outcomes after this client has closed.

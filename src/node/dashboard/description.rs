@@ -70,6 +70,8 @@ pub fn describe(
         "state": if runner.is_some() && outcome.result.is_none() { json!("running") } else { row["state"].clone() },
         "why": why.sentence,
         "key": row["key"],
+        "client": row["client"],
+        "limit_key": row["limit_key"],
         "node": row["node_name"],
         "submitted_at": row["submitted_at"],
         "finished_at": row["finished_at"],
@@ -113,7 +115,10 @@ fn missing(stored: &pb::DescribeResponse, texts: Texts) -> Vec<String> {
             is_gone && !is_retried,
             "steps: they went to its cleanup, were dropped with its arguments, or exceeded limits.journal_bytes",
         ),
-        (texts < Texts::All, "messages, output, keys and stacks: this page has no --http-failures"),
+        (
+            texts < Texts::All,
+            "messages, output, keys, clients and stacks: this page has no --http-failures",
+        ),
         (texts < Texts::Values, "values: this page has no --http-values"),
     ];
     let skipped =

@@ -113,7 +113,10 @@ async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result
         "tasks" => {
             let state = parameter(query, "state").filter(|word| !word.is_empty());
             let state = state.map(words::state).transpose()?;
-            let list = feed.ask(async |client| client.tasks(state, LISTED, ASK_TTL).await).await?;
+            let only = &trouble::names(&parameters(query), texts)?;
+            let list = feed
+                .ask(async |client| client.find_tasks(state, only, (LISTED, false), ASK_TTL).await)
+                .await?;
             let tasks: Vec<_> =
                 list.tasks.iter().map(|task| trouble::listed(task, texts)).collect();
             Ok(json!({ "tasks": tasks, "total": list.total }))

@@ -2,13 +2,14 @@
 //! wait for. Notebooks ask the same.
 
 use super::work;
-use crate::client::Client;
 use crate::client::json;
 use crate::client::messages::{
     ExplainResponse, FailedFilter, FailedTask, Record, TaskInfo, TaskState, outcome,
 };
 use crate::client::words::task_text;
+use crate::client::{Client, TaskSpec};
 use crate::clock::Clock;
+use crate::net::task_filter::TaskFilter;
 use bytes::Bytes;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
@@ -46,7 +47,7 @@ const SECONDS: f64 = 1_000.0;
 pub enum Texts {
     /// The class of an exception.
     Classes,
-    /// Messages, tracebacks, stacks, output and keys.
+    /// Messages, tracebacks, stacks, output, keys and the names of clients.
     All,
     /// Arguments, results and the values of signals.
     Values,
@@ -78,7 +79,7 @@ pub async fn answer(
     };
     match what {
         "trouble" => {
-            let failed = failed(client, search, filter(parameters)?, terms).await?;
+            let failed = failed(client, search, filter(parameters, texts)?, terms).await?;
             let waiting = waiting(client, texts, timeout).await?;
             let summary = work::summary(client, terms).await?;
             Ok(json!({ "failed": failed, "waiting": waiting, "summary": summary }))
@@ -90,12 +91,27 @@ pub async fn answer(
             work::stack(client, task()?, kind, terms).await
         }
         "runners" => work::nodes(client, timeout).await,
-        "search" => work::search(client, (search, given("state")), terms).await,
+        "search" => {
+            let names = names(parameters, texts)?;
+            work::search(client, (search, given("state")), names, terms).await
+        }
         _ => Err(Error::config("what", format!("give one of {}", QUESTIONS.join(", ")))),
     }
 }
 
-fn filter(parameters: &Parameters) -> Result<FailedFilter> {
+/// The filter by client and by limit. A reader who may not see these names must not find them by trying either.
+pub(super) fn names(parameters: &Parameters, texts: Texts) -> Result<TaskFilter> {
+    let text = |name: &str| match parameters.get(name).filter(|text| !text.is_empty()) {
+        Some(_) if texts < Texts::All => {
+            Err(Error::config(name, "this page has no --http-failures; use: hustings tasks"))
+        }
+        text => Ok(text.cloned().unwrap_or_default()),
+    };
+    Ok(TaskFilter { client: text("client")?, limit_key: text("limit_key")?, ..Default::default() })
+}
+
+fn filter(parameters: &Parameters, texts: Texts) -> Result<FailedFilter> {
+    let TaskFilter { client, limit_key, .. } = names(parameters, texts)?;
     let text = |name: &str| parameters.get(name).cloned().unwrap_or_default();
     let ms = |name: &str| match parameters.get(name).map(String::as_str) {
         None | Some("") => Ok(0),
@@ -108,6 +124,8 @@ fn filter(parameters: &Parameters) -> Result<FailedFilter> {
         node: text("node"),
         since_ms: ms("since_ms")?,
         until_ms: ms("until_ms")?,
+        client,
+        limit_key,
         ..FailedFilter::default()
     })
 }
@@ -127,6 +145,7 @@ async fn failed(
     filter: FailedFilter,
     (texts, timeout): (Texts, Duration),
 ) -> Result<Value> {
+    let is_whole = search.is_empty() && filter.client.is_empty() && filter.limit_key.is_empty();
     let hustings_core::proto::ListFailedResponse { tasks, total, .. } =
         client.failed(filter, (LOOKED_AT, false), timeout).await?;
     let now_ms = Clock::wall_us() / 1_000;
@@ -169,7 +188,7 @@ async fn failed(
             "due": group.tasks.iter().filter(due).count(),
             "retryable": group.tasks.iter().filter(due).filter(|task| task.has_arguments).count(),
             // `hustings retry --name` runs exactly this group again.
-            "alone": total == tasks.len() as u64 && search.is_empty() && kinds.get(function) == Some(&1),
+            "alone": total == tasks.len() as u64 && is_whole && kinds.get(function) == Some(&1),
             "tasks": group.tasks.iter().take(LISTED).map(|task| in_list(task)).collect::<Vec<_>>(),
         })
     });
@@ -196,6 +215,10 @@ fn in_list(task: &FailedTask) -> Value {
 
 fn function_of(task: &FailedTask) -> &str {
     task.task.as_ref().map_or("", |spec| spec.function_name.as_str())
+}
+
+fn limit_key_of(spec: &TaskSpec) -> &str {
+    spec.limit.as_ref().map_or("", |limit| &limit.key)
 }
 
 fn id_of(task: &FailedTask) -> Option<String> {
@@ -229,10 +252,11 @@ fn matches(task: &FailedTask, words: &[String], texts: Texts) -> bool {
     if words.is_empty() {
         return true;
     }
-    let key = task.task.as_ref().map_or("", |spec| spec.key.as_str());
-    let key = if texts >= Texts::All { key } else { "" };
+    let spec = task.task.as_ref().filter(|_| texts >= Texts::All);
+    let names = spec.map(|spec| [&spec.key, &task.client, limit_key_of(spec)].join("\n"));
+    let names = names.unwrap_or_default();
     let id = id_of(task).unwrap_or_default();
-    let told = [function_of(task), &error_of(task, texts), &task.node_name, key, &id].join("\n");
+    let told = [function_of(task), &error_of(task, texts), &task.node_name, &names, &id].join("\n");
     let told = told.to_lowercase();
     words.iter().all(|word| told.contains(word.as_str()))
 }
@@ -282,14 +306,16 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
     let failure = failure(task).filter(|_| texts >= Texts::All);
     let output = outcome.filter(|_| texts >= Texts::All);
     let output = output.map(|outcome| output::readable(&outcome.output));
-    let key = Some(&spec.key).filter(|key| texts >= Texts::All && !key.is_empty());
+    let shown = |text: &str| (texts >= Texts::All && !text.is_empty()).then(|| text.to_owned());
     json!({
         "function": spec.function_name,
         "error": error_of(task, texts),
         "message": failure.map(|failure| &failure.message),
         "traceback": failure.map(|failure| &failure.traceback),
         "output": output.unwrap_or_default(),
-        "key": key,
+        "key": shown(&spec.key),
+        "client": shown(&task.client),
+        "limit_key": shown(limit_key_of(&spec)),
         "node": Some(&task.node_name).filter(|name| !name.is_empty()),
         "attempts": outcome.map_or(0, |outcome| outcome.attempts),
         "submitted_at": task.submitted_ms as f64 / SECONDS,
@@ -300,13 +326,15 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
     })
 }
 
-/// A task of a list, without keys and what exceptions said where they are not told.
+/// A task of a list, without keys, clients and what exceptions said where they are not told.
 pub(super) fn listed(task: &TaskInfo, texts: Texts) -> Value {
     let mut told = json::task(task);
     if texts == Texts::Classes {
         let class = task.error.split(": ").next().filter(|class| !class.is_empty());
         (told["key"], told["error"]) = (Value::Null, json!(class));
-        told["waits_for"] = Value::Null;
+        for field in ["waits_for", "client", "limit_key"] {
+            told[field] = Value::Null;
+        }
     }
     told
 }
@@ -347,11 +375,12 @@ pub(crate) fn detail(row: &Record, texts: Texts) -> String {
     }
 }
 
-/// Removes the keys of limits and the errors from a status, unless all texts are told.
+/// Removes the keys of limits, the names of clients and the errors from a status, unless all texts are told.
 pub(crate) fn hide_keys(status: &mut StatusResponse, texts: Texts) {
     if matches!(texts, Texts::Classes) {
         status.avoided_nodes.iter_mut().for_each(|one| one.error.clear());
         status.paused_workflows.iter_mut().for_each(|one| one.difference.clear());
+        (1..).zip(&mut status.clients).for_each(|(at, one)| one.name = format!("client {at}"));
     }
     let limits = status.limits.iter_mut().filter_map(|known| known.limit.as_mut());
     for (number, limit) in (1..).zip(limits).filter(|_| texts < Texts::All) {
@@ -443,6 +472,7 @@ mod tests {
             task: Some(pb::TaskSpec {
                 function_name: "resize".to_owned(),
                 key: "hunter2".to_owned(),
+                limit: Some(Box::new(pb::Limit { key: "hunter2".into(), ..Default::default() })),
                 ..Default::default()
             }),
             outcome: Some(pb::Outcome {
@@ -451,6 +481,7 @@ mod tests {
                 ..Default::default()
             }),
             node_name: "n1".to_owned(),
+            client: "hunter2".to_owned(),
             error: "ValueError: the token is hunter2".to_owned(),
             ..Default::default()
         }
@@ -470,6 +501,16 @@ mod tests {
             "a search tells nothing either"
         );
         assert!(matches(&task, &["valueerror".to_owned(), "n1".to_owned()], Texts::Classes));
+    }
+
+    #[test]
+    fn where_texts_are_not_told_clients_are_numbered() {
+        let clients = vec![pb::ClientStatus { name: "hunter2".into(), ..Default::default() }];
+        let mut status = StatusResponse { clients, ..Default::default() };
+        for (texts, name) in [(Texts::All, "hunter2"), (Texts::Classes, "client 1")] {
+            hide_keys(&mut status, texts);
+            assert_eq!(status.clients[0].name, name);
+        }
     }
 
     #[test]

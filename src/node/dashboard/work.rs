@@ -187,14 +187,15 @@ pub(super) async fn stack(
     }))
 }
 
-/// The tasks in `state` whose key is `text`, whose id ends with it, or whose function's name has it.
+/// The tasks in `state` and of `names` whose key is `text`, whose id ends with it, or whose function's name has it.
 pub(super) async fn search(
     client: &Client,
     (text, state): (&str, &str),
+    names: TaskFilter,
     (texts, timeout): (Texts, Duration),
 ) -> Result<Value> {
     let state = (!state.is_empty()).then(|| words::state(state)).transpose()?;
-    let (lower, all) = (text.to_lowercase(), TaskFilter::default);
+    let (lower, all) = (text.to_lowercase(), || names.clone());
     let mut filters = Vec::from_iter(
         (text.is_empty() || texts >= Texts::All)
             .then(|| TaskFilter { key: text.to_owned(), ..all() }),

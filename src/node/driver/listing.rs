@@ -92,6 +92,9 @@ fn select(state: &Replica, query: &TaskQuery) -> (Vec<Listed>, u64) {
             only.selects(id, &it.function, if with_key.contains(&id) { &only.key } else { "" })
         }
     };
+    // The name of a session is made anew for each task.
+    let is_any = only.client.is_empty() && only.limit_key.is_empty();
+    let has_names = |task: &Listed| is_any || only.selects_names(&task.client(), task.limit_key());
     let find = |id: &TaskId| {
         live.get(id).cloned().map(Listed::Live).or_else(|| done.get(id).cloned().map(Listed::Done))
     };
@@ -105,7 +108,7 @@ fn select(state: &Replica, query: &TaskQuery) -> (Vec<Listed>, u64) {
             .filter_map(|(id, ())| find(id))
             .chain(live.map(|(_, it)| Listed::Live(it.clone())))
             .chain(done.map(|(_, it)| Listed::Done(it.clone())))
-            .filter(|task| has_state(task) && is_selected(task))
+            .filter(|task| has_state(task) && is_selected(task) && has_names(task))
     };
     let (first, next) = (TaskId(0), |task: &TaskId| TaskId(task.0.saturating_add(1)));
     let listed = match order {

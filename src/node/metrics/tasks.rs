@@ -155,7 +155,7 @@ impl TaskTally {
             return; // The attempt did not run.
         }
         self.of(&live.spec.function.name).durations.observe(report.took.as_secs_f64());
-        if attempt.attempt == 1 && !live.spec.lineage().has_suspended {
+        if live.run_number(attempt.attempt) == 1 && !live.spec.lineage().has_suspended {
             let ready_ms = live.story.submitted_ms.saturating_add(live.spec.timing.delay_ms);
             let since_s = log_ms.saturating_sub(ready_ms) as f64 / 1_000.0;
             self.waits.observe((since_s - report.took.as_secs_f64()).max(0.0));

@@ -1,4 +1,4 @@
-//! Selects tasks by function, key and id. The leader does so, and the client again, since earlier releases do not.
+//! Selects tasks. The leader does so, and the client again by function, key and id, since earlier releases do not.
 
 use crate::proto as pb;
 use hustings_core::ids::TaskId;
@@ -11,17 +11,28 @@ pub struct TaskFilter {
     pub key: String,
     /// The last hexadecimal digits of the id, in lower case.
     pub id_suffix: String,
+    pub client: String,
+    pub limit_key: String,
 }
 
 impl TaskFilter {
     pub(crate) fn of(request: &pb::ListTasksRequest) -> Self {
         let (function, key) = (request.function_name.clone(), request.key.clone());
-        TaskFilter { function, key, id_suffix: request.id_suffix.clone() }
+        let (client, limit_key) = (request.client.clone(), request.limit_key.clone());
+        TaskFilter { function, key, id_suffix: request.id_suffix.clone(), client, limit_key }
     }
 
     pub(crate) fn request(&self) -> pb::ListTasksRequest {
-        let TaskFilter { function: function_name, key, id_suffix } = self.clone();
-        pb::ListTasksRequest { function_name, key, id_suffix, ..Default::default() }
+        let TaskFilter { function: function_name, key, id_suffix, client, limit_key } =
+            self.clone();
+        pb::ListTasksRequest {
+            function_name,
+            key,
+            id_suffix,
+            client,
+            limit_key,
+            ..Default::default()
+        }
     }
 
     pub(crate) fn selects(&self, task: TaskId, function: &str, key: &str) -> bool {
@@ -30,6 +41,12 @@ impl TaskFilter {
         (self.function.is_empty() || is_named(function, &self.function))
             && (self.key.is_empty() || self.key == key)
             && digits.take(self.id_suffix.len()).map(Some).eq(wanted)
+    }
+
+    /// The rest of [`TaskFilter::selects`], which only the leader checks.
+    pub(crate) fn selects_names(&self, client: &str, limit_key: &str) -> bool {
+        (self.client.is_empty() || self.client == client)
+            && (self.limit_key.is_empty() || self.limit_key == limit_key)
     }
 }
 
@@ -48,7 +65,11 @@ mod tests {
     fn all_fields_that_are_set_must_fit() {
         let selects = |function: &str, key: &str, id_suffix: &str| {
             let (function, key, id_suffix) = (function.into(), key.into(), id_suffix.into());
-            TaskFilter { function, key, id_suffix }.selects(TaskId(0xabc), "app.mail", "k")
+            TaskFilter { function, key, id_suffix, ..TaskFilter::default() }.selects(
+                TaskId(0xabc),
+                "app.mail",
+                "k",
+            )
         };
         assert!(selects("", "", "") && selects("mail", "k", "0abc") && selects("", "", "c"));
         assert!(!selects("ail", "", "") && !selects("mail", "K", "") && !selects("", "", "ab"));

@@ -62,11 +62,15 @@ impl Filter {
 
     fn fits(&self, clock: LogClock, failed: &FailedTask) -> bool {
         let pb::FailedFilter { function_name, key, node, since_ms, until_ms, .. } = &self.told;
+        let pb::FailedFilter { client, limit_key, .. } = &self.told;
         let at_ms = clock.on_the_wall(failed.done.finished_ms);
         let name = &failed.spec.function.name;
         (self.ids.is_empty() || self.ids.contains(&failed.spec.id))
             && (function_name.is_empty() || is_named(name, function_name))
             && (key.is_empty() || key_of(&failed.spec) == key)
+            && (client.is_empty() || failed.spec.client_name() == *client)
+            && (limit_key.is_empty()
+                || failed.spec.limit.as_ref().is_some_and(|limit| *limit.key == **limit_key))
             && (node.is_empty()
                 || failed.node_name == *node
                 || failed.done.finished.node.to_string() == *node)
@@ -157,6 +161,7 @@ fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTa
         retried_as: failed.retried_as.map_or_else(Bytes::new, |id| wire::id_bytes(id.to_bytes())),
         error: finished.outcome.error().unwrap_or_default(),
         is_handled: false,
+        client: failed.spec.client_name().into_owned(),
     }
 }
 

@@ -39,9 +39,10 @@ pub(crate) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>)
 /// A child that names no client belongs to that of its parent.
 fn inherit_client(state: &ClusterState, spec: &mut Arc<TaskSpec>) {
     let Some(parent) = spec.parent.as_ref().filter(|_| spec.client.is_none()) else { return };
-    let Some(parent) = state.live().get(&parent.task).map(|live| &live.spec) else { return };
-    let by_session = || Arc::new(Client::new(parent.client_name().into_owned()));
-    Arc::make_mut(spec).client = Some(parent.client.clone().unwrap_or_else(by_session));
+    let live = state.live().get(&parent.task).map(|live| (&live.spec.client, live.spec.session));
+    let done = || state.done(parent.task).map(|done| (&done.client, done.session));
+    let Some((client, session)) = live.or_else(done) else { return };
+    Arc::make_mut(spec).client = Some(Client::passed_on(client, session));
 }
 
 impl Scheduler {

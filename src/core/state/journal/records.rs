@@ -11,10 +11,11 @@ use crate::ids::{FencingToken, TaskId};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
 use crate::state::messages::{ids_from_proto, ids_to_proto};
-use crate::state::retention::End;
+use crate::state::retention::{Done, End};
 use crate::state::snapshot::Records;
-use crate::task::{id_bytes, task_id};
+use crate::task::{Interner, id_bytes, task_id};
 use std::io;
+use std::sync::Arc;
 
 impl Journals {
     pub(in crate::state) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
@@ -35,8 +36,10 @@ impl Journals {
         &mut self,
         child: pb::KeptChild,
         keep: Keep<'_>,
+        interner: &mut Interner,
     ) -> Result<(), String> {
-        let done = read!(finished, child.finished, Some(keep));
+        let mut done: Option<Arc<Done>> = read!(finished, child.finished, Some(keep));
+        done.iter_mut().for_each(|done| Arc::make_mut(done).intern(interner));
         let end = End::read(child.end, None).ok();
         self.restore_child(task_id(&child.task_id)?, ChildTask { references: 0, end, done });
         Ok(())

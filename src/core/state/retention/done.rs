@@ -5,9 +5,10 @@ use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::Finished;
 use crate::state::history::TaskHistory;
 use crate::state::messages::{ids_from_proto, ids_to_proto};
-use crate::task::Outcome;
+use crate::task::{Client, Interner, Outcome};
 use crate::values::table::Use;
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// How a task ended, without its outcome.
@@ -37,10 +38,16 @@ pub struct Done {
     pub function: Arc<str>,
     /// The client session that submitted the task.
     pub session: SessionId,
+    /// `None`: its session; see [`Done::client_name`].
+    pub client: Option<Arc<Client>>,
+    /// `None` without a limit, and below feature level 19.
+    pub limit_key: Option<Arc<str>>,
     /// The attempt that was live at the end; 0: the task was queued.
     pub token: FencingToken,
     /// Number of that attempt, from 1; the last one if the task was queued.
     pub attempt: u32,
+    /// The attempts that never began.
+    pub unstarted: u32,
     /// The last attempt whose report was applied. The same report may arrive again.
     pub reported: FencingToken,
     /// By the clock of the log.
@@ -75,12 +82,24 @@ record! {
     Done = pb::FinishedTask {
         outcome as finished, function_name as function, session_id as session, token, attempt,
         reported, finished_ms, history as story, joined, fingerprint, acknowledged, undelivered,
-        keep_ms, is_reserved, is_extended, is_dropped, code_version
+        keep_ms, is_reserved, is_extended, is_dropped, code_version, client, limit_key, unstarted
     }
 }
 convert!(Box<[TaskId]> = Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));
+convert!(Option<Arc<str>> = String, |it| it.as_deref().unwrap_or("").to_owned(), |it, _| {
+    Ok((!it.is_empty()).then(|| it.into()))
+});
 
 impl Done {
+    pub fn client_name(&self) -> Cow<'_, str> {
+        Client::shown(self.client.as_deref(), self.session)
+    }
+
+    /// Shares the names of a record that was just decoded with those of other tasks.
+    pub(in crate::state) fn intern(&mut self, interner: &mut Interner) {
+        interner.intern_names(self.client.as_mut(), self.limit_key.as_mut());
+    }
+
     /// Sort key for forgetting. Outcomes without `keep_ms` come first, by the time of the outcome. The others follow,
     /// by the end of their own time.
     pub(super) fn place(&self) -> u64 {

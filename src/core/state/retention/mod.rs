@@ -31,7 +31,7 @@ use crate::messages::Finished;
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
 use crate::shared_map::SharedMap;
-use crate::task::{Outcome, TaskSpec, id_bytes, task_id};
+use crate::task::{Interner, Outcome, TaskSpec, id_bytes, task_id};
 use crate::values::table::ValueTable;
 use done::Need;
 use reservations::Reservations;
@@ -108,10 +108,16 @@ impl Retention {
     }
 
     /// Reads a snapshot. Lists arrive in the order in which they were written.
-    pub(super) fn take(&mut self, record: Record, keep: Keep<'_>) -> Result<(), String> {
+    pub(super) fn take(
+        &mut self,
+        record: Record,
+        keep: Keep<'_>,
+        interner: &mut Interner,
+    ) -> Result<(), String> {
         match record {
             Record::Finished(task) => {
-                let done = Done::read(task, Some(keep))?;
+                let mut done = Done::read(task, Some(keep))?;
+                done.intern(interner);
                 self.insert(Done { function: self.shared_name(&done.function), ..done });
             }
             Record::OpenSessions(list) => {
@@ -200,11 +206,12 @@ impl Retention {
     }
 
     /// Keeps an outcome. `awaits_delivery`: a large result is protected until [`Retention::deliver`].
+    /// `keeps_limit`: all voters know that field.
     pub(super) fn keep(
         &mut self,
         finished: Arc<Finished>,
         live: ActiveTask,
-        (at_ms, awaits_delivery): (u64, bool),
+        (at_ms, awaits_delivery, keeps_limit): (u64, bool, bool),
         blobs: &mut ValueTable,
     ) {
         let spec: &TaskSpec = &live.spec;
@@ -212,6 +219,9 @@ impl Retention {
         let done = Done {
             function: self.shared_name(&spec.function.name),
             session: spec.session,
+            client: spec.client.clone(),
+            limit_key: spec.limit.as_ref().filter(|_| keeps_limit).map(|limit| limit.key.clone()),
+            unstarted: live.unstarted,
             token: live.token(),
             attempt: live.holder.map_or(live.attempt, |holder| holder.attempt),
             reported: live.reported,

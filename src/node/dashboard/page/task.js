@@ -45,6 +45,8 @@ function factList(task, open) {
     inputs: links(...task.inputs),
     options: Object.entries(task.options ?? {}).map(([name, value]) => `${name}=${JSON.stringify(value)}`).join(", "),
     key: task.key,
+    client: task.client && quote(task.client),
+    limit: task.limit_key && quote(task.limit_key),
     submitted: `${moment(task.submitted_at)}, ${lasting(Date.now() / 1000 - task.submitted_at)} ago`,
     runner: runner && `process ${runner.pid}: ${mebibytes(runner.memory)}, ${runner.cpu_s.toFixed(1)} s of processor time`,
     progress: progress && `${progress.done} of ${progress.total} ${progress.note}`,

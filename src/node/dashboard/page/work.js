@@ -1,4 +1,4 @@
-// The view of the work: running tasks, the timeline of each runner, progress by function, and the search.
+// The view of the work: running tasks, the timeline of each runner, progress by function, clients, and the search.
 //
 // This file stands before view.js in one module and uses its functions. It asks nothing while it is hidden.
 
@@ -114,33 +114,43 @@ function taskSearch(source, open) {
     make("option", { value: "", text: "any state" }), ...STATES.map((text) => make("option", { value: text, text })));
   const box = make("input", { type: "search", placeholder: "function, key or task id", "aria-label": "search in tasks",
     spellcheck: "false", maxlength: MAX_SEARCH });
+  const [client, limit] = ["client", "limit key"].map((name) => make("input", { type: "search", placeholder: name,
+    "aria-label": name, spellcheck: "false", size: 12 }));
   const form = make("form", { class: "hst-ask", role: "search", onsubmit(event) {
     event.preventDefault();
     find(box.value.trim());
-  } }, state, box, make("button", { text: "search" }));
-  const panel = liveTable("Tasks", "hst-tasks", ["task", "function", "state", "node", "key", "why"], form);
-  let [search, requests, due_ms] = ["", 0, 0];
+  } }, state, box, client, limit, make("button", { text: "search" }));
+  const panel = liveTable("Tasks", "hst-tasks",
+    ["task", "function", "state", "node", "client", "limit", "key", "why"], form);
+  let [search, requests, due_ms] = [{ search: "" }, 0, 0];
 
   async function refresh() {
     requests += 1;
     const [request, began] = [requests, performance.now()];
-    const { tasks = [], message } = await source.ask("search", { search, state: state.value }).catch((error) => error);
+    const { tasks = [], message } = await source.ask("search", { ...search, state: state.value })
+      .catch((error) => error);
     if (request !== requests) return;
     due_ms = message ? 0 : began + (performance.now() - began) * SEARCH_PAUSE;
     const count = `${tasks.length < MOST_FOUND ? "" : "the first "}${plural(tasks.length, "task")}`;
     setText(panel.hint, message ?? `${count} at ${clock(Date.now())}`);
     panel.set(tasks.map((task) => [task.task_id, idButton(task.task_id, open), quote(task.function), task.state,
-      quote(task.node_name ?? ""), quote(task.key ?? ""), quote(task.error ?? task.waits_for ?? "")]));
+      ...[task.node_name, task.client, task.limit_key, task.key, task.error ?? task.waits_for]
+        .map((text) => quote(text ?? ""))]));
   }
 
   function find(text) {
-    [box.value, search] = [text, text];
+    [box.value, search] = [text, { search: text, client: client.value, limit_key: limit.value }];
     if (UUID.test(text)) open(text, box);
     panel.element.scrollIntoView({ block: "nearest" });
     refresh();
   }
 
-  return { ...panel, find, tick: () => performance.now() >= due_ms && refresh() };
+  function findClient(name) {
+    client.value = name;
+    find("");
+  }
+
+  return { ...panel, find, findClient, tick: () => performance.now() >= due_ms && refresh() };
 }
 
 function work(source) {
@@ -149,15 +159,27 @@ function work(source) {
   const [running, search] = [runningTasks(source, open), taskSearch(source, open)];
   const waits = liveTable("Waiting for a signal", "hst-waits", ["such as", "function", "tasks", "signal", "not taken"]);
   const functions = liveTable("Functions", "hst-functions", ["function", "progress", "succeeded", "others"]);
+  const clients = liveTable("Clients", "hst-clients", ["client", "slots in use", "waiting"]);
   const stream = make("div", { class: "hst-lanes hst-scroll", onpointerup({ target }) {
     if (target.dataset.task) open(target.dataset.task, target);
   } });
   const timeline = make("section", { class: "hst-panel" }, make("div", { class: "hst-title" },
     make("h2", { text: "Runners" }), make("span", { class: "hst-hint", text: "the last minute, and memory now" })), stream);
   const element = make("div", { class: "hst-work", hidden: true }, make("div", { class: "hst-main" },
-    running.element, waits.element, timeline, functions.element, search.element), described);
+    running.element, waits.element, timeline, clients.element, functions.element, search.element), described);
   waits.element.hidden = true;
   setText(functions.hint, "of the tasks that the cluster holds");
+
+  function showClients({ clients: listed = [], client_count = 0 }) {
+    // Without texts, the names are only numbers.
+    const named = (name) => (about.texts
+      ? make("button", { type: "button", class: "hst-plain", onclick: () => search.findClient(name) }, quote(name))
+      : name);
+    const some = client_count > listed.length ? `${listed.length} of ` : "";
+    setText(clients.hint, `${some}${plural(client_count, "client")}`);
+    clients.set(listed.map(({ name, slots, waiting }) =>
+      [name, named(name), `${+slots.toFixed(2)}`, whole.format(waiting)]));
+  }
 
   async function refresh() {
     if (is_asking || element.hidden || document.hidden) return;
@@ -165,6 +187,7 @@ function work(source) {
     try {
       about ??= await source.ask("about", {});
       const { nodes } = await source.ask("runners", {});
+      showClients(model?.status ?? {});
       stream.replaceChildren(...nodes.sort(byName).flatMap(lanes).slice(0, MOST_LANES).flat());
       await Promise.all([running.show(nodes, about.texts), search.tick()]);
     } catch (error) {

@@ -10,10 +10,13 @@ use hustings_core::scheduler::steal::pending_steals::PendingSteals;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::Member;
 use hustings_core::state::limits::LimitedKey;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Limits in one status: those with most unfinished tasks.
 const MAX_LIMITS: usize = 20;
+/// Clients in one status: those with most slots in use.
+const MAX_CLIENTS: usize = 20;
 /// Missing functions in one status.
 const MAX_FUNCTIONS: usize = 100;
 /// Pairs of function and avoided node in one status.
@@ -94,6 +97,9 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
     let idle = task_loop.host.clock.now().since(task_loop.last_busy);
     let missing = scheduler.missing_functions(&state).into_iter();
     let paused = state.paused().iter().map(|name| (name.clone(), scheduler.paused_tasks(name)));
+    let mut clients = if scheduler.leads() { clients(scheduler, &state) } else { Vec::new() };
+    let client_count = clients.len() as u64;
+    clients.truncate(MAX_CLIENTS);
     LoopStatus {
         response: pb::StatusResponse {
             score,
@@ -105,6 +111,8 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             steals: scheduler.leads().then(|| steals(scheduler.steals())),
             limits: state.limited_keys().busiest().take(MAX_LIMITS).map(limit_out).collect(),
             limited_keys: state.limited_keys().len() as u64,
+            clients,
+            client_count,
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
             paused_workflows: paused_workflows(&state),
@@ -124,6 +132,26 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
         leader: heard_leader(task_loop),
         draining: task_loop.engine.worker().is_draining(),
     }
+}
+
+/// The clients with running or waiting tasks, the largest first.
+fn clients(scheduler: &Scheduler, state: &ClusterState) -> Vec<pb::ClientStatus> {
+    let mut by_name: BTreeMap<String, (f64, u64)> = BTreeMap::new();
+    for (name, slots) in scheduler.slots_by_client(state) {
+        // Rounded, so that fractions that fill a slot add up to a whole number.
+        by_name.entry(name).or_default().0 = (slots * 1e6).round() / 1e6;
+    }
+    for (name, waiting) in scheduler.waiting_by_client(state) {
+        by_name.entry(name).or_default().1 = waiting as u64;
+    }
+    let all = by_name.into_iter();
+    let mut all = Vec::from_iter(all.map(|(name, (slots, waiting))| pb::ClientStatus {
+        name,
+        slots,
+        waiting,
+    }));
+    all.sort_by(|a, b| b.slots.total_cmp(&a.slots).then(b.waiting.cmp(&a.waiting)));
+    all
 }
 
 pub(crate) fn store_status(scheduler: &Scheduler, state: &ClusterState) -> pb::StoreStatus {
@@ -147,7 +175,7 @@ pub(crate) fn avoided_nodes(scheduler: &Scheduler) -> Vec<pb::AvoidedNode> {
 }
 
 fn paused_workflows(state: &ClusterState) -> Vec<pb::PausedWorkflows> {
-    let mut by_function = std::collections::BTreeMap::new();
+    let mut by_function = BTreeMap::new();
     for (live, difference) in state.paused_workflows() {
         let name = &live.spec.function.name;
         let first = || pb::PausedWorkflows {

@@ -12,6 +12,7 @@ use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::{Outcome, TaskSpec};
 use hustings_core::state::retention::Done;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// A task as it was when it was selected for a list.
@@ -27,6 +28,21 @@ impl Listed {
         match self {
             Listed::Live(live) => (live.story.submitted_ms, live.spec.id),
             Listed::Done(done) => (done.story.submitted_ms, done.finished.task),
+        }
+    }
+
+    pub(crate) fn client(&self) -> Cow<'_, str> {
+        match self {
+            Listed::Live(live) => live.spec.client_name(),
+            Listed::Done(done) => done.client_name(),
+        }
+    }
+
+    /// Empty without a limit.
+    pub(crate) fn limit_key(&self) -> &str {
+        match self {
+            Listed::Live(live) => live.spec.limit.as_ref().map_or("", |limit| &limit.key),
+            Listed::Done(done) => done.limit_key.as_deref().unwrap_or(""),
         }
     }
 
@@ -63,7 +79,8 @@ pub(super) fn row(
     };
     let explanation =
         explains.then(|| explanation_out(explain(leader, state, now, task.acceptance().1)));
-    pb::TaskInfo { state: task.state() as i32, explanation, ..info }
+    let (client, limit_key) = (task.client().into_owned(), task.limit_key().to_owned());
+    pb::TaskInfo { state: task.state() as i32, explanation, client, limit_key, ..info }
 }
 
 pub(crate) fn key_of(spec: &TaskSpec) -> &str {
@@ -90,6 +107,7 @@ fn live_out(
         function_name: live.spec.function.name.clone(),
         node: live.holder.map_or(0, |holder| holder.node.0),
         attempt: live.attempt,
+        unstarted: live.unstarted,
         token: live.token().0,
         key: key_of(&live.spec).to_owned(),
         node_address: holder
@@ -111,6 +129,7 @@ fn done_out(state: &ClusterState, leader: &Scheduler, done: &Done) -> pb::TaskIn
         function_name: done.function.to_string(),
         node: done.finished.node.0,
         attempt: done.finished.attempts,
+        unstarted: done.unstarted,
         token: done.token.0,
         key: done_key(state, done).to_owned(),
         node_name: node.map(|member| member.name.clone()).unwrap_or_default(),

@@ -24,7 +24,7 @@ pub(super) fn page(state: &ClusterState, leader: &Scheduler, page: &Page) -> pb:
         Page::TasksAfter(id) => {
             let first = TaskId::from_bytes(id).map_or(Some(0), |id| id.0.checked_add(1));
             let tasks = first.into_iter().flat_map(|first| state.live().range(TaskId(first)..));
-            fill(tasks.map(|(_, live)| call(&live.spec, live.attempt)))
+            fill(tasks.map(|(_, live)| call(&live.spec, live.run_number(live.attempt))))
         }
         Page::SchedulesAfter(name) => {
             let rest = state.schedules().range::<String, _>((Excluded(name), Unbounded));
