@@ -83,6 +83,7 @@ if TYPE_CHECKING:
     from .history.faults import Fault as Fault
     from .history.gaps import Gap as Gap
     from .history.members import (
+        ClientUsage as ClientUsage,
         Leader as Leader,
         Member as Member,
         Snapshot as Snapshot,
@@ -141,7 +142,7 @@ _NAMES = {
     "history.events": "EventLog ScoreHistory Steal",
     "history.faults": "Fault",
     "history.gaps": "Gap",
-    "history.members": "Leader Member Snapshot StealCounts",
+    "history.members": "ClientUsage Leader Member Snapshot StealCounts",
     "history.summary": "LeadershipStats Summary",
     "history.tasks": "Explanation FailedGroup FailedTask FailedTasks TaskEvent",
     "_client.insight.description": "TaskDescription",

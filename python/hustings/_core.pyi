@@ -509,12 +509,14 @@ class Call:
         inputs: list[tuple[Future[Any], int, str]] | None = None,
         key: str | None = None,
         cache: tuple[tuple[bytes, bytes, bytes], int, list[tuple[int, str]], str] | None = None,
+        in_order: bool = False,
     ) -> Future[Any]:
         """Queues a task and returns at once; a refusal arrives as the future's exception.
 
         Blocks (interruptibly) only while the client's own bounded queue is full. ``inputs``:
         futures whose values are arguments, each with its position, counted from 1, or 0 and its
-        name. ``key``: in place of the one among the options.
+        name. ``key``: in place of the one among the options. ``in_order``: the field of
+        ``TaskSpec``.
         """
 
 @final
@@ -697,7 +699,7 @@ class Client:
         state: str | None = None,
         limit: int = 1000,
         timeout: float = ...,
-        only: tuple[str, str, str] | None = None,
+        only: dict[str, str] | None = None,
         newest_first: bool = False,
     ) -> list[dict[str, Any]]:
         """Tasks as ``{task_id, function, state, node, attempt, token, key, node_name, submitted_at,
@@ -830,6 +832,8 @@ class Client:
     def connected_to(self) -> str | None: ...
     @property
     def addresses(self) -> list[str]: ...
+    def set_name(self, name: str) -> None:
+        """Name the client of the tasks that are sent from now on."""
     def keep_unread(self) -> None:
         """Let the cluster keep unread outcomes after this client has closed."""
     def set_addresses(self, addresses: Sequence[str]) -> None:
@@ -941,7 +945,9 @@ class Future(Generic[_R]):
     def node_name(self) -> str | None:
         """The name of that node, or its id if this process has not heard the name."""
     @property
-    def attempt(self) -> int: ...
+    def attempt(self) -> int:
+        """The attempts that its outcome took; 0 until then. Unlike ``ctx.attempt``, it counts
+        assignments that never began."""
     @property
     def progress(self) -> Progress | None:
         """How far the task's attempt was when it last said so, by ``get_context().progress``; a few

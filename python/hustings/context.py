@@ -58,8 +58,8 @@ class TaskContext:
     task_id: str
     """The task's id, a UUID. A resumed workflow keeps that of its first task."""
     attempt: int
-    """Counted from 1. A steal raises it, also before the first run. In a step of a workflow, that
-    of the step."""
+    """Counted from 1. It omits assignments that never began, such as before a steal, so it may be
+    lower than ``future.attempt``. In a step of a workflow, that of the step."""
     fencing_token: int
     """Grows with every attempt of every task. Store it with what the task writes, and refuse a
     write whose token is lower than the stored one: then an attempt that was given up and wakes up

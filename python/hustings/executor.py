@@ -86,7 +86,8 @@ class Executor(concurrent.futures.Executor):
 
     ``submit``, ``map``, ``shutdown``, ``with``, ``concurrent.futures.wait`` and ``as_completed``,
     ``loop.run_in_executor``: all as the standard library has them. Functions travel as those of
-    ``Cluster.submit`` do. The interpreter waits for its calls before it exits.
+    ``Cluster.submit`` do. Its calls are assigned in the order of their submission. The interpreter
+    waits for them before it exits.
 
     >>> import hustings as hs
     >>> with hs.Cluster.local(1) as c, c.executor(retries=1) as executor:  # doctest: +SKIP
@@ -128,6 +129,8 @@ class Executor(concurrent.futures.Executor):
         self._waiting: deque[tuple[ExecutorFuture[Any], Send, bytes]] = deque()
         self._sent: set[ExecutorFuture[Any]] = set()
         """The calls that count towards ``max_workers``."""
+        self._leaving: set[ExecutorFuture[Any]] = set()
+        """Calls that have left ``_waiting`` and are being sent. A new one must not pass them."""
         self._shut = False
         _live.add(self)
 
@@ -230,7 +233,7 @@ class Executor(concurrent.futures.Executor):
         with self._lock:
             self._check_open()
             free = self._max_workers is None or len(self._sent) < self._max_workers
-            at_once = free and not self._waiting
+            at_once = free and not self._waiting and not self._leaving
             if at_once:
                 self._sent.add(future)
             elif len(self._waiting) < MAX_WAITING:
@@ -297,11 +300,12 @@ class Executor(concurrent.futures.Executor):
         """Hands the call to the cluster; false if that has no room for large arguments now."""
         self._cluster._has_submitted = True
         try:
-            task = future._task = send(payload)
+            task = future._task = send(payload, in_order=True)
         except QueueFullError:
             return False
         with self._lock:
             unwanted = future._ending
+            self._leaving.discard(future)
         if unwanted:
             task.as_future().cancel()
         task._on_done(functools.partial(self._on_done, future))
@@ -345,6 +349,8 @@ class Executor(concurrent.futures.Executor):
                     self._open.discard(following)
                     self._sent.discard(following)
                     self._changed.notify_all()
+            finally:
+                self._leaving.discard(following)
 
     def _wait_room(self, future: ExecutorFuture[Any], send: Send, payload: bytes) -> None:
         """The cluster has no room for large arguments: the call is the next to be tried. Nobody
@@ -363,6 +369,7 @@ class Executor(concurrent.futures.Executor):
             ):
                 ready = self._waiting.popleft()
                 if not ready[0]._ending:
+                    self._leaving.add(ready[0])
                     self._sent.add(ready[0])
                     return ready
         return None

@@ -405,6 +405,9 @@ class TaskOptions:
     """It follows the rules of workflows. ``@workflow`` sets this."""
     concurrency: int | None = _whole(None, 1, MAX_CONCURRENCY)
     """So many calls of an ``async def`` function share a slot, a runner and its event loop."""
+    client: str | None = _option(None, check_key)
+    """The client whose share of the slots it uses, such as a tenant. ``None``: that of its parent,
+    or else of its connection; for a schedule, ``"schedules"``."""
 
     def __post_init__(self) -> None:
         """Checks every field; raises ``ValueError`` or ``TypeError`` naming it."""
@@ -486,7 +489,7 @@ def _keep(options: TaskOptions, given: Mapping[str, Any]) -> None:
         default, check, _ = _DECLARED[name]
         vars(options)[name] = None if value is None and default is None else check(name, value)
     # Tasks are pickled with their options, and earlier releases refuse one that they lack.
-    for name in ("cache", "depends_on", "workflow", "concurrency"):
+    for name in ("cache", "depends_on", "workflow", "concurrency", "client"):
         if not getattr(options, name):
             vars(options).pop(name, None)
     if options.concurrency:

@@ -10,6 +10,7 @@ from doc_sessions import Printed
 
 TASK_ID = r"\b(?:[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-)?[0-9a-f]{12}\b"
 VARYING = {
+    "client": r"@\S*#[0-9a-f]{8}\b",
     "id": rf"{TASK_ID}|\b[0-9a-f]{{16,}}\b",
     "path": r"(?<![\w.:/])~?(?:/[\w.-]+)+/",
     "time": r"(?:\d{4}-\d\d-\d\d[ T])?\d\d:\d\d:\d\d(?:[.,]\d+)?",

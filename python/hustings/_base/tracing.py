@@ -57,15 +57,17 @@ def carrying(
         key: str | None = None,
         inputs: Any = None,
         cache: Any = None,
+        in_order: bool = False,
     ) -> R:
         context = given or (current() if traceparent is None else traceparent)
         if traceparent is None and on_sent is None:
-            return submit(payload, context or None, inputs, key, cache)
+            return submit(payload, context or None, inputs, key, cache, in_order)
         # A `map` must learn of each call to end it at Ctrl-C, which Python raises just as a native
         # call returns. `extend` stores the future before that.
         sent: list[R] = []
         try:
-            sent.extend(itertools.starmap(submit, [(payload, context or None, inputs, key, cache)]))
+            call = payload, context or None, inputs, key, cache, in_order
+            sent.extend(itertools.starmap(submit, [call]))
             if on_sent is not None:
                 on_sent(sent[0])
         except KeyboardInterrupt as interrupt:

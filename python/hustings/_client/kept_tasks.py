@@ -30,7 +30,7 @@ class KeptTasks:
         return {task["task_id"]: (task, told) for task, told in self._listed.rows()}
 
     def tasks(
-        self, state: str | None = None, limit: int | None = None, name: str = "", key: str = ""
+        self, state: str | None = None, limit: int | None = None, name: str = "", **equal: str
     ) -> list[dict[str, Any]]:
         """Return the tasks that fit, as ``Cluster.tasks`` does. Warns if earlier ones are gone."""
         if state is not None and state not in _STATES:
@@ -42,7 +42,7 @@ class KeptTasks:
             dict(task)
             for task, _ in self._by_id.values()
             if state in (None, task["state"])
-            and (not key or key == task["key"])
+            and all(task[field] == value for field, value in equal.items())
             and (not name or f".{task['function']}".endswith(f".{name}"))
         ][:limit]
 

@@ -59,6 +59,7 @@ class _SharedOptions(StepOptions, total=False):
     depends_on: Paths | Callable[..., Paths] | None
     workflow: bool
     concurrency: int | None
+    client: str | None
 
 
 class CallOptions(_SharedOptions, total=False):

@@ -34,7 +34,7 @@ def retry(
 ) -> tuple[list[Retried], int]:
     """Return the result for each task, and how many were evicted before."""
     if not asked:
-        raise ConfigError("retry: give tasks, name=, key=, node= or since=")
+        raise ConfigError("retry: give tasks, name=, key=, client=, limit_key=, node= or since=")
     if force and not resume:
         raise ConfigError("retry: force is only for a resume; give both")
     evicted = client.failed(dict(asked), 1, False, timeout)[2]

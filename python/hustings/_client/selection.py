@@ -1,4 +1,4 @@
-"""Finds tasks by function, key or the end of their id, and cancels many at once."""
+"""Finds tasks by function, key, client, limit or the end of their id, and cancels many at once."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from .. import _core
 from ..errors import ConfigError, InvalidTaskIdError, TaskNotFoundError
+from ..options import check_key
 
 MAX_LISTED = 100_000
 """Tasks in one list, and in one cancellation."""
@@ -17,7 +18,7 @@ _SHOWN = 5
 
 def complete_id(client: _core.Client, suffix: str, timeout: float = 10.0) -> str:
     """Return the id of the one task that the cluster holds with this suffix."""
-    rows = client.tasks(None, _SHOWN, timeout, ("", "", suffix))
+    rows = client.tasks(None, _SHOWN, timeout, {"id_suffix": suffix})
     # Failed tasks are kept for longer than their outcomes.
     rows += client.failed({}, MAX_LISTED, False, timeout)[0]
     ids = (str(row["task_id"]) for row in rows)
@@ -30,14 +31,22 @@ def complete_id(client: _core.Client, suffix: str, timeout: float = 10.0) -> str
     return found[0]
 
 
-def check_filter(name: str | None, key: str | None) -> tuple[str, str, str]:
+def check_filter(
+    name: str | None = None,
+    key: str | None = None,
+    client: str | None = None,
+    limit_key: str | None = None,
+) -> dict[str, str]:
     """Return the filter for ``Client.tasks``. An empty text would select all tasks."""
-    for field, value in (("name", name), ("key", key)):
+    given = {"name": name, "key": key, "client": client, "limit_key": limit_key}
+    for field, value in given.items():
         if value is not None and not isinstance(value, str):
             raise TypeError(f"{field}={value!r}: give text")
         if value == "":
             raise ConfigError(f"{field}='': give a {field}, or leave it out")
-    return name or "", key or "", ""
+    check_key("client", client)
+    check_key("limit_key", limit_key)
+    return {field: value for field, value in given.items() if value}
 
 
 def cancel_ids(
@@ -52,7 +61,7 @@ def cancel_ids(
 
 
 def cancel_selected(
-    client: _core.Client, only: tuple[str, str, str], kill: bool, timeout: float
+    client: _core.Client, only: dict[str, str], kill: bool, timeout: float
 ) -> dict[str, bool]:
     """Cancel the unfinished tasks that a filter selects; return for each whether it was.
     Cleanups are left to run: they have the function and the key of the task that was cancelled."""

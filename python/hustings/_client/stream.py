@@ -54,7 +54,7 @@ class Stream(Generic[T]):
 
     @property
     def attempt(self) -> int:
-        """The attempt that yielded the last one, counted from 1; 0 before the first."""
+        """The attempt that yielded the last one, as in ``future.attempt``; 0 before the first."""
         return self._reader.attempt
 
     def next(self, timeout: float | None = None) -> T:

@@ -35,6 +35,7 @@ from .cache import CachedResult, LocalRunners, ProjectCode, list_cache
 from .earlier_work import EarlierWork
 from .insight import arguments
 from .map_results import Results, check_map, chunks
+from .naming import default_name
 from .option_types import CallOptions, MapOptions, Unpack
 from .prepared import MAX_CACHED as MAX_CACHED, Prepared
 from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
@@ -56,6 +57,7 @@ class BaseCluster:
     """Base class of clusters: submits tasks and reports their state."""
 
     _client: _core.Client
+    _client_name: str
     _allow_pickle: bool
     _shipping: Shipping | None = None
     _is_same_in_replays = True
@@ -78,6 +80,19 @@ class BaseCluster:
     """Futures of all streams, including abandoned ones that are being cancelled."""
     _streamed_before = 0
     """Length of ``_streamed`` when finished futures were last removed."""
+
+    @property
+    def client_name(self) -> str:
+        """The client of the tasks that are submitted here without a ``client=`` of their own: the
+        name that the connection was given, or one such as ``sweep.py@lab3#4f09a2c7``. In a task,
+        the client of that task."""
+        if self._is_nested and (attempt := parent.task.attempt()) is not None:
+            return self.describe(attempt.task_id, steps=0).client or self._client_name
+        return self._client_name
+
+    def _name_client(self, client: _core.Client, given: str | None) -> None:
+        self._client_name = given or default_name()
+        client.set_name(self._client_name)
 
     @overload
     def submit(self, fn: str, /, *args: Any, **kwargs: Any) -> _core.Future[Any]: ...

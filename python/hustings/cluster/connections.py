@@ -15,7 +15,7 @@ from .._client import current
 from .._platform.processes import after_fork
 from ..errors import HustingsError
 
-PER_PROCESS = ("_client", "_events", "_deployment", "_supervisor", "_shutdown")
+PER_PROCESS = ("_client", "_client_name", "_events", "_deployment", "_supervisor", "_shutdown")
 """The attributes of a cluster that a forked child makes anew."""
 _POLL_S = 0.1
 _COLLECT_AT = 16

@@ -57,7 +57,7 @@ from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
 from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
 from ..loads import LoadsArgument, LoadSource, choose_load, source_of
-from ..options import suffix_of, task_id_bytes
+from ..options import check_key, suffix_of, task_id_bytes
 from . import connections
 from .deployment import Deployment, LaunchedDeployment
 from .events import EventBuffer
@@ -99,7 +99,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     :meth:`connect`."""
 
     if not TYPE_CHECKING:
-        _client, _events, _deployment, _supervisor, _shutdown = (
+        _client, _client_name, _events, _deployment, _supervisor, _shutdown = (
             connections.Reconnecting() for _ in connections.PER_PROCESS
         )
 
@@ -115,8 +115,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         _deployment: Deployment | None = None,
         _shipment: Shipment | None = None,
         _origin: connections.Origin | None = None,
+        _given_name: str | None = None,
     ) -> None:
-        self.name = name
+        self.name, self._given_name = name, _given_name
         self._allow_pickle, self._shipping = allow_pickle, _shipment
         self._serial, self._close_timeout = next(_serials), close_timeout
         self._use(_deployment or Deployment(client), on_exit)
@@ -144,6 +145,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         self._pid = os.getpid()
         self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         self._streamed: list[_core.Future[Any]] = []
+        self._name_client(deployment.client, self._given_name)
         self._client, self._events = deployment.client, EventBuffer(deployment.client)
         self._deployment, self._supervisor = deployment, deployment.supervisor
         self._shutdown = Shutdown(self, deployment, on_exit, self._close_timeout)
@@ -185,6 +187,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         max_tasks_per_runner: int | None = None,
         memory: float | None = None,
         score_fn: ScoreFn | None = None,
+        client: str | None = None,
     ) -> Cluster:
         """Starts ``n`` nodes on this machine.
 
@@ -207,6 +210,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
           threads.
         - ``config``: the settings of the nodes. ``config.faults`` makes them fail at random, see
           :meth:`fail_randomly`.
+        - ``client``: as for :meth:`connect`.
 
         Voters, placement and score:
 
@@ -228,6 +232,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             return found
         if isolated:
             require_processes("isolated=True", "leave it out")
+        check_key("client", client)
         count, voting = plan_voters(n, voters)
         config = with_store(config, external_store)
         if on_exit not in ON_EXIT:
@@ -250,7 +255,14 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         plan = LocalPlan(specs, check_data_dir(data_dir), initializer, initargs)
         name = claim_name(name, is_default=name == UNNAMED)
         nodes = LocalDeployment(plan, isolated=isolated)
-        made = cls(nodes.client, name, allow_pickle=True, on_exit=on_exit, _deployment=nodes)
+        made = cls(
+            nodes.client,
+            name,
+            allow_pickle=True,
+            on_exit=on_exit,
+            _deployment=nodes,
+            _given_name=client,
+        )
         warn_of_undeclared(shared.tasks)
         if config.faults is not None:
             made.fail_randomly(config.faults)
@@ -267,6 +279,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         files: Sequence[str | os.PathLike[str]] = (),
         ship_code: bool = True,
         wait: bool = True,
+        client: str | None = None,
     ) -> Cluster:
         """Connects to a running cluster through any of its nodes (default: the addresses in
         HUSTINGS_CONNECT, separated by commas). ``tls``: the folder with a certificate, see
@@ -282,10 +295,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         With ``wait=False`` it returns at once and connects in the background, so that a service can
         start while the cluster is down. Calls wait in this process until then.
 
+        ``client``: the name under which its tasks get a share of the slots and are listed.
+        Connections with equal names are one client. By default each is its own, see
+        :attr:`client_name`.
+
         Raises ``AuthError`` where no node lets this certificate in, ``NoQuorumError`` where none
         answers.
         """
         refuse_import()
+        check_key("client", client)
         addresses = parse_addresses(addresses)
         timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
         if current.is_in_test():
@@ -308,6 +326,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             files=files,
             ship_code=ship_code,
             wait=wait,
+            client=client,
         )
         return cls(
             open_client(addresses, tls, allow_pickle=allow_pickle, timeout=timeout, wait=wait),
@@ -316,6 +335,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             close_timeout=close_timeout,
             _shipment=shipment,
             _origin=connections.Origin(addresses, again),
+            _given_name=client,
         )
 
     @classmethod
@@ -345,6 +365,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         external_store: str | os.PathLike[str] | None = None,
         ship_code: bool = True,
         timeout: Duration = 60.0,
+        client: str | None = None,
     ) -> Cluster:
         """Start a node on each host through the system's ``ssh``, and connect to them.
 
@@ -376,6 +397,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             external_store: A shared folder or ``s3://BUCKET/PREFIX`` for large values.
             ship_code: Whether the script and its own modules travel with its tasks.
             timeout: For each answer of a host, and until all nodes have joined.
+            client: The name of this script's client, as for :meth:`connect`.
 
         Raises:
             LaunchError: Hosts of voters cannot be used; it names each with its reason.
@@ -401,7 +423,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 slots, tasks, labels, resources, with_store(config, external_store)
             ),
         )
-        return cls._launch("ssh", plan, (name, keep), (files, ship_code), _seconds(timeout))
+        return cls._launch("ssh", plan, (name, keep), (files, ship_code), _seconds(timeout), client)
 
     @classmethod
     def slurm(
@@ -426,6 +448,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         external_store: str | os.PathLike[str] | None = None,
         ship_code: bool = True,
         timeout: Duration | None = None,
+        client: str | None = None,
     ) -> Cluster:
         """Start a cluster whose nodes are Slurm jobs, and connect once the first one runs.
 
@@ -453,6 +476,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             external_store: A shared folder or ``s3://BUCKET/PREFIX`` for large values.
             ship_code: Whether the script's own modules travel with its tasks.
             timeout: Until the first job must run; by default there is no limit.
+            client: The name of this script's client, as for :meth:`connect`.
 
         Raises:
             LaunchError: ``sbatch`` refuses the jobs, or they end at once.
@@ -476,7 +500,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ),
         )
         seconds = math.inf if timeout is None else _seconds(timeout)
-        return cls._launch("slurm", plan, (name, keep), ((), ship_code), seconds)
+        return cls._launch("slurm", plan, (name, keep), ((), ship_code), seconds, client)
 
     @classmethod
     def attach(
@@ -486,9 +510,11 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         files: Sequence[str | os.PathLike[str]] = (),
         ship_code: bool = True,
         timeout: Duration = 60.0,
+        client: str | None = None,
     ) -> Cluster:
         """Connect to a cluster that this machine has started by SSH or Slurm. Closing the
-        connection leaves it running. ``files`` and ``ship_code`` are as for :meth:`connect`.
+        connection leaves it running. ``files``, ``ship_code`` and ``client`` are as for
+        :meth:`connect`.
 
         Raises:
             NoClusterError: There is none of this name.
@@ -498,9 +524,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         from .._launch import attachment
 
         refuse_import()
+        check_key("client", client)
         shipment = make_shipment(files, ship_code, has_script=True)
         launched = attachment.attach(name, _seconds(timeout))
-        return cls._of_launcher(launched, f"{name}-{uuid.uuid4().hex[:8]}", shipment)
+        return cls._of_launcher(launched, f"{name}-{uuid.uuid4().hex[:8]}", shipment, client)
 
     @classmethod
     def _launch(
@@ -510,23 +537,34 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         naming: tuple[str | None, bool],
         shipping: tuple[object, bool],
         timeout: float,
+        client: str | None,
     ) -> Cluster:
         from .._launch import attachment
 
         refuse_import()
         if (found := parent.task.module_cluster()) is not None:
             return found
+        check_key("client", client)
         (name, keep), shipment = naming, make_shipment(*shipping, has_script=True)
         is_named = isinstance(name, str)
         own_name = claim_name(str(name) if is_named else kind, is_default=not is_named)
         launched = attachment.launch(kind, plan, name, keep=bool(keep), timeout=timeout)
-        return cls._of_launcher(launched, own_name, shipment)
+        return cls._of_launcher(launched, own_name, shipment, client)
 
     @classmethod
-    def _of_launcher(cls, launched: Attachment, name: str, shipment: Shipment) -> Cluster:
+    def _of_launcher(
+        cls, launched: Attachment, name: str, shipment: Shipment, client: str | None
+    ) -> Cluster:
         shipment.has_shared_files = launched.launcher.has_shared_files
         nodes = LaunchedDeployment(launched)
-        return cls(nodes.client, name, allow_pickle=True, _deployment=nodes, _shipment=shipment)
+        return cls(
+            nodes.client,
+            name,
+            allow_pickle=True,
+            _deployment=nodes,
+            _shipment=shipment,
+            _given_name=client,
+        )
 
     def fetch(self, into: str | os.PathLike[str] | None = None) -> list[Path]:
         """Copy the files that tasks have written on SSH hosts, also after the cluster has ended.
@@ -671,22 +709,26 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         *,
         name: str | None = None,
         key: str | None = None,
+        client: str | None = None,
+        limit_key: str | None = None,
     ) -> list[dict[str, Any]]:
         """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
         ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error``, ``waits_for``,
-        ``is_cleanup`` and ``cached_code`` (a hash, for cached calls that an edit would cancel).
+        ``is_cleanup``, ``cached_code`` (a hash, for cached calls that an edit would cancel),
+        ``client`` and ``limit_key``.
         ``state="quarantined"`` lists those whose nodes or runners died too often.
         ``name`` selects those of a function (``app.mail`` or ``mail``), ``key`` those with that
-        key; of finished tasks, only failed ones keep their key.
+        key; of finished tasks, only failed ones keep their key. ``client`` selects those of a
+        client, and ``limit_key`` those whose :class:`Limit` has that key.
 
         At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
 
         Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``. A cluster
         that has ended with this object still lists its latest 5 000 tasks.
         """
-        timeout, only = _seconds(timeout), selection.check_filter(name, key)
+        timeout, only = _seconds(timeout), selection.check_filter(name, key, client, limit_key)
         if self._shutdown.kept_tasks is not None:
-            return self._shutdown.kept_tasks.tasks(state, limit, *only[:2])
+            return self._shutdown.kept_tasks.tasks(state, limit, **only)
         if limit is not None:
             return self._client.tasks(state, limit, timeout, only)
         rows = self._client.tasks(state, _LISTED + 1, timeout, only)
@@ -707,23 +749,28 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         *,
         name: str | None = None,
         key: str | None = None,
+        client: str | None = None,
+        limit_key: str | None = None,
         kill: bool = False,
         timeout: Duration = 30.0,
     ) -> list[str]:
-        """Cancel the unfinished tasks that :meth:`tasks` lists for ``name`` and ``key``, and return
+        """Cancel the unfinished tasks that :meth:`tasks` lists for these filters, and return
         the ids of those that were cancelled. Running tasks go on, unless ``kill`` is set. The
         cleanups of cancelled tasks always do.
 
         Raises:
-            ConfigError: Neither ``name`` nor ``key`` is given.
+            ConfigError: No filter is given.
         """
         self._check_open()
-        only, timeout = selection.check_filter(name, key), _seconds(timeout)
-        if not any(only):
-            raise ConfigError("cancel_all: give name= or key=")
+        only, timeout = selection.check_filter(name, key, client, limit_key), _seconds(timeout)
+        if not only:
+            raise ConfigError("cancel_all: give name=, key=, client= or limit_key=")
         if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
-            cancel = functools.partial(self.cancel_all, name=name, key=key, kill=kill)
-            return list(workflow.once("cancel_all", "cancel_all", cancel, only=only, kill=kill))
+            cancel = functools.partial(self.cancel_all, **only, kill=kill)
+            # The journals of earlier releases have the call in this form.
+            compared = {"only": (name or "", key or "", ""), "kill": kill}
+            names = {x: only[x] for x in ("client", "limit_key") if x in only}
+            return list(workflow.once("cancel_all", "cancel_all", cancel, **compared, **names))
         # Tasks of this client that are still on their way count too.
         self._client.await_answers(timeout)
         done = selection.cancel_selected(self._client, only, kill, timeout)
@@ -992,12 +1039,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         node: str | None = None,
         since: When | None = None,
         until: When | None = None,
+        client: str | None = None,
+        limit_key: str | None = None,
         limit: int = 1000,
         timeout: Duration = 10.0,
     ) -> FailedTasks:
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
         ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
-        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until)
+        names = selection.check_filter(client=client, limit_key=limit_key)
+        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until, **names)
         rows, total, evicted = self._client.failed(asked, limit, True, _seconds(timeout))
         found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
         found.total, found.evicted = total, evicted
@@ -1011,6 +1061,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         node: str | None = None,
         since: When | None = None,
         until: When | None = None,
+        client: str | None = None,
+        limit_key: str | None = None,
         resume: bool = False,
         force: bool = False,
         current_options: bool = False,
@@ -1028,7 +1080,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ConfigError: Neither tasks nor a filter was given.
             HustingsError: One of ``tasks`` cannot be run again; the others are.
         """
-        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until)
+        names = selection.check_filter(client=client, limit_key=limit_key)
+        asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until, **names)
         told, evicted = retries.retry(
             self._client,
             asked,

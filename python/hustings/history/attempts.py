@@ -25,6 +25,8 @@ class _Stay(NamedTuple):
     is_lost: bool
     """It has no end on this node, where it may only have waited."""
     has_failed: bool = False
+    next_s: float = math.inf
+    """When the same node was given the task again."""
 
 
 def task_rows(cluster: Any) -> list[dict[str, Any]]:
@@ -42,14 +44,19 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     # A leader has only the id of a node that left before it was elected.
     events = cluster.events
     name_of = events.name_of
-    ready = {(x["task_id"], x["attempt"]): x["at_us"] / 1e6 for x in events.filter("runner_ready")}
+    ready: dict[tuple[str, str], list[float]] = defaultdict(list)
+    for row in events.filter("runner_ready"):
+        ready[row["task_id"], row["node_name"]].append(row["at_us"] / 1e6)
     losses: dict[str, list[tuple[float, float]]] = defaultdict(list)
     for fault in events.faults():
         if fault.what in ("killed", "crashed"):
             losses[fault.node].append((fault.at_us / 1e6, (fault.until_us or math.inf) / 1e6))
     stays: dict[str, list[_Stay]] = defaultdict(list)
     for task in sorted(tasks, key=lambda task: task["submitted_at"] or 0.0)[-MAX_TASKS:]:
-        for node, stay in _stays(task["task_id"], source.history(task["task_id"]), now):
+        own = list(_stays(task["task_id"], source.history(task["task_id"]), now))
+        for node, stay in own:
+            later = (x.given_s for at, x in own if at == node and x.given_s > stay.given_s)
+            stay = stay._replace(next_s=min(later, default=math.inf))
             # The leader notices a loss later.
             ends = (
                 at for at, back in losses[name_of(node)] if stay.is_lost and stay.given_s < back
@@ -72,9 +79,11 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
                 "token": stay.attempt,
                 "failed": stay.has_failed,
             }
-            ready_s = min(ready.get((stay.task, stay.attempt), 0.0), stay.ended_s)
+            # A node numbers attempts in another way than the log does, so the times decide.
+            times = ready.get((stay.task, node), ())
+            ready_s = min((at for at in times if stay.given_s <= at < stay.next_s), default=0.0)
             for kind, at in (
-                ("started", max(slot, stay.given_s, ready_s)),
+                ("started", max(slot, stay.given_s, min(ready_s, stay.ended_s))),
                 ("ended", stay.ended_s),
             ):
                 rows.append({"at_us": round(at * 1e6), "kind": kind, **row})

@@ -202,6 +202,17 @@ class StealCounts:
 
 
 @dataclass(frozen=True)
+class ClientUsage:
+    """What one client has in the cluster at a moment."""
+
+    name: str
+    slots: float
+    """Slots of its running attempts. A call that shares a slot counts as its fraction."""
+    waiting: int
+    """Its tasks in the leader's queue."""
+
+
+@dataclass(frozen=True)
 class Snapshot:
     """A cluster at one moment, as one node saw it."""
 
@@ -232,6 +243,9 @@ class Snapshot:
     voters beforehand."""
     callback_error: str | None = None
     """The last exception of that node's ``on_elected`` or ``on_deposed``, with its time."""
+    clients: tuple[ClientUsage, ...] = ()
+    """The 20 clients with most slots in use, then with most waiting tasks. Only the leader knows
+    them."""
 
     def role_of(self, member: Member) -> str:
         """``"leader"``, ``"voter"`` or ``"worker"``."""
@@ -272,6 +286,7 @@ class Snapshot:
             refusals=dict(status.get("refusals") or {}),
             steals=StealCounts.from_row(status.get("steals")),
             callback_error=status.get("callback_error"),
+            clients=tuple(ClientUsage(**row) for row in status.get("clients") or ()),
             seats=int(status.get("voters") or 0),
             succession=tuple(
                 names[row["node"]]

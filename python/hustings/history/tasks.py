@@ -130,6 +130,10 @@ class FailedTask:
     """Its arguments, encoded by ``codec``."""
     blob_bytes: int = field(repr=False)
     """The size of large arguments, which are not in ``payload``."""
+    client: str | None = None
+    """The name of its client."""
+    limit_key: str | None = None
+    """The key of its limit."""
 
     def arguments(self, allow_pickle: bool = False) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """The arguments of the call. Pickled arguments are code: they are only decoded with
@@ -218,11 +222,13 @@ def build_filter(
     node: str | None,
     since: When | None,
     until: When | None,
+    **names: str,
 ) -> dict[str, Any]:
-    """What the native client takes; empty if nothing is asked for."""
+    """What the native client takes; empty if nothing is asked for. ``names``: a checked ``client``
+    and ``limit_key``."""
     ids = [t.task_id if isinstance(t, _core.Future) else t for t in tasks]
     asked: dict[str, Any] = {"task_ids": [task_id_bytes(identity) for identity in ids]}
-    asked |= {"name": name, "key": key, "node": node}
+    asked |= {"name": name, "key": key, "node": node, **names}
     asked |= {"since_ms": _ms("since", since), "until_ms": _ms("until", until)}
     return {field: value for field, value in asked.items() if value}
 

@@ -354,9 +354,11 @@ def begun(history: History) -> list[Mapping[str, Any]]:
     """The step by which each attempt came to the node that ran it."""
     found: dict[int, Mapping[str, Any]] = {}
     for step in history:
+        if step["kind"] == "stolen":
+            found.pop(step["attempt"] - 1, None)
         if step["kind"] in ("assigned", "stolen", "copied"):
             found[step["attempt"]] = step
-        elif step["kind"] == "handed_back":
+        elif step["kind"] in ("handed_back", "not_loaded"):
             found.pop(step["attempt"], None)
     return list(found.values())
 

@@ -24,7 +24,9 @@ from .report import CheckReport, Finding
 _REQUEST_TIMEOUT_S = 60.0
 
 
-def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineCluster:
+def inline(
+    *, tasks: Sequence[str] = (), allow_pickle: bool = True, client: str | None = None
+) -> InlineCluster:
     """A cluster for unit tests: ``with hs.testing.inline(): ...``, or as a fixture.
 
     Within it ``submit`` runs the task at once, in this thread and process, so that mocks, database
@@ -36,8 +38,9 @@ def inline(*, tasks: Sequence[str] = (), allow_pickle: bool = True) -> InlineClu
         tasks: Modules whose tasks are known by their names, as ``--tasks``.
         allow_pickle: If false, it refuses what a node without pickle refuses. Without ``tasks``, it
             then knows the tasks of all modules that are imported so far.
+        client: The name of its client, as for ``Cluster.connect``.
     """
-    return InlineCluster(tasks=tasks, allow_pickle=allow_pickle)
+    return InlineCluster(tasks=tasks, allow_pickle=allow_pickle, client=client)
 
 
 def check(

@@ -30,6 +30,7 @@ from .._runner.running import here
 from .._runner.workflow.fakes import Fakes
 from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
 from ..future import Deadline
+from ..options import check_key
 from . import django_tests
 from .outer_loop import OuterLoop
 
@@ -50,21 +51,27 @@ Begun = tuple[int, bytes, Attempt, str, "str | None", "bytes | None"]
 class InlineCluster(BaseCluster):
     """What :func:`inline` makes: the part of ``Cluster`` that takes work, and a clock."""
 
-    def __init__(self, *, tasks: Sequence[str] = (), allow_pickle: bool = True) -> None:
+    def __init__(
+        self, *, tasks: Sequence[str] = (), allow_pickle: bool = True, client: str | None = None
+    ) -> None:
         if not isinstance(allow_pickle, bool):
             raise TypeError(f"allow_pickle={allow_pickle!r}: give True or False")
+        check_key("client", client)
         functions = import_tasks(check_modules(tasks))
-        self._begin(functions if tasks or allow_pickle else imported_tasks(), allow_pickle)
+        self._begin(functions if tasks or allow_pickle else imported_tasks(), allow_pickle, client)
         for reference in functions.values():
             task = find(reference)
             if task.pace is not None:
                 self.schedule(task, **vars(task.pace))
 
-    def _begin(self, functions: dict[str, str], allow_pickle: bool) -> None:
+    def _begin(
+        self, functions: dict[str, str], allow_pickle: bool, client: str | None = None
+    ) -> None:
         self.name = f"inline-{id(self):x}"
         self._allow_pickle = allow_pickle
         self._native = _core.InlineCluster(functions, allow_pickle)
         self._client = self._native.client()
+        self._name_client(self._client, client)
         self._native.drive_by(self)
         self._functions: dict[tuple[str, str | bytes | None], Callable[..., Any]] = {}
         self._threads: list[int] = []

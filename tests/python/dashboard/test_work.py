@@ -64,6 +64,46 @@ def test_a_stuck_task_and_a_misspelt_signal_are_found(browser, start, width, mon
         tab.page.close()
 
 
+@pytest.mark.slow
+def test_the_tasks_of_one_client_or_limit_are_found(browser, start):
+    node, page = start(http="127.0.0.1:0")
+    with hs.Cluster.connect(node.address, client=MARKUP) as cluster:
+        for options in ({}, {"limit": hs.Limit(MARKUP, 1)}, {"client": "other"}):
+            cluster.options(labels={"zone": "none"}, **options).submit(stuck_tasks.deadlock)
+        tab = Tab(browser, f"http://{page}/#work", 390, "light")
+        tab.wait_text(".hst-clients", "2 clients")
+        tab.wait_text(".hst-clients tbody tr", MARKUP)
+        tab.page.click(".hst-clients button")
+        tab.wait_true("document.querySelectorAll('.hst-tasks tbody tr').length === 2")
+        tab.page.fill(".hst-ask [aria-label='limit key']", MARKUP)
+        tab.page.keyboard.press("Enter")
+        tab.wait_true("document.querySelectorAll('.hst-tasks tbody tr').length === 1")
+        assert tab.text(".hst-tasks tbody").count(MARKUP) == 2
+        tab.page.click(".hst-tasks .hst-id")
+        tab.wait_text(".hst-work .hst-one dl", MARKUP)
+        assert (tab.page.locator("img").count(), tab.complaints) == (0, [])
+        assert tab.overflow() <= 0
+        tab.page.close()
+
+
+@pytest.mark.parametrize("failures", [False, True])
+def test_clients_and_limits_are_shown_and_selected_only_by_the_flag(start, failures):
+    node, page = start(http="0.0.0.0:0", http_open=True, http_failures=failures)
+    with hs.Cluster.connect(node.address) as cluster:
+        later = {"delay": 3600, "client": "its-client", "limit": hs.Limit("its-limit", 1)}
+        future = cluster.options(**later).submit(stuck_tasks.deadlock)
+        cluster.options(delay=3600).submit(stuck_tasks.deadlock)
+    for path in ("/tasks", "/search", f"/describe?task={future.task_id}"):
+        answer = str(ask(page, path))
+        assert ("its-client" in answer, "its-limit" in answer) == (failures, failures), path
+    for query in ("client=its-client", "limit_key=its-limit"):
+        assert ask(page, f"/trouble?{query}")[0] == (200 if failures else 400)
+        for code, _, body in (ask(page, f"{path}?{query}") for path in ("/tasks", "/search")):
+            assert code == (200 if failures else 400)
+            if failures:
+                assert [row["task_id"] for row in json.loads(body)["tasks"]] == [future.task_id]
+
+
 @pytest.mark.parametrize(("failures", "values"), [(False, False), (True, False), (True, True)])
 def test_values_and_stacks_are_shown_only_by_their_flags(start, failures, values):
     node, page = start(http="0.0.0.0:0", http_open=True, http_failures=failures, http_values=values)

@@ -354,3 +354,18 @@ except ValueError as error:
 """
     )
     assert said.startswith("TASKS['default']['OPTIONS']: task: unknown option 'retry'")
+
+
+@pytest.mark.slow
+def test_a_node_that_never_began_a_task_is_not_among_its_workers(shop: Run) -> None:
+    script = """
+from hustings.integrations.django import read_history
+steps = ["accepted 0 -", "assigned 1 a", "stolen 2 b", "not_loaded 2 b", "assigned 3 c"]
+steps += ["failed 3 c", "assigned 4 d", "handed_back 4 d", "assigned 5 e"]
+history = [
+    {"at_ms": 1000, "kind": kind, "attempt": int(attempt), "node_name": node}
+    for kind, attempt, node in map(str.split, steps)
+]
+print(read_history(history)["worker_ids"])
+"""
+    assert shop(script) == "['c', 'e']\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import matplotlib
@@ -145,3 +146,17 @@ def test_a_bar_begins_when_its_runner_is_ready_and_ends_when_its_node_is_killed(
         nodes.restart("w")
         hs.wait([nodes.submit("sleep", -1)], 60)
         assert hs.viz.tasks(nodes).get_legend().get_texts()[-1].get_text() == "failed"
+
+
+def test_a_ready_runner_delays_only_the_attempt_that_it_was_started_for():
+    steps = [(1, "assigned", "a", 1), (2, "stolen", "b", 2), (3, "crashed", "b", 2)]
+    steps += [(4, "assigned", "b", 3), (6, "succeeded", "b", 3)]
+    # The node's number omits the first assignment, so it equals that of another in the history.
+    ready = {"task_id": "t", "node_name": "b", "attempt": 2, "at_us": 5_000_000}
+    cluster = SimpleNamespace(
+        tasks=lambda limit: [{"task_id": "t", "attempt": 3, "submitted_at": 0.5}],
+        history=lambda task: [hs.TaskEvent(*step) for step in steps],
+        events=SimpleNamespace(name_of=str, filter=lambda kind: [ready], faults=list),
+        members=list,
+    )
+    assert [row["at_us"] / 1e6 for row in task_rows(cluster)] == [2, 3, 5, 6]

@@ -69,6 +69,8 @@ class TaskDescription(Printed):
     """The signals that no wait has taken: ``name``, ``at`` and ``value``."""
     missing: list[str]
     """The missing parts, each with its reason."""
+    client: str | None = None
+    limit_key: str | None = None
 
     def __str__(self) -> str:
         age, progress = show_seconds(time.time() - self.submitted_at), self.progress
@@ -78,6 +80,8 @@ class TaskDescription(Printed):
             "inputs": ", ".join(self.inputs),
             "options": ", ".join(f"{k}={x!r}" for k, x in (self.options or {}).items()),
             "key": self.key,
+            "client": self.client,
+            "limit": self.limit_key,
             "submitted": f"{show_time(self.submitted_at)}, {age} ago",
             "runner": self.runner and show_runner(self.runner),
             "progress": progress and "{done} of {total} {note}".format(**progress),

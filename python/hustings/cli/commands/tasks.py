@@ -107,6 +107,8 @@ def _why(cluster: Cluster, arguments: Namespace) -> int:
 def _add_selection(parser: ArgumentParser, many: str) -> None:
     parser.add_argument("--name", help=f"{many} of this function, e.g. app.tasks.square or square")
     parser.add_argument("--key", help=f"{many} with this key")
+    parser.add_argument("--client", metavar="NAME", help=f"{many} of this client")
+    parser.add_argument("--limit-key", metavar="KEY", help=f"{many} whose limit has this key")
 
 
 def _add_failed_filter(parser: ArgumentParser, many: str) -> None:
@@ -119,8 +121,10 @@ def _add_failed_filter(parser: ArgumentParser, many: str) -> None:
     parser.add_argument("--until", metavar="WHEN", help=f"{many} that failed until then")
 
 
-def _check_selection(arguments: Namespace) -> bool:
-    return any(selection.check_filter(arguments.name, arguments.key))
+def _selection(arguments: Namespace) -> dict[str, str]:
+    return selection.check_filter(
+        arguments.name, arguments.key, arguments.client, arguments.limit_key
+    )
 
 
 def define_tasks(parser: ArgumentParser) -> Run:
@@ -130,19 +134,19 @@ def define_tasks(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "--limit", type=whole(1, 99_999), default=100, metavar="N", help="at most (default 100)"
     )
-    return connected(parser, print_tasks, _check_selection)
+    return connected(parser, print_tasks, _selection)
 
 
 def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     """Prints tasks, the newest first."""
-    only = selection.check_filter(arguments.name, arguments.key)
+    only = _selection(arguments)
     limit = min(arguments.limit + 1, MAX_LISTED)
     tasks = cluster._client.tasks(arguments.state, limit, arguments.timeout, only, True)
     if len(tasks) > arguments.limit:
         terminal.warn(f"only the newest {arguments.limit} are listed; --limit N lists more")
     elif len(tasks) == MAX_LISTED:
         terminal.warn(
-            f"no list has more than {MAX_LISTED} tasks; select with --state, --name or --key"
+            f"no list has more than {MAX_LISTED} tasks; select some, as by --state or --name"
         )
     tasks.sort(key=lambda task: float(task["submitted_at"]), reverse=True)
     tasks = tasks[: arguments.limit]
@@ -153,15 +157,29 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     rows = []
     for task in tasks:
         node = task["node_name"] or names.get(str(task["node"]), task["node"] or "-")
-        rows.append((task["task_id"], task["state"], node, task["attempt"], task["function"]))
-    header = ("task", "state", "node", "try", "function")
+        rows.append(
+            (
+                task["task_id"],
+                task["state"],
+                node,
+                task["attempt"],
+                task["function"],
+                task["client"] or "-",
+            )
+        )
+    header = ("task", "state", "node", "try", "function", "client")
     lines = table.lay_out(
-        header, rows, right=("try",), cut=("node", "function"), optional=("try", "node", "function")
+        header,
+        rows,
+        right=("try",),
+        cut=("node", "function", "client"),
+        optional=("try", "client", "node", "function"),
     )
     print(lines[0])
     for task, line in zip(tasks, lines[1:], strict=True):
         print(line)
         more = [f"key {task['key']}"] if task["key"] else []
+        more += [f"limit {task['limit_key']}"] if task["limit_key"] else []
         more += [str(task["waits_for"])] if task["waits_for"] else []
         more += [str(task["error"])] if task["error"] else []
         if more:
@@ -180,6 +198,7 @@ def define_failed(parser: ArgumentParser) -> Run:
 
 def _failed_filter(arguments: Namespace) -> dict[str, Any]:
     asked = {name: getattr(arguments, name) for name in ("name", "key", "node")}
+    asked |= selection.check_filter(client=arguments.client, limit_key=arguments.limit_key)
     for name in ("since", "until"):
         text = getattr(arguments, name)
         with contextlib.suppress(TypeError):
@@ -245,6 +264,8 @@ def _all_about(task: FailedTask, allow_pickle: bool) -> str:
         f"attempt {task.attempts}",
         "submitted": show_time(task.submitted_at),
         "key": task.key,
+        "client": task.client,
+        "limit": task.limit_key,
         "retry of": task.retry_of,
         "run again": task.retried_as,
         "arguments": _arguments(task, allow_pickle),
@@ -279,7 +300,10 @@ def _failed_row(task: FailedTask, allow_pickle: bool) -> dict[str, Any]:
 
 def _check_retry(arguments: Namespace) -> None:
     if not (any(_failed_filter(arguments).values()) or arguments.task_ids):
-        raise ConfigError("retry: give IDs, --name, --key, --node or --since (see hustings failed)")
+        raise ConfigError(
+            "retry: give IDs, --name, --key, --client, --limit-key, --node or --since "
+            "(see hustings failed)"
+        )
 
 
 def define_retry(parser: ArgumentParser) -> Run:
@@ -366,8 +390,8 @@ def requeue(cluster: Cluster, arguments: Namespace) -> int:
 
 
 def _check_cancel(arguments: Namespace) -> None:
-    if _check_selection(arguments) == bool(arguments.task_ids):
-        raise ConfigError("cancel: give IDs, or else --name or --key")
+    if bool(_selection(arguments)) == bool(arguments.task_ids):
+        raise ConfigError("cancel: give IDs, or else --name, --key, --client or --limit-key")
 
 
 def define_cancel(parser: ArgumentParser) -> Run:
@@ -389,8 +413,7 @@ def cancel(cluster: Cluster, arguments: Namespace) -> int:
             for task, identity in ids.items()
         }
     else:
-        only = selection.check_filter(arguments.name, arguments.key)
-        done = selection.cancel_selected(client, only, kill, timeout)
+        done = selection.cancel_selected(client, _selection(arguments), kill, timeout)
     if arguments.json:
         print(json.dumps(done))
     elif arguments.task_ids:

@@ -240,6 +240,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     if (store := status["store"]) and (store["values"] or store["overfull"]):
         print(_wrap("values", _values(store, now)))
     print("\n" + "\n".join(_member_lines(now)))
+    if status["clients"]:
+        print("\n" + "\n".join(_client_lines(status)))
     if work:
         print("\n" + "\n".join(work))
     if status["limits"]:
@@ -364,6 +366,15 @@ def _member_lines(now: Snapshot) -> list[str]:
     header = ("node", "role", "state", "score", "queued", "running", "address")
     figures = ("score", "queued", "running")
     return table.lay_out(header, rows, right=figures, cut=("node",), optional=(*figures, "address"))
+
+
+def _client_lines(status: Mapping[str, Any]) -> list[str]:
+    """A table of the clients with most slots in use."""
+    rows = [(x["name"], f"{round(x['slots'], 2):g}", x["waiting"]) for x in status["clients"]]
+    right = ("slots in use", "waiting")
+    lines = table.lay_out(("client", *right), rows, right=right, cut=("client",))
+    more = status["client_count"] - len(rows)
+    return [*lines, f"and {more} more"] if more > 0 else lines
 
 
 def _limit_lines(status: Mapping[str, Any]) -> list[str]:
