@@ -198,7 +198,7 @@ impl Scheduler {
         self.reservations.add(new);
     }
 
-    /// The node that has room first, with that time. In its pool, only reservations of lower priority may compete.
+    /// The other node that has room first, and when. In its pool, only reservations of lower priority may compete.
     fn soonest<'a>(
         &self,
         from: &Candidates<'a>,
@@ -209,7 +209,8 @@ impl Scheduler {
             |it: &&Reservation| it.urgency <= wanted.urgency && it.competes_with(&wanted.needs);
         let rivals = Vec::from_iter(self.reservations.iter().filter(is_rival).map(|it| it.node));
         let is_free = |worker: &&WorkerState| {
-            rivals.iter().all(|rival| !self.pools.are_alike(*rival, worker.member.id))
+            let node = worker.member.id;
+            node != wanted.node && rivals.iter().all(|rival| !self.pools.are_alike(*rival, node))
         };
         let ready_us =
             |worker| Forecast::of(worker, &self.durations, now).ready_us(&wanted.needs, |_| true);

@@ -71,7 +71,8 @@ fn a_new_leader_shares_the_slots_too() {
     let mut bench = bench(1, 0);
     (1_000..1_050).chain(2_000..2_050).for_each(|id| bench.submit(of_client(id)));
     bench.elect(NOON_MS);
-    bench.work_off(2);
+    // The second client first makes up for the two tasks that the node holds.
+    assert_eq!(count_of(2, &bench.work_off(4)), 2);
     assert_eq!(count_of(2, &bench.work_off(10)), 5);
 }
 
@@ -83,7 +84,7 @@ fn children_use_the_share_of_their_root() {
         let parent = Parent { task: TaskId(1_019), depth: 1, ..Parent::default() };
         bench.submit(TaskSpec { parent: Some(parent.into()), ..spec(id) });
     }
-    bench.work_off(2);
+    assert_eq!(count_of(2, &bench.work_off(4)), 2);
     let order = bench.work_off(10);
     assert_eq!((count_of(2, &order), count_of(3, &order)), (5, 5), "{order:?}");
 }
@@ -165,12 +166,12 @@ fn ten_times_the_clients_make_no_step_longer() {
     let work_for = |clients: u128| {
         let mut bench = bench(2, 0);
         let ids =
-            (1..=clients).flat_map(|client| (0..2_000 / clients).map(move |n| client * 1_000 + n));
+            (1..=clients).flat_map(|client| (0..6_000 / clients).map(move |n| client * 1_000 + n));
         ids.for_each(|id| bench.submit(of_client(id)));
         work::take();
         bench.work_off(50);
         work::take()
     };
-    let (few, many) = (work_for(20), work_for(200));
+    let (few, many) = (work_for(300), work_for(3_000));
     assert!(many <= few + few / 4, "{few}, {many}");
 }

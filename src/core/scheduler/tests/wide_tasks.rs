@@ -121,6 +121,7 @@ fn the_reservation_moves_when_its_node_turns_out_late_and_outlasts_the_leader() 
     bench.submit(taking(1, 1));
     bench.submit(taking(2, 10));
     let (first, second) = (bench.holder(1).unwrap().0, bench.holder(2).unwrap().0);
+    bench.run(NodeId(first), 1);
     bench.submit(needing(spec(3), 4, 0));
     bench.pass(15_000);
     assert_eq!(bench.reserved(), [(3, first)]);
