@@ -13,7 +13,7 @@ MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
 ALL := tasks tiny kill failover slow leadership values machines workflows coroutines cache footprint
-.PHONY: all $(ALL) peers builds check memory election sim makespan runners ssh
+.PHONY: all $(ALL) peers builds check memory election sim makespan fairness runners ssh
 
 all: $(ALL)
 
@@ -97,6 +97,9 @@ sim: $(INSTALLED)  ## ten thousand simulated elections, a simulated day of noise
 makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum, simulated and real; the leader's time
 	for section in simulated online real; do $(MEASURE) benches/makespan.py $$section --out $(OUT); done
 	$(CARGO) bench --locked --bench leader
+
+fairness: $(INSTALLED)  ## the order of tasks, the shares of clients, the waits of wide tasks; the chart
+	for section in simulated real; do $(MEASURE) benches/fairness.py $$section --out $(OUT); done
 
 runners: $(INSTALLED)  ## seven ways to take a runner down: heartbeats, outcomes, replacement; needs root
 	$(MEASURE) benches/runner_deaths.py --out $(OUT)

@@ -135,3 +135,20 @@ def test_workers_are_bounded() -> None:
         hs.TaskSimulation(0)
     with pytest.raises(hs.ConfigError, match="columns=0"):
         hs.grid(0, 3)
+
+
+def test_each_workload_of_a_list_is_a_client() -> None:
+    sweep = hs.Workload(tasks=800, mean_s=0.1)
+    late = hs.Workload(tasks=20, mean_s=0.5, wide=0.5, start_s=0.5)
+    run = simulation(workload=[sweep, late], slots=2).run()
+    assert (run.finished, run.flaws, run.unfairness) == (820, 0, None)
+    first, second = run.clients
+    assert second.makespan_s < 0.6 * first.makespan_s
+    assert first.share + second.share == pytest.approx(1)
+    assert 0 < run.wide_waits.max <= 2 * 0.75
+
+
+@pytest.mark.parametrize("workload", [[], [hs.Workload(), 3], "uniform"])
+def test_a_list_has_workloads_only(workload: object) -> None:
+    with pytest.raises(hs.ConfigError, match="or a list of them"):
+        simulation(workload=workload)
