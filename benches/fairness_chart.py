@@ -19,7 +19,7 @@ def bars(ax: Axes, rows: Mapping[str, Mapping[str, float]], goal: float) -> None
         places = [y - 0.4 + (n + 0.5) * height for y in range(len(values))]
         drawn = ax.barh(places, list(values.values()), height, color=colour, label=label)
         texts = [f"{x:.2f}" if x < 10 else f"{x:.0f}" for x in values.values()]
-        ax.bar_label(drawn, texts, padding=3, fontsize=8, bbox={"color": "white", "pad": 0})
+        ax.bar_label(drawn, texts, padding=3, fontsize=8, bbox={"color": "white", "pad": 1})
         ax.set_yticks(range(len(values)), list(values))
     ax.axvline(goal, color="black", linestyle=":", linewidth=1, label="goal", zorder=0)
     ax.invert_yaxis()
@@ -38,7 +38,7 @@ def draw(found: Mapping[str, Any], picture: Path) -> None:
     jobs = found["small_jobs"]
     small.set_xscale("log")
     bars(small, {"default": jobs["default"], "fair_shares=False": jobs["no_shares"]}, 1)
-    small.set(title="A small job behind 100 000 tasks", xlabel="its time, over the goal", xlim=0.1)
+    small.set(title="A small job behind 100 000 tasks", xlabel="its time, over the goal", xlim=0.02)
 
     shares.axhspan(0.9, 1.1, color="#EEEEEE", label="goal")
     for (count, rows), style in zip(found["shares"].items(), ("s", "o"), strict=True):
@@ -48,10 +48,10 @@ def draw(found: Mapping[str, Any], picture: Path) -> None:
     shares.set(xlabel="seconds of the client's tasks", ylabel="its time, over an equal share")
 
     bars(wide, {"default": {name: row["wait"] for name, row in found["wide"].items()}}, 2)
-    wide.set(title="One task in twenty needs a whole node", xlim=(0, 2.4))
+    wide.set(title="One task in twenty needs a whole node", xlim=(0, 2.3))
     wide.set(xlabel="its longest wait, over the longest task")
 
     for ax in figure.axes:
         ax.spines[["top", "right"]].set_visible(False)
-        ax.legend(frameon=False, ncols=3, loc="upper center", bbox_to_anchor=(0.5, -0.18))
+        ax.legend(frameon=False, ncols=3, loc="upper right", bbox_to_anchor=(1, -0.18))
     figure.savefig(picture)
