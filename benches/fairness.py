@@ -94,7 +94,7 @@ def shares(count: int) -> list[tuple[float, float]]:
 
 
 def wide_tasks() -> dict[str, dict[str, float]]:
-    """One task in twenty needs a whole node: its longest wait over the longest task, and the use."""
+    """The longest wait over the longest task, and the use, if one task in 20 needs a node."""
     found = {}
     for nodes, slots in CLUSTERS:
         work = hs.Workload(tasks=1_000 * nodes, mean_s=1, sizes="uniform", wide=0.05)

@@ -92,14 +92,12 @@ impl Scheduler {
                 .map(|step| step.node)
                 .filter(|_| live.story.skipped == 0)
                 .filter(has_other);
-            let turn = if (cost.avoids.is_some() || cost.in_order) && live.attempt > 0 {
-                Turn::Accepted(live.number)
-            } else {
-                turn
-            };
-            // A task that was given back has a new time of arrival, so all others would be in its batch.
-            cost.in_order |= turn != Turn::Last && live.attempt > 0 && cost.avoids.is_none();
-            self.pending.push(live, turn, cost);
+            let keeps_place = turn == Turn::Accepted
+                || live.attempt == 0
+                || cost.avoids.is_some()
+                || cost.in_order;
+            let number = if keeps_place { live.number } else { self.scan.accepted };
+            self.pending.push(live, number, cost);
         }
     }
 
@@ -131,7 +129,8 @@ impl Scheduler {
         self.failing_nodes.on_chosen(now, &spec.function, node);
         match head {
             Some(head) => {
-                self.pending.propose_head(now, head, (node, cost.deposit()));
+                let expected = cost.slot_time(self.durations.expected_us(cost.kind));
+                self.pending.propose_head(now, head, node, (cost.deposit(), expected));
                 self.durations.note_proposed(now, spec.id);
             }
             None => self.pending.propose_new(spec.id, node),
@@ -154,7 +153,7 @@ impl Scheduler {
         if self.unreserve(task, node)
             && let Some(live) = step.task(task).filter(waits)
         {
-            self.enqueue(live, Turn::Accepted(live.number));
+            self.enqueue(live, Turn::Accepted);
         }
     }
 
@@ -246,7 +245,9 @@ impl Scheduler {
             RequeueReason::Requeued => {
                 self.await_end(task, (task, from.0), step.now.after(KILL_WAIT))
             }
-            RequeueReason::HandedBack => self.enqueue(live, Turn::Accepted(live.number)),
+            RequeueReason::HandedBack | RequeueReason::NodeLost | RequeueReason::Stopped => {
+                self.enqueue(live, Turn::Accepted)
+            }
             _ if delay.is_zero() => self.enqueue(live, Turn::Last),
             _ => self.pending.delay(live, step.now.after(delay)),
         }

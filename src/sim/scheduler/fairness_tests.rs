@@ -91,7 +91,7 @@ fn a_stream_of_short_and_long_tasks_waits_as_in_one_queue() {
 fn wide_tasks_wait_for_two_tasks_at_most_and_leave_few_slots_idle() {
     for machines in [1, 4] {
         let workload = Workload { wide: 0.05, ..tasks(1_500, 1.0) };
-        let figures = check(&cluster((machines, 4), &[workload.clone()])).figures;
+        let figures = check(&cluster((machines, 4), std::slice::from_ref(&workload))).figures;
         let all = figures.makespan.unwrap() * 4 * machines as u32;
         assert!(figures.busy >= all.mul_f64(0.9), "{figures:?}");
         assert!(figures.wide_waits.max <= secs(2.0 * 1.5), "{figures:?}");

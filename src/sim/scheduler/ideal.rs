@@ -12,7 +12,7 @@ pub(crate) fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration 
     Duration::from_secs_f64((work / together).max(longest / fastest))
 }
 
-/// The time of each task if one queue, first in first out, feeds the fastest free slot at once. A wide task takes one too.
+/// The time of each task if one queue, first in first out, feeds the fastest free slot. A wide task takes one too.
 pub(crate) fn central_queue(jobs: &[Job], speeds: &[f64], slots: u32) -> Vec<Duration> {
     let mut places: Vec<(Duration, f64)> =
         speeds.iter().flat_map(|speed| (0..slots).map(|_| (Duration::ZERO, *speed))).collect();

@@ -47,14 +47,15 @@ def test_later_tasks_wait_for_the_reservation_of_a_wide_one(cluster, gate):
     one, both = (cluster.options(resources={"gpu": n}) for n in (1, 2))
     first = one.submit(sample_tasks.pass_gate, gate.path)
     eventually(lambda: first.why().kind == "running")
-    # Tasks of the same kind are not expected to end before the first.
     wide = both.submit(assigned_as)
     eventually(lambda: "it has reserved gpu=2 on n1" in str(wide.why()))
+    # It is not expected to end before the first, which is of the same kind.
     later = one.submit(sample_tasks.pass_gate, gate.path)
     assert eventually(lambda: later.why().facts.get("reserved_by")) == wide.task_id
     gate.open()
-    assert hs.gather(first, later, timeout=60) == [0, 0]
-    assert wide.done()
+    hs.gather(first, wide, later, timeout=60)
+    tokens = {row["task_id"]: row["token"] for row in cluster.tasks(limit=100_000)}
+    assert tokens[wide.task_id] < tokens[later.task_id]
 
 
 @pytest.mark.slow

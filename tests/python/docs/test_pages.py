@@ -30,7 +30,7 @@ FOR_A_BUSY_MACHINE = {
     "HUSTINGS_ELECTION__POLL_PATIENCE_S": "0.6",
 }
 """The best node wins even if it waits for a processor."""
-CHARTS = {"calm.png", "kill.png", "peers.png"}
+CHARTS = {"calm.png", "kill.png", "peers.png", "shares.png"}
 """Benchmarks draw them."""
 
 

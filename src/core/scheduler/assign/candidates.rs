@@ -43,7 +43,7 @@ pub(crate) struct Candidates<'a> {
     queued_per_slot: u64,
     reservations: Option<&'a Reservations>,
     /// Clients or a wide task compete for the slots, so the next task is best chosen when one is free.
-    is_contended: bool,
+    pub is_contended: bool,
 }
 
 impl<'a> Candidates<'a> {
@@ -211,12 +211,11 @@ impl<'a> Candidates<'a> {
             && worker.holds.result_bytes(self.durations) < self.result_bytes.saturating_mul(slots)
     }
 
-    /// Calls that share a slot leave it only for a task that waits on their node.
     fn frees_slot_soon(&self, worker: &WorkerState) -> bool {
         let delay_us = worker.status.round_trip.as_micros() as u64 + self.durations.entry_us();
         let shortest_us = worker.time_us(worker.holds.shortest_us(self.durations));
         shortest_us < (DELAYS_PER_WAIT * delay_us).max(WIDE_WINDOW_US)
-            || worker.holds.shares().calls() > 0
+            || worker.frees_slots_on_demand()
     }
 }
 

@@ -2,11 +2,10 @@
 //!
 //! `placing.rs` takes the three steps: `candidates.rs` filters, `preference.rs` prefers, and `placement.rs` has the
 //! policies. They read the order of the nodes from `pools.rs`, distances from `reach.rs`, and estimates from
-//! `durations.rs`. `reservations.rs` keeps room for wide tasks, by what `forecast.rs` expects of a node.
+//! `durations.rs`. `reservations.rs` keeps room for wide tasks, by what `nodes/forecast.rs` expects.
 
 mod candidates;
 pub(super) mod durations;
-mod forecast;
 mod placement;
 mod placing;
 mod pools;

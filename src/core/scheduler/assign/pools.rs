@@ -240,12 +240,6 @@ impl Pools {
         self.by_offer.iter().filter(|(offer, _)| offer.meets(cost)).map(|(_, pool)| pool).collect()
     }
 
-    /// True if both nodes may get work, and offer the same.
-    pub(super) fn are_alike(&self, one: NodeId, other: NodeId) -> bool {
-        let offer = |node| Some(&self.entries.get(node)?.eligible.as_ref()?.0);
-        offer(one).is_some() && offer(one) == offer(other)
-    }
-
     /// Positions of the registries that can run this code; `None`: all can.
     pub(super) fn who_runs(&self, code: &Code) -> Option<Vec<usize>> {
         if self.registries.len() <= REGISTRIES && self.registries.keys().all(|r| knows(r, code)) {

@@ -1,7 +1,7 @@
 //! Keeps slots and resources free for a wide task, which smaller ones would pass for ever.
 //!
 //! A task is *wide* if it needs several slots, or more of a resource than is free. When it is its turn and it fits
-//! nowhere, it reserves the node that should have room first. A pool has one reservation for its slots and one for each
+//! nowhere, it reserves the node that should have room first. A node has one reservation for its slots and one for each
 //! resource, and tasks with equal needs share one.
 //!
 //! Other tasks of its priority or below get that node only if they are expected to end in time, or take nothing that it
@@ -11,11 +11,10 @@
 
 use super::candidates::Candidates;
 use super::durations::Durations;
-use super::forecast::{Expected, Forecast, InUse};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::scheduler::hooks::Hooks;
-use crate::scheduler::nodes::{TaskCost, WorkerState};
+use crate::scheduler::nodes::{Expected, Forecast, InUse, TaskCost, WorkerState};
 use crate::scheduler::{Scheduler, Step};
 use crate::state::command::TaskSpec;
 use crate::state::needs::{Needs, offered};
@@ -192,13 +191,11 @@ impl Scheduler {
         let mut new = Reservation::new(now, spec.id, needs.clone(), urgency);
         let Some((_, worker)) = self.soonest(&from, &new, Some(now)) else { return };
         new.update(now, worker, &self.durations);
-        let pools = &self.pools;
-        self.reservations
-            .remove(|it| it.competes_with(needs) && pools.are_alike(it.node, new.node));
+        self.reservations.remove(|it| it.node == new.node && it.competes_with(needs));
         self.reservations.add(new);
     }
 
-    /// The other node that has room first, and when. In its pool, only reservations of lower priority may compete.
+    /// The other node that has room first, and when. On it, only reservations of lower priority may compete.
     fn soonest<'a>(
         &self,
         from: &Candidates<'a>,
@@ -210,7 +207,7 @@ impl Scheduler {
         let rivals = Vec::from_iter(self.reservations.iter().filter(is_rival).map(|it| it.node));
         let is_free = |worker: &&WorkerState| {
             let node = worker.member.id;
-            node != wanted.node && rivals.iter().all(|rival| !self.pools.are_alike(*rival, node))
+            node != wanted.node && !rivals.contains(&node)
         };
         let ready_us =
             |worker| Forecast::of(worker, &self.durations, now).ready_us(&wanted.needs, |_| true);

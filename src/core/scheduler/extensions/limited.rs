@@ -9,7 +9,7 @@ use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::{Change, NodeStatus};
 use crate::scheduler::nodes::TaskCost;
-use crate::scheduler::queue::{Key, Like, PRIORITIES, Queue, Spot, Turn, Waiting, like, oldest_of};
+use crate::scheduler::queue::{Key, Like, PRIORITIES, Queue, Spot, Waiting, like, oldest_of};
 use crate::scheduler::{LogClock, Step};
 use crate::shared_map::SharedMap;
 use crate::state::ClusterState;
@@ -157,7 +157,9 @@ impl Limited {
             }
         };
         self.arrivals += 1;
-        let key = (rank_of(priority, depth), Turn::Accepted(number).number(self.arrivals));
+        // Tasks of earlier releases have the number 0, and go first.
+        let order = if number == 0 { self.arrivals } else { 1 << 62 | number };
+        let key = (rank_of(priority, depth), order);
         self.change(group, |tasks| tasks.insert(key, Waiting { task, since_ms }));
         self.depths[priority_of(key.0)] += 1;
         self.touched.insert(lane);
@@ -375,7 +377,7 @@ impl Limited {
                 Some(at) => before.swap_remove(at).1,
                 None => self.heads.push_ranked(
                     first.task,
-                    (key.0 + lane.turn, Turn::Last),
+                    key.0 + lane.turn,
                     first.since_ms,
                     group.cost.clone(),
                 ),

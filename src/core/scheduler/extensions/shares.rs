@@ -6,7 +6,8 @@ use crate::scheduler::nodes::WorkerState;
 use crate::task::shares::Share;
 
 /// The node for a call that shares its slot, under every policy: one whose runner has room, else one with an idle
-/// slot. Else the group waits on a node like one task. `has_passed`: earlier tasks have found no place.
+/// slot. Else the group waits on a node like one task; for a further slot there only if other clients would take it.
+/// `has_passed`: earlier tasks have found no place.
 pub(crate) fn node_for_share(
     from: &Candidates<'_>,
     share: Share,
@@ -19,7 +20,9 @@ pub(crate) fn node_for_share(
             // With a steady stream of calls, the node would never have a place for those tasks.
             true => (!has_passed).then_some(2),
             false if busy < slots => Some(1),
-            false => (!shares.has_group(share) && from.has_place(worker)).then_some(3),
+            false => (!shares.has_group(share) || from.is_contended)
+                .then_some(3)
+                .filter(|_| from.has_place(worker)),
         }
     };
     let ranked = from

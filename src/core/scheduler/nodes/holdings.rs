@@ -211,8 +211,11 @@ impl Holdings {
         self.by_age.iter().take(LOOKS).filter_map(|(by, _)| self.with(by))
     }
 
-    pub(crate) fn runs_one_assigned_after(&self, time: MonotonicTime) -> bool {
-        self.oldest().any(|(_, held)| held.started.is_some() && held.since > time)
+    /// True if it runs an attempt that was assigned after `time`, in a place that suits a task with this `cost`.
+    pub(crate) fn runs_one_assigned_after(&self, time: MonotonicTime, cost: &TaskCost) -> bool {
+        let had_place = |held: &Held| held.cost.takes_whole_slots() || !cost.takes_whole_slots();
+        self.oldest()
+            .any(|(_, held)| held.started.is_some() && held.since > time && had_place(held))
     }
 
     fn with(&self, (_, task): (FencingToken, TaskId)) -> Option<(TaskId, &Held)> {

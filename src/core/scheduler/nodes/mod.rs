@@ -2,6 +2,7 @@
 
 mod avoidance;
 pub mod failing_nodes;
+mod forecast;
 mod holdings;
 mod leases;
 mod load_records;
@@ -14,6 +15,7 @@ mod worker_outbox;
 pub(crate) mod workers;
 
 pub(super) use failing_nodes::{Ban, FailingNodes};
+pub(super) use forecast::{Expected, Forecast, InUse};
 pub(super) use holdings::Held;
 pub(super) use leases::Leases;
 pub(super) use load_records::LoadRecords;

@@ -80,7 +80,7 @@ impl TaskCost {
         if self.share.is_some() { weight / self.per_slot() as i64 } else { weight }
     }
 
-    pub(super) fn slot_time(&self, us: u64) -> SlotTime {
+    pub(crate) fn slot_time(&self, us: u64) -> SlotTime {
         SlotTime::from(self.weight()) * SlotTime::from(us)
     }
 

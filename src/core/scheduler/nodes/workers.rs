@@ -143,6 +143,11 @@ impl WorkerState {
         (work_us as f64 / self.speed.ratio()) as u64
     }
 
+    /// True if calls share some of its slots. They leave one only for a task that waits on this node.
+    pub(crate) fn frees_slots_on_demand(&self) -> bool {
+        self.holds.shares().calls() > 0
+    }
+
     /// Number of attempts that are neither running nor asked back, as far as the leader knows.
     pub fn queued(&self) -> usize {
         let others = self.running() + self.revoking.len() + self.holds.leaving();

@@ -7,6 +7,9 @@
 //! Nobody saves up credit. A client that begins to wait starts level with the others, as in start-time fair queueing
 //! (Goyal, Vin and Cheng, SIGCOMM 1996). Clients that cannot use their turn, for example because they wait for a GPU,
 //! move up together behind the one that can. When nobody waits, all is forgotten.
+//!
+//! A client without waiting tasks pays for one slot at most. So it does not come back with a large debt, and yet cannot
+//! keep a slot by submitting one long task after the other.
 
 use super::lines::PRIORITIES;
 use crate::MonotonicTime;
@@ -105,7 +108,11 @@ impl Balance {
             (self.round, self.used, self.at) = (contest.round, 0, contest.began);
         }
         let since = std::mem::replace(&mut self.at, now);
-        self.used += SlotTime::from(self.running) * SlotTime::from(now.0.saturating_sub(since.0));
+        let running = match self.standing {
+            Standing::Waiting(_) | Standing::Skipped => self.running,
+            Standing::Holding | Standing::Owing(_) => self.running.min(SLOT),
+        };
+        self.used += SlotTime::from(running) * SlotTime::from(now.0.saturating_sub(since.0));
     }
 
     fn position(&self, account: Account, level: SlotTime) -> Position {
@@ -243,6 +250,7 @@ impl Accounts {
             }
         }
         let balance = self.balances.entry(account).or_default();
+        balance.count_until(now, &self.contests[usize::from(account.urgency)]);
         if let Standing::Waiting(level) = std::mem::take(&mut balance.standing) {
             self.order.remove(&balance.position(account, level));
         }

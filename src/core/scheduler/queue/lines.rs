@@ -26,29 +26,9 @@ pub(crate) struct Spot {
     key: Key,
 }
 
-/// The lowest goes first: the [rank](crate::task::rank), whose turn is 0 for tasks without a limit, then the
-/// [`Turn::number`].
+/// The lowest goes first: the [rank](crate::task::rank), then the arrival. The turn in the rank is that of the
+/// task's limit, or else a number of acceptance.
 pub(crate) type Key = (u64, u64);
-
-/// The place of a task among those of its rank.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
-    /// By this number of its acceptance, before all that take the last place. Tasks of earlier releases have 0, and go
-    /// first.
-    Accepted(u64),
-    Last,
-}
-
-impl Turn {
-    /// The second half of a [`Key`], for the `arrival`th task of a queue.
-    pub(crate) fn number(self, arrival: u64) -> u64 {
-        match self {
-            Turn::Accepted(0) => arrival,
-            Turn::Accepted(number) => 1 << 62 | number,
-            Turn::Last => 1 << 63 | arrival,
-        }
-    }
-}
 
 impl Spot {
     /// Priority and depth. The lowest goes first.
@@ -136,6 +116,8 @@ pub(crate) struct Queue {
     /// The lines that are hidden for `NoPlace`. Only those that are in the way get hidden, so a full cluster costs no
     /// time for each client.
     hidden: Vec<u32>,
+    /// How many of them [`Queue::take_passed`] has returned.
+    passed: usize,
     parked: BTreeSet<u32>,
     /// Number of groups parked with `NoOffer`.
     hopeless: usize,
@@ -229,27 +211,27 @@ impl Queue {
         self.feasible.contains_key(&account)
     }
 
-    /// Adds a task that has waited since `since_ms`.
+    /// Adds a task that has waited since `since_ms`, behind those whose `number` of acceptance is not higher.
     pub(crate) fn push(
         &mut self,
         task: TaskId,
-        (priority, depth, turn): (u8, u32, Turn),
+        (priority, depth, number): (u8, u32, u64),
         since_ms: u64,
         cost: TaskCost,
     ) -> Spot {
-        self.push_ranked(task, (rank_of(priority, depth), turn), since_ms, cost)
+        self.push_ranked(task, rank_of(priority, depth) + number, since_ms, cost)
     }
 
     /// Adds a task whose rank contains its turn.
     pub(crate) fn push_ranked(
         &mut self,
         task: TaskId,
-        (rank, turn): (u64, Turn),
+        rank: u64,
         since_ms: u64,
         cost: TaskCost,
     ) -> Spot {
         self.arrivals += 1;
-        let key = (rank, turn.number(self.arrivals));
+        let key = (rank, self.arrivals);
         let line = self.line_for(cost);
         self.change(line, |line| line.tasks.insert(key, Waiting { task, since_ms }));
         self.len += 1;
@@ -351,6 +333,13 @@ impl Queue {
         Some(Contender { line: id, since_ms, length, in_order: cost.in_order })
     }
 
+    /// The first tasks of the lines that have been in the way since the last call.
+    pub(super) fn take_passed(&mut self) -> impl Iterator<Item = (TaskId, Account)> {
+        let from = std::mem::replace(&mut self.passed, self.hidden.len());
+        let lines = self.hidden[from..].iter().filter_map(|line| self.lines.get(line));
+        lines.filter_map(|line| Some((line.tasks.first_key_value()?.1.task, line.account)))
+    }
+
     /// The first task of the line at `spot`.
     pub(crate) fn first_at(&self, spot: Spot) -> Option<TaskId> {
         Some(self.lines.get(&spot.line)?.tasks.first_key_value()?.1.task)
@@ -372,6 +361,7 @@ impl Queue {
         if self.parked.is_empty() && self.hidden.is_empty() {
             return;
         }
+        self.passed = 0;
         for id in std::mem::take(&mut self.hidden) {
             let group = self.lines.get(&id).and_then(|line| self.groups.get(&line.group));
             if group.is_some_and(|group| group.parked != Some(Parked::NoOffer)) {

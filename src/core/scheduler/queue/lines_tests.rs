@@ -30,7 +30,7 @@ impl Field {
         let (account, in_order) =
             (Account { urgency: 9 - priority, client: 0 }, name.ends_with('!'));
         let cost = TaskCost { kind, account, in_order, ..TaskCost::default() };
-        self.queue.push(TaskId(id), (priority, depth, Turn::Last), since_ms, cost)
+        self.queue.push(TaskId(id), (priority, depth, 0), since_ms, cost)
     }
 
     fn push_all(&mut self, tasks: &[(&str, u64)]) {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod cancellation;
+mod claims;
 mod deadlines;
 mod followers;
 mod functions;
@@ -18,9 +19,7 @@ pub(super) use deadlines::{Deadlines, LOOK_AGAIN, TimeLimits, first_limit_ms};
 pub(super) use followers::Followers;
 pub(super) use functions::ClientFunctions;
 pub(super) use intake::without_unused_code;
-pub(super) use lines::{
-    Key, Like, PRIORITIES, Parked, Queue, Spot, Turn, Waiting, like, oldest_of,
-};
-pub(super) use order::Order;
+pub(super) use lines::{Key, Like, PRIORITIES, Parked, Queue, Spot, Waiting, like, oldest_of};
+pub(super) use order::{Order, Turn};
 pub(super) use pending_tasks::{Head, NEVER, PendingTasks, Place};
 pub(super) use scan::Scan;

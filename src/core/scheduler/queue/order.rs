@@ -14,10 +14,19 @@ const MAX_LENGTH: u32 = 40;
 /// The oldest lines of a client that are compared.
 const LOOKS: usize = 256;
 
+/// The place of a task that has run before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// That of its acceptance.
+    Accepted,
+    /// Behind all that are accepted by now. Otherwise retries, or workflows that poll, could take all turns.
+    Last,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Accepted,
-    /// The longest among the oldest task and those that were accepted within [`BATCH_INTERVAL_MS`] after it.
+    /// The longest among the oldest task and those that were queued within [`BATCH_INTERVAL_MS`] of it.
     LongestOfBatch,
     /// A task passes those that arrived at most its expected duration before it.
     Longest,
@@ -43,10 +52,10 @@ impl Order {
     /// The line that goes first. `contenders` are in the order of their arrival.
     pub(super) fn choose(self, contenders: impl Iterator<Item = Contender>) -> Option<u32> {
         let mut contenders = contenders.take(LOOKS).take_while(|it| !it.in_order).peekable();
-        let last_ms = contenders.peek()?.since_ms.saturating_add(BATCH_INTERVAL_MS);
+        let first_ms = contenders.peek()?.since_ms;
         let chosen = match self {
             Order::LongestOfBatch => contenders
-                .take_while(|it| it.since_ms <= last_ms)
+                .take_while(|it| it.since_ms.abs_diff(first_ms) <= BATCH_INTERVAL_MS)
                 .min_by_key(|it| Reverse(it.length)),
             Order::Longest => contenders.min_by_key(|it| {
                 i128::from(it.since_ms) * 1_000 - (1 << it.length.min(MAX_LENGTH))

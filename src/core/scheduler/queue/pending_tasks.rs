@@ -1,7 +1,8 @@
 //! The tasks that have no node yet, and where each of them waits.
 
 use super::accounts::{Account, Accounts, SlotTime};
-use super::lines::{Parked, Queue, Spot, Turn};
+use super::claims::Claims;
+use super::lines::{Parked, Queue, Spot};
 use super::order::Order;
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
@@ -41,6 +42,7 @@ pub(crate) struct PendingTasks {
     queue: Queue,
     pub limited: Limited,
     pub accounts: Accounts,
+    claims: Claims,
     /// Groups were unparked since the last [`PendingTasks::head`].
     is_unparked: bool,
     /// True for those that wait for no retry. `postponed` is their number.
@@ -115,12 +117,13 @@ impl PendingTasks {
         delayed.into_iter().chain(self.limited.next()).min()
     }
 
-    pub(crate) fn push(&mut self, live: &ActiveTask, turn: Turn, cost: TaskCost) {
+    /// Queues a task as if it had this `number` of acceptance. The order of a limit follows its own number.
+    pub(crate) fn push(&mut self, live: &ActiveTask, number: u64, cost: TaskCost) {
         let (spec, task) = (&live.spec, live.spec.id);
         // A task with large inputs goes before others of its priority, because its end makes room in the store.
         let lead =
             if spec.has_large_inputs() { 2 } else { u32::from(self.preferred.contains(&task)) };
-        let rank = (spec.priority, spec.depth().saturating_add(lead), turn);
+        let rank = (spec.priority, spec.depth().saturating_add(lead), number);
         let place = match &spec.limit {
             Some(limit) => {
                 let order = (spec.priority, spec.depth(), live.number);
@@ -190,6 +193,7 @@ impl PendingTasks {
     }
 
     pub(crate) fn remove(&mut self, task: TaskId) {
+        self.claims.end(task, None);
         match self.places.remove(&task) {
             Some(Place::Queued(spot)) => self.queue.remove(spot),
             Some(Place::Delayed(due)) => {
@@ -206,7 +210,7 @@ impl PendingTasks {
         }
     }
 
-    /// The next task for a node: one of the client whose turn it is.
+    /// The next task for a node: one that was passed in its turn, or else one of the client whose turn it is.
     pub(crate) fn head(
         &mut self,
         now: MonotonicTime,
@@ -215,6 +219,14 @@ impl PendingTasks {
         self.update_accounts(now);
         while !(self.queue.is_exhausted() && self.limited.heads.is_exhausted()) {
             let account = self.accounts.first(now)?;
+            if let Some(claimant) = self.claims.first(account.urgency) {
+                let head = self.head_of(claimant, (Order::Accepted, order.1));
+                match head.filter(|(head, _)| self.claims.has(head.task)) {
+                    Some(head) => return Some(head),
+                    None => self.claims.skip(claimant),
+                }
+                continue;
+            }
             match self.head_of(account, order) {
                 Some(head) => return Some(head),
                 None => self.accounts.skip_first(),
@@ -247,8 +259,9 @@ impl PendingTasks {
     pub(crate) fn update_accounts(&mut self, now: MonotonicTime) {
         if std::mem::take(&mut self.is_unparked) {
             self.accounts.unskip(now);
+            self.claims.unskip();
         }
-        let PendingTasks { queue, limited: Limited { heads, .. }, accounts, .. } = self;
+        let PendingTasks { queue, limited: Limited { heads, .. }, accounts, claims, .. } = self;
         if queue.changed.is_empty() && heads.changed.is_empty() {
             return;
         }
@@ -257,17 +270,28 @@ impl PendingTasks {
         for account in changed.drain(..) {
             let is_waiting = queue.has_tasks_of(account) || heads.has_tasks_of(account);
             accounts.set_waiting(now, account, is_waiting);
+            if !is_waiting {
+                claims.forget(account);
+            }
         }
         queue.changed = changed;
     }
 
-    /// The task is proposed for `node`, and its account pays this `deposit`.
+    /// The task is proposed for `node`, and its account pays this `deposit`. It should take the `expected` time.
     pub(crate) fn propose_head(
         &mut self,
         now: MonotonicTime,
         head: Head,
-        (node, deposit): (NodeId, SlotTime),
+        node: NodeId,
+        (deposit, expected): (SlotTime, SlotTime),
     ) {
+        self.claims.end(head.task, Some(expected));
+        if self.accounts.is_contended() {
+            let passed = self.queue.take_passed().chain(self.limited.heads.take_passed());
+            for (task, account) in passed.filter(|(task, _)| *task != head.task) {
+                self.claims.add(task, account);
+            }
+        }
         let lane = match self.place(head.task) {
             Some(&Place::Limited(lot)) => self.limited.take(lot),
             _ => None,

@@ -3,7 +3,7 @@
 //!
 //! It takes the tasks in the order in which they should start, so the leader assigns from the first slice on.
 
-use super::lines::Turn;
+use super::order::Turn;
 use super::pending_tasks::Place;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
@@ -62,6 +62,6 @@ impl Scheduler {
             Some(Place::Queued(_) | Place::Limited(_)) if is_paused => self.pending.remove(task),
             Some(_) => return,
         }
-        self.enqueue_when_ready(step.now, live, Turn::Accepted(live.number));
+        self.enqueue_when_ready(step.now, live, Turn::Accepted);
     }
 }

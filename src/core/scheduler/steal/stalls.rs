@@ -27,15 +27,19 @@ impl Scheduler {
             .filter(|(task, held)| is_due(held.since) && !held.leaving && !running.contains(task))
             .filter_map(|(task, held)| Some((step.task(task)?, held)))
             .collect();
-        let is_stalled = self.policy().assigns_late
+        let may_stall = self.policy().assigns_late
             && worker.hops.is_some()
-            && !self.pending.has_nothing_to_place()
-            && (waiting.iter().filter(|(_, held)| held.cost.takes_whole_slots()).count() > 1
-                || waiting
-                    .first()
-                    .is_some_and(|(live, held)| self.is_overtaken(step.now, live, held)));
+            && !self.pending.has_nothing_to_place();
+        let oldest = waiting.iter().min_by_key(|(_, held)| held.token);
+        let is_overtaken =
+            may_stall && oldest.is_some_and(|(live, held)| self.is_overtaken(step.now, live, held));
+        let whole = waiting.iter().filter(|(_, held)| held.cost.takes_whole_slots());
+        let is_stalled = is_overtaken || (may_stall && whole.count() > 1);
+        // On any other node, its wait for a slot would begin anew.
+        let stays = oldest.filter(|_| worker.frees_slots_on_demand() && !is_overtaken);
         let is_taken = |(live, held): &&(&ActiveTask, &Held)| {
-            is_stalled || self.avoids_in_vain(step.now, live, held)
+            (is_stalled && stays.is_none_or(|(_, it)| it.token != held.token))
+                || self.avoids_in_vain(step.now, live, held)
         };
         let tasks: Vec<TaskId> =
             waiting.iter().filter(is_taken).map(|(live, _)| live.spec.id).collect();
@@ -52,7 +56,7 @@ impl Scheduler {
     fn is_overtaken(&self, now: MonotonicTime, live: &ActiveTask, held: &Held) -> bool {
         let later = held.since.after(LONG_WAIT);
         self.ask_others(now, live, held, |others| {
-            others.first().any(|worker| worker.holds.runs_one_assigned_after(later))
+            others.first().any(|worker| worker.holds.runs_one_assigned_after(later, &held.cost))
         })
     }
 

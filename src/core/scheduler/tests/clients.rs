@@ -125,6 +125,83 @@ fn clients_that_wait_for_a_gpu_save_up_no_credit_and_let_a_newcomer_in() {
 }
 
 #[test]
+fn a_client_that_runs_other_tasks_too_gets_its_part_of_a_gpu() {
+    let mut bench = bench(9, 1);
+    (1_000..1_100).chain(2_000..2_100).for_each(|id| bench.submit(with_gpu(id)));
+    (2_100..2_999).for_each(|id| bench.submit(of_client(id)));
+    let mut on_gpu = Vec::new();
+    for _ in 0..40 {
+        on_gpu.extend(bench.in_turn(|spec| spec.needs.is_some()));
+        let tasks = bench.in_turn(|_| true);
+        bench.pass(1_000);
+        tasks.iter().for_each(|task| bench.succeed_after(*task, 1_000));
+    }
+    assert!(count_of(1, &on_gpu).min(count_of(2, &on_gpu)) >= 18, "{on_gpu:?}");
+}
+
+#[test]
+fn tasks_that_ran_while_their_client_did_not_wait_leave_no_debt() {
+    let mut bench = bench(4, 0);
+    (1_000..1_003).for_each(|id| bench.submit(of_client(id)));
+    (2_000..2_200).for_each(|id| bench.submit(of_client(id)));
+    let running = Vec::from_iter([1_000, 1_001, 1_002, 2_000].map(TaskId));
+    bench.hear(LEADER, ToLeader::Status(Box::new(NodeStatus { running, ..NodeStatus::default() })));
+    for id in 2_000..2_040 {
+        bench.pass(1_000);
+        bench.succeed_after(id, 1_000);
+    }
+    (1_000..1_003).for_each(|id| bench.succeed_after(id, 40_000));
+    bench.submit(of_client(1_003));
+    assert!(bench.work_off(8).contains(&1_003));
+}
+
+#[test]
+fn one_long_task_after_the_other_gets_half_of_a_slot() {
+    let mut bench = bench(1, 0);
+    (2_000..2_200).for_each(|id| bench.submit(of_client(id)));
+    let (mut long, mut short) = (1_000, 0);
+    bench.submit(of_client(long));
+    while long < 1_005 {
+        let task = bench.in_turn(|_| true)[0];
+        let ms = if task == long { 10_000 } else { 1_000 };
+        bench.pass(ms);
+        bench.succeed_after(task, ms);
+        short += usize::from(task != long);
+        if task == long {
+            long += 1;
+            bench.submit(of_client(long));
+        }
+    }
+    assert!((35..=50).contains(&short), "{short}");
+}
+
+#[test]
+fn a_task_keeps_its_place_through_a_delay_and_the_loss_of_its_node() {
+    let mut bench = bench(1, 0);
+    bench.submit(spec(1));
+    let timing = crate::task::Timing { delay_ms: 500, ..Default::default() };
+    bench.submit(TaskSpec { timing, ..spec(2) });
+    (3..=9).for_each(|id| bench.submit(spec(id)));
+    let token = bench.state().live()[&TaskId(1)].token();
+    let cause = crate::state::command::ReleaseCause::NodeLost { started: true };
+    bench.commit(vec![Command::Release { task: TaskId(1), replaces: token, cause }]);
+    assert_eq!(bench.work_off(4), [3, 1, 2, 4]);
+}
+
+#[test]
+fn calls_that_share_slots_wait_for_a_further_one_in_their_turn() {
+    let mut bench = bench(4, 0);
+    (1_000..1_100).for_each(|id| bench.submit(of_client(id)));
+    (2_000..2_100).for_each(|id| bench.submit(TaskSpec { concurrency: 2, ..of_client(id) }));
+    for _ in 0..5 {
+        let oldest = bench.in_turn(|spec| spec.concurrency == 0)[0];
+        bench.pass(500);
+        bench.succeed_after(oldest, 500);
+    }
+    assert!(bench.in_turn(|spec| spec.concurrency > 0).len() >= 4);
+}
+
+#[test]
 fn a_stream_of_new_clients_starves_no_old_one() {
     let mut bench = bench(1, 0);
     (1_000..1_050).for_each(|id| bench.submit(of_client(id)));

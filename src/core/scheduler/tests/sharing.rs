@@ -20,6 +20,30 @@ fn a_node_gets_as_many_calls_as_its_slots_hold_under_any_leader() {
 }
 
 #[test]
+fn a_task_that_waits_for_a_shared_slot_stays_while_other_nodes_only_start_calls() {
+    let mut bench = Bench::latest(options(), 2, &Member { slots: 1, ..Member::default() });
+    let call = |id| TaskSpec { concurrency: 2, ..spec(id) };
+    (1..=4).for_each(|id| bench.submit(call(id)));
+    bench.submit(spec(5));
+    (6..=20).for_each(|id| bench.submit(call(id)));
+    let (node, token) = (bench.holder(5).unwrap(), bench.state().live()[&TaskId(5)].token());
+    let other = NodeId(3 - node.0);
+    for _ in 0..4 {
+        for at in [node, other] {
+            let held = bench.state().assigned().filter(|live| live.holder.unwrap().node == at);
+            let running = held.map(|live| live.spec.id).filter(|id| *id != TaskId(5)).take(2);
+            let status = NodeStatus { running: running.collect(), ..NodeStatus::default() };
+            bench.hear(at, ToLeader::Status(Box::new(status)));
+        }
+        bench.pass(2_100);
+        let oldest = bench.leader().workers().get(&other).unwrap().status.running[0];
+        bench.report(oldest.0, value());
+    }
+    assert!(bench.leader().workers().get(&node).unwrap().revoking.is_empty());
+    assert_eq!(bench.state().live()[&TaskId(5)].token(), token);
+}
+
+#[test]
 fn only_the_crashes_of_a_call_that_ran_alone_count() {
     let mut bench = bench(1);
     bench.submit(TaskSpec { concurrency: 200, ..spec(1) });

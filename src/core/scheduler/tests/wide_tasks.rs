@@ -104,15 +104,17 @@ fn a_wide_task_reserves_nothing_before_its_turn() {
 }
 
 #[test]
-fn a_pool_has_one_reservation_which_a_higher_priority_takes_over() {
+fn a_node_has_one_reservation_which_a_higher_priority_takes_over() {
     let mut bench = bench(2);
     (1..=2).for_each(|id| bench.submit(needing(taking(id, [10, 100][id as usize - 1]), 2, 0)));
     let soonest = bench.holder(1).unwrap().0;
     bench.submit(needing(spec(3), 4, 0));
-    bench.submit(needing(spec(4), 3, 0));
+    bench.submit(needing(spec(6), 4, 0));
     assert_eq!(bench.reserved(), [(3, soonest)]);
+    bench.submit(needing(spec(4), 3, 0));
+    assert_eq!(BTreeSet::from_iter(bench.reserved()), [(3, soonest), (4, 3 - soonest)].into());
     bench.submit(TaskSpec { priority: 9, ..needing(spec(5), 3, 0) });
-    assert_eq!(bench.reserved(), [(5, soonest)]);
+    assert!(bench.reserved().contains(&(5, soonest)), "{:?}", bench.reserved());
 }
 
 #[test]

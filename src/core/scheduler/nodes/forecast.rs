@@ -1,16 +1,16 @@
 //! Expects when the attempts of a node will end, and when a wide task will fit there.
 
-use super::durations::{Durations, remaining_us};
+use super::{TaskCost, WorkerState};
 use crate::MonotonicTime;
 use crate::ids::TaskId;
-use crate::scheduler::nodes::{TaskCost, WorkerState};
+use crate::scheduler::assign::{Durations, remaining_us};
 use crate::state::command::Member;
 use crate::state::needs::{Needs, Taken, offered};
 use crate::task::shares::Shares;
 use std::cmp::Reverse;
 
 /// An attempt that a node holds or will soon get.
-pub(super) struct Expected<'a> {
+pub(crate) struct Expected<'a> {
     pub task: TaskId,
     pub cost: &'a TaskCost,
     /// In microseconds from now.
@@ -24,7 +24,7 @@ pub(super) struct Expected<'a> {
 
 /// The slots and resources that some attempts take.
 #[derive(Debug, Default)]
-pub(super) struct InUse {
+pub(crate) struct InUse {
     whole_slots: u64,
     shares: Shares,
     taken: Taken,
@@ -45,7 +45,7 @@ impl InUse {
     }
 
     /// True if a task with this `cost` takes nothing here that a task with the needs `wide` would lack.
-    pub(super) fn has_spare(&self, node: &Member, wide: &Needs, cost: &TaskCost) -> bool {
+    pub(crate) fn has_spare(&self, node: &Member, wide: &Needs, cost: &TaskCost) -> bool {
         let resources = cost.needs.iter().flat_map(|needs| &needs.resources);
         self.leaves_slots(node, wide, cost.slots()) && { resources }.all(|(name, amount)| {
             let in_all = |wanted: &u64| self.taken.of(name) + amount + wanted;
@@ -60,14 +60,14 @@ impl InUse {
 }
 
 /// The attempts of a node, the one that ends last first.
-pub(super) struct Forecast<'a> {
+pub(crate) struct Forecast<'a> {
     node: &'a Member,
     pub attempts: Vec<Expected<'a>>,
 }
 
 impl<'a> Forecast<'a> {
     /// Without `now`, all running attempts count as if they had just started.
-    pub(super) fn of(
+    pub(crate) fn of(
         worker: &'a WorkerState,
         durations: &Durations,
         now: Option<MonotonicTime>,
@@ -94,7 +94,7 @@ impl<'a> Forecast<'a> {
     }
 
     /// When a task with these needs fits, in microseconds from now, if only the `counted` attempts were there.
-    pub(super) fn ready_us(&self, wide: &Needs, counted: impl Fn(TaskId) -> bool) -> u64 {
+    pub(crate) fn ready_us(&self, wide: &Needs, counted: impl Fn(TaskId) -> bool) -> u64 {
         let mut in_use = InUse::default();
         let last = self.attempts.iter().filter(|attempt| counted(attempt.task)).find(|attempt| {
             in_use.add(attempt);
@@ -103,7 +103,7 @@ impl<'a> Forecast<'a> {
         last.map_or(0, |attempt| attempt.ends_us)
     }
 
-    pub(super) fn in_use_after(&self, us: u64) -> InUse {
+    pub(crate) fn in_use_after(&self, us: u64) -> InUse {
         let mut in_use = InUse::default();
         self.attempts.iter().take_while(|it| it.ends_us > us).for_each(|it| in_use.add(it));
         in_use
