@@ -92,11 +92,8 @@ impl Scheduler {
                 .map(|step| step.node)
                 .filter(|_| live.story.skipped == 0)
                 .filter(has_other);
-            let keeps_place = turn == Turn::Accepted
-                || live.attempt == 0
-                || cost.avoids.is_some()
-                || cost.in_order;
-            let number = if keeps_place { live.number } else { self.scan.accepted };
+            let turn = if cost.avoids.is_some() || cost.in_order { Turn::First } else { turn };
+            let number = turn.number(live, self.scan.accepted);
             self.pending.push(live, number, cost);
         }
     }
@@ -153,7 +150,7 @@ impl Scheduler {
         if self.unreserve(task, node)
             && let Some(live) = step.task(task).filter(waits)
         {
-            self.enqueue(live, Turn::Accepted);
+            self.enqueue(live, Turn::First);
         }
     }
 
@@ -246,7 +243,7 @@ impl Scheduler {
                 self.await_end(task, (task, from.0), step.now.after(KILL_WAIT))
             }
             RequeueReason::HandedBack | RequeueReason::NodeLost | RequeueReason::Stopped => {
-                self.enqueue(live, Turn::Accepted)
+                self.enqueue(live, Turn::First)
             }
             _ if delay.is_zero() => self.enqueue(live, Turn::Last),
             _ => self.pending.delay(live, step.now.after(delay)),

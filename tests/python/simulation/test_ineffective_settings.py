@@ -39,7 +39,8 @@ VALUES = {
     "limits.max_tasks_per_runner": [1],
     "limits.runner_memory": [2**20],
     **dict.fromkeys(
-        ("election.plain", "score.classic", "steal.random_victim", "speculate", "fair_shares"), (False, True)
+        ("election.plain", "score.classic", "steal.random_victim", "speculate", "fair_shares"),
+        (False, True),
     ),
 }
 """Values that matter in the runs below. Other settings get their minimum."""

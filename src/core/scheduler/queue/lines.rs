@@ -27,7 +27,7 @@ pub(crate) struct Spot {
 }
 
 /// The lowest goes first: the [rank](crate::task::rank), then the arrival. The turn in the rank is that of the
-/// task's limit, or else a number of acceptance.
+/// task's limit, or else a [`Turn::number`](super::Turn::number).
 pub(crate) type Key = (u64, u64);
 
 impl Spot {
@@ -211,7 +211,7 @@ impl Queue {
         self.feasible.contains_key(&account)
     }
 
-    /// Adds a task that has waited since `since_ms`, behind those whose `number` of acceptance is not higher.
+    /// Adds a task that has waited since `since_ms`, behind those whose `number` is not higher.
     pub(crate) fn push(
         &mut self,
         task: TaskId,

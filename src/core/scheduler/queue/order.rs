@@ -3,6 +3,8 @@
 //! Starting the longest tasks first is best for a fixed set (Graham, SIAM J. Appl. Math. 17(2), 1969). In a stream of
 //! tasks it makes the short ones wait, so by default only tasks that arrive together count as a set.
 
+use crate::state::active::ActiveTask;
+use crate::task::rank::TURN_BITS;
 use std::cmp::Reverse;
 
 /// Tasks that were accepted within this time are a batch.
@@ -14,13 +16,25 @@ const MAX_LENGTH: u32 = 40;
 /// The oldest lines of a client that are compared.
 const LOOKS: usize = 256;
 
-/// The place of a task that has run before.
+/// The place of a task that has had a node before. Others go by their acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// That of its acceptance.
-    Accepted,
+    /// Before all that have not, since it has had its turn.
+    First,
     /// Behind all that are accepted by now. Otherwise retries, or workflows that poll, could take all turns.
     Last,
+}
+
+impl Turn {
+    /// The turn in the task's [rank](crate::task::rank), when so many tasks are `accepted`.
+    pub(crate) fn number(self, live: &ActiveTask, accepted: u64) -> u64 {
+        const BEHIND: u64 = 1 << (TURN_BITS - 1);
+        match self {
+            _ if live.attempt == 0 => BEHIND + live.number,
+            Turn::First => live.number,
+            Turn::Last => BEHIND + accepted,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -117,7 +117,7 @@ impl PendingTasks {
         delayed.into_iter().chain(self.limited.next()).min()
     }
 
-    /// Queues a task as if it had this `number` of acceptance. The order of a limit follows its own number.
+    /// Queues a task at this [`number`](super::Turn::number). The order of a limit is that of acceptance in any case.
     pub(crate) fn push(&mut self, live: &ActiveTask, number: u64, cost: TaskCost) {
         let (spec, task) = (&live.spec, live.spec.id);
         // A task with large inputs goes before others of its priority, because its end makes room in the store.

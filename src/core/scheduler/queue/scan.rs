@@ -62,6 +62,6 @@ impl Scheduler {
             Some(Place::Queued(_) | Place::Limited(_)) if is_paused => self.pending.remove(task),
             Some(_) => return,
         }
-        self.enqueue_when_ready(step.now, live, Turn::Accepted);
+        self.enqueue_when_ready(step.now, live, Turn::First);
     }
 }
