@@ -48,7 +48,7 @@ def draw(found: Mapping[str, Any], picture: Path) -> None:
     shares.set(xlabel="seconds of the client's tasks", ylabel="its time, over an equal share")
 
     bars(wide, {"default": {name: row["wait"] for name, row in found["wide"].items()}}, 2)
-    wide.set(title="One task in twenty needs a whole node", xlim=(0, 2.3))
+    wide.set(title="One task in 20 needs a whole node", xlim=(0, 2.3))
     wide.set(xlabel="its longest wait, over the longest task")
 
     for ax in figure.axes:

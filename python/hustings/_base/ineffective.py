@@ -34,6 +34,7 @@ NO_TASKS = Rule(
     "external_store limits.*",
     "limits.log_entries limits.log_bytes limits.disk_timeout_s",
 )
+ONE_CLIENT = Rule("this simulation has one client; give a list as workload=", "fair_shares")
 ONE_PLACE = Rule(
     "all nodes of this simulation are at one place; give positions or distances",
     "steal.reach assign_reach out_of_reach",

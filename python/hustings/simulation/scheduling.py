@@ -211,8 +211,9 @@ class TaskSimulation:
         if not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
         positions = plain(positions)
-        one_place = [] if positions or config.distances else [ineffective.ONE_PLACE]
-        config._warn_unused(ineffective.TASK_SIMULATION, *one_place)
+        unused = [] if positions or config.distances else [ineffective.ONE_PLACE]
+        unused += [ineffective.ONE_CLIENT] if len(workloads) == 1 else []
+        config._warn_unused(ineffective.TASK_SIMULATION, *unused)
         count = whole("workers", workers, 1, MAX_WORKERS)
         if isinstance(positions, Mapping):
             if unknown := positions.keys() - {f"w{i + 1}" for i in range(count)}:

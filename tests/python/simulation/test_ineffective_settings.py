@@ -47,6 +47,7 @@ VALUES = {
 THRESHOLDS = (
     "limits.",
     "speculate",
+    "fair_shares",
     "election.poll_patience_s",
     "election.lease_s",
     "election.handover_doublings",

@@ -148,6 +148,14 @@ def test_each_workload_of_a_list_is_a_client() -> None:
     assert 0 < run.wide_waits.max <= 2 * 0.75
 
 
+def test_shares_can_be_switched_off_which_warns_with_one_client() -> None:
+    work = [hs.Workload(tasks=800), hs.Workload(tasks=1, start_s=0.5)]
+    off = hs.Config(fair_shares=False)
+    assert simulation(workload=work, config=off).run().clients[1].makespan_s > 9
+    with pytest.warns(hs.HustingsWarning, match="has one client"):
+        simulation(config=off)
+
+
 @pytest.mark.parametrize("workload", [[], [hs.Workload(), 3], "uniform"])
 def test_a_list_has_workloads_only(workload: object) -> None:
     with pytest.raises(hs.ConfigError, match="or a list of them"):
