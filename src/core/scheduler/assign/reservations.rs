@@ -8,6 +8,8 @@
 //! needs (EASY backfilling; Lifka, JSSPP 1995). That time comes from the attempts that ran when the reservation was
 //! made. So a task that passes and takes longer than expected lets no further one pass. The reservation also moves only
 //! while one of those runs. The task therefore waits for at most two attempts in a row.
+//!
+//! A stream of higher priority may never leave room. So while such an attempt is in the way, nobody is kept out.
 
 use super::candidates::Candidates;
 use super::durations::Durations;
@@ -49,6 +51,8 @@ pub(crate) struct Reservation {
     pub ready_us: u64,
     /// A parent has a resource that the task needs, and returns it only after its children have run.
     lets_children_pass: bool,
+    /// Attempts of a higher priority alone leave too little room.
+    pub is_outranked: bool,
     renew_at: Option<MonotonicTime>,
     look_at: MonotonicTime,
 }
@@ -67,6 +71,7 @@ impl Reservation {
             in_use: InUse::default(),
             ready_us: 0,
             lets_children_pass: false,
+            is_outranked: false,
             renew_at: None,
             look_at: now.after(LOOK_AGAIN),
         }
@@ -74,7 +79,11 @@ impl Reservation {
 
     fn update(&mut self, now: MonotonicTime, worker: &WorkerState, durations: &Durations) {
         let forecast = Forecast::of(worker, durations, Some(now));
-        let is_renewed = self.renew_at.is_some_and(|at| at <= now);
+        let was_outranked = self.is_outranked;
+        self.is_outranked =
+            forecast.ready_us(&self.needs, |it| it.cost.account.urgency < self.urgency) > 0;
+        let is_renewed =
+            was_outranked || self.is_outranked || self.renew_at.is_some_and(|at| at <= now);
         if is_renewed {
             self.made = now;
         }
@@ -83,7 +92,7 @@ impl Reservation {
             self.earlier = forecast.attempts.iter().filter(ran).map(|it| it.task).collect();
             (self.node, self.renew_at) = (worker.member.id, None);
         }
-        self.in_time_us = forecast.ready_us(&self.needs, |task| self.earlier.contains(&task));
+        self.in_time_us = forecast.ready_us(&self.needs, |it| self.earlier.contains(&it.task));
         self.in_use = forecast.in_use_after(self.in_time_us);
         self.ready_us = forecast.ready_us(&self.needs, |_| true);
         let is_such_parent = |attempt: &Expected<'_>| {
@@ -102,6 +111,7 @@ impl Reservation {
         let starts_us = if has_slot { 0 } else { worker.backlog_us(durations) };
         let ends_us = starts_us.saturating_add(worker.time_us(durations.expected_us(cost.kind)));
         cost.account.urgency < self.urgency
+            || self.is_outranked
             || cost.needs.as_ref() == Some(&self.needs)
             || (cost.is_child && self.lets_children_pass)
             || ends_us < self.in_time_us
@@ -214,7 +224,7 @@ impl Scheduler {
         from.first().filter(is_free).map(|it| (ready_us(it), it)).min_by_key(|(us, _)| *us)
     }
 
-    /// A task has got `node`. Returns true if that ends a reservation.
+    /// A task has got `node`. Returns true if that ends or outranks a reservation.
     pub(super) fn update_reservations(
         &mut self,
         now: MonotonicTime,
@@ -227,12 +237,15 @@ impl Scheduler {
         let is_used = |it: &Reservation| {
             it.task == spec.id || (it.node == node && spec.needs.as_ref() == Some(&it.needs))
         };
-        let has_ended = spec.needs.is_some() && self.reservations.remove(is_used).is_some();
+        let mut has_opened = spec.needs.is_some() && self.reservations.remove(is_used).is_some();
         if let Some(worker) = self.workers.get(&node) {
-            let here = self.reservations.by_node.get_mut(&node).into_iter().flatten();
-            here.for_each(|reservation| reservation.update(now, worker, &self.durations));
+            for reservation in self.reservations.by_node.get_mut(&node).into_iter().flatten() {
+                let was_outranked = reservation.is_outranked;
+                reservation.update(now, worker, &self.durations);
+                has_opened |= reservation.is_outranked && !was_outranked;
+            }
         }
-        has_ended
+        has_opened
     }
 
     /// Updates the reservations, moves them, and ends those that their task cannot use any more.

@@ -306,9 +306,16 @@ impl Question<'_> {
         let why = match limited.gate(known, (self.now, &self.leader.log_clock), coming) {
             Gate::Open => {
                 let first = limited.first_of(key).and_then(|first| self.state.live().get(&first));
-                let held_up = first
-                    .filter(|_| ahead > 0)
-                    .map(|first| (first.spec.id, self.about_failures(first)));
+                let cause = |first: &ActiveTask| match self
+                    .leader
+                    .reservations
+                    .iter()
+                    .any(|it| it.task == first.spec.id)
+                {
+                    true => "; it waits for its reservation".to_owned(),
+                    false => self.about_failures(first),
+                };
+                let held_up = first.filter(|_| ahead > 0).map(|it| (it.spec.id, cause(it)));
                 match held_up.filter(|(_, why)| !why.is_empty()) {
                     Some((first, why)) => format!("task {first} must start first{why}"),
                     None => return self.queued(live, ahead),

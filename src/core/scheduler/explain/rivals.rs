@@ -26,8 +26,11 @@ pub(super) fn about_rivals(leader: &Scheduler, spec: &TaskSpec, answer: &mut Exp
         false => format!("task {}", reservation.task),
     };
     let what = reserved(&reservation.needs);
-    answer.sentence +=
-        &format!("; {who} has reserved {what} on {node}, expected in {ready_s:.1} s");
+    let when = match reservation.is_outranked {
+        true => "after the tasks of a higher priority".to_owned(),
+        false => format!("expected in {ready_s:.1} s"),
+    };
+    answer.sentence += &format!("; {who} has reserved {what} on {node}, {when}");
     answer.facts.push(("reserved_by", Fact::Text(reservation.task.to_string())));
     answer.facts.push(("reserved_node", Fact::Text(node)));
     answer.facts.push(("reserved_ready_s", Fact::Number(ready_s)));

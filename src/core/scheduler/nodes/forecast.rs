@@ -94,9 +94,9 @@ impl<'a> Forecast<'a> {
     }
 
     /// When a task with these needs fits, in microseconds from now, if only the `counted` attempts were there.
-    pub(crate) fn ready_us(&self, wide: &Needs, counted: impl Fn(TaskId) -> bool) -> u64 {
+    pub(crate) fn ready_us(&self, wide: &Needs, counted: impl Fn(&Expected<'_>) -> bool) -> u64 {
         let mut in_use = InUse::default();
-        let last = self.attempts.iter().filter(|attempt| counted(attempt.task)).find(|attempt| {
+        let last = self.attempts.iter().filter(|attempt| counted(attempt)).find(|attempt| {
             in_use.add(attempt);
             !(in_use.leaves_slots(self.node, wide, 0) && wide.fits(self.node, &in_use.taken))
         });

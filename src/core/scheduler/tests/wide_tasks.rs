@@ -91,6 +91,35 @@ fn tasks_may_take_what_the_wide_one_does_not_need_and_a_higher_priority_anything
 }
 
 #[test]
+fn nobody_is_kept_out_while_a_higher_priority_is_in_the_way() {
+    let mut bench = bench(1);
+    bench.submit(needing(taking(1, 1), 1, 1));
+    bench.submit(needing(spec(2), 1, 4));
+    bench.submit(needing(taking(3, 100), 1, 1));
+    assert_eq!(bench.placed([3]), [false]);
+    bench.submit(TaskSpec { priority: 6, ..needing(taking(4, 1), 1, 1) });
+    assert_eq!(bench.placed([3, 4]), [true, true]);
+    assert!(bench.why(2).1.ends_with("after the tasks of a higher priority"));
+    [1, 4].into_iter().for_each(|task| bench.report(task, value()));
+    bench.submit(needing(taking(5, 100), 1, 1));
+    bench.report(3, value());
+    assert_eq!(bench.placed([2, 5]), [true, false]);
+}
+
+#[test]
+fn why_names_the_wide_task_that_holds_up_a_limit() {
+    let mut bench = bench(1);
+    let limit = crate::task::Limit { key: "lab".into(), concurrent: 8, per_second: 0 };
+    let limited = |task| TaskSpec { limit: Some(limit.clone().into()), ..task };
+    bench.submit(needing(taking(1, 100), 1, 1));
+    bench.submit(limited(needing(spec(2), 1, 4)));
+    bench.submit(limited(spec(3)));
+    let (kind, why) = bench.why(3);
+    let expected = format!("task {} must start first; it waits for its reservation", TaskId(2));
+    assert!(kind == "limited" && why.contains(&expected), "{why}");
+}
+
+#[test]
 fn a_wide_task_reserves_nothing_before_its_turn() {
     let mut bench = bench(1);
     (1..=8).for_each(|id| bench.submit(taking(id, 10)));

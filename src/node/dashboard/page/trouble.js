@@ -236,7 +236,7 @@ function troubles(source, summed) {
 function failedTasks(source, find) {
   const list = make("ul", { class: "hst-groups" });
   const hint = make("span", { class: "hst-hint", role: "status" });
-  const box = make("input", { type: "search", placeholder: "function, error, node, client, limit or task id",
+  const box = make("input", { type: "search", placeholder: "function, error, node, client or id",
     "aria-label": "search in failed tasks", spellcheck: "false", maxlength: MAX_SEARCH, oninput() {
     clearTimeout(waiting);
     waiting = setTimeout(() => find(box.value.trim()), SEARCH_AFTER_MS);
