@@ -90,7 +90,10 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
         known = [leader for node in running if (leader := node.leader) is not None]
         alive = [x for x in known if x.id not in ended and not self._is_replaced(x)]
         newest = max(alive, key=lambda leader: leader.term, default=None)
-        return None if newest is None or self._is_cut_off(newest) else newest
+        if newest is None or self._is_cut_off(newest):
+            return None
+        # A follower may not have heard yet that its leader has moved on to a newer term.
+        return None if any(x.id == newest.id and x.term > newest.term for x in running) else newest
 
     def _is_replaced(self, leader: Leader) -> bool:
         return any(x.name == leader.name and x.id != leader.id for x in self._nodes)
