@@ -51,9 +51,9 @@ fn a_client_that_comes_late_has_saved_up_nothing() {
 
 #[test]
 fn a_client_with_wide_tasks_gets_as_much_as_one_with_narrow_ones() {
-    let wide = Workload { wide: 1.0, ..tasks(150, 1.0) };
     for machines in [1, 4] {
-        assert_equal_shares(&cluster((machines, 4), &[tasks(600, 1.0), wide.clone()]));
+        let wide = Workload { wide: 1.0, ..tasks(150 * machines, 1.0) };
+        assert_equal_shares(&cluster((machines, 4), &[tasks(600 * machines, 1.0), wide]));
     }
 }
 
