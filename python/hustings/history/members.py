@@ -203,7 +203,7 @@ class StealCounts:
 
 @dataclass(frozen=True)
 class ClientUsage:
-    """What one client has in the cluster at a moment."""
+    """The slots and the waiting tasks of one client."""
 
     name: str
     slots: float

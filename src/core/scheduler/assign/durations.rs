@@ -158,7 +158,7 @@ impl Durations {
         u64::BITS - self.expected_us(kind).leading_zeros()
     }
 
-    /// What a client pays for a slot until its task ends: the expected duration, but at most the usual time until any
+    /// The deposit for a slot until its task ends: the expected duration, but at most the usual time until any
     /// task ends. So a client with long tasks gets its part of the slots as fast as they become free.
     pub(crate) fn deposit_us(&self, kind: Kind) -> u64 {
         let most = (self.all.mean_us as u64).max(MIN_DEPOSIT_US);

@@ -45,7 +45,7 @@ pub(crate) struct Reservation {
     earlier: BTreeSet<TaskId>,
     /// When those have left enough room, in microseconds from the last update.
     in_time_us: u64,
-    /// What all attempts will take then.
+    /// The slots and resources in use at that time.
     in_use: InUse,
     /// When the task is expected to start, in microseconds from the last update.
     pub ready_us: u64,

@@ -1,4 +1,4 @@
-//! What a task takes of a node, and who is charged for it.
+//! The slots and resources that a task takes, and the account that is charged.
 
 use crate::ids::NodeId;
 use crate::registry::Code;
@@ -9,13 +9,13 @@ use crate::state::needs::Needs;
 use crate::task::shares::Share;
 use std::sync::Arc;
 
-/// What a task costs the node that holds it.
+/// The cost of a task for the node that holds it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskCost {
     pub kind: Kind,
     /// `None`: one slot.
     pub needs: Option<Arc<Needs>>,
-    /// What the node must know to run the task.
+    /// The function that the node must know.
     pub code: Arc<Code>,
     /// The timeout as a power of two. Short tasks must not wait behind one that no node has time for.
     pub(crate) timeout_class: u8,

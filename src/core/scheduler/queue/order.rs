@@ -7,7 +7,7 @@ use crate::state::active::ActiveTask;
 use crate::task::rank::TURN_BITS;
 use std::cmp::Reverse;
 
-/// Tasks that were accepted within this time are a batch.
+/// Tasks that were accepted, or became ready, within this time are a batch.
 pub(crate) const BATCH_INTERVAL_MS: u64 = 50;
 /// Every eighth task is the oldest, so that a large batch does not keep its short tasks waiting.
 const OLDEST_EVERY: u64 = 8;
