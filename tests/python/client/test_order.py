@@ -43,19 +43,23 @@ def test_an_executor_assigns_short_calls_before_later_long_ones(cluster):
             assert tokens == sorted(tokens)
 
 
-def test_later_tasks_wait_for_the_reservation_of_a_wide_one(cluster, gate):
+def test_later_tasks_delay_a_wide_one_at_most_once(cluster, gate, tmp_path):
     one, both = (cluster.options(resources={"gpu": n}) for n in (1, 2))
-    first = one.submit(sample_tasks.pass_gate, gate.path)
+    first_gate = tmp_path / "first"
+    first = one.submit(sample_tasks.pass_gate, str(first_gate))
     eventually(lambda: first.why().kind == "running")
     wide = both.submit(assigned_as)
     eventually(lambda: "it has reserved gpu=2 on n1" in str(wide.why()))
-    # It is not expected to end before the first, which is of the same kind.
-    later = one.submit(sample_tasks.pass_gate, gate.path)
-    assert eventually(lambda: later.why().facts.get("reserved_by")) == wide.task_id
+    assert wide.why().facts["reserved_by"] == wide.task_id
+    # The first of these may pass, if `first` has by now run longer than they are expected to.
+    later = [one.submit(sample_tasks.pass_gate, gate.path) for _ in range(2)]
+    cluster.flush(60)
+    first_gate.touch()
+    first.result(60)
     gate.open()
-    hs.gather(first, wide, later, timeout=60)
+    hs.gather(wide, *later, timeout=60)
     tokens = {row["task_id"]: row["token"] for row in cluster.tasks(limit=100_000)}
-    assert tokens[wide.task_id] < tokens[later.task_id]
+    assert tokens[wide.task_id] < tokens[later[1].task_id]
 
 
 @pytest.mark.slow
