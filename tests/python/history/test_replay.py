@@ -330,9 +330,11 @@ def test_a_notebook_shows_it_in_a_frame(browser: Any, replay: Any, tmp_path: Pat
     cell = tmp_path / "cell.html"
     cell.write_text(f"<!doctype html><body>{replay._repr_html_()}", encoding="utf-8")
     tab = Tab(browser, cell)
-    frame = tab.page.frame_locator("iframe")
-    frame.locator("[data-playing=yes]").wait_for()
-    assert frame.locator(".rp-voter").count() == 5
+    frame = "document.querySelector('iframe').contentDocument"
+    # Unlike the state "playing", the position remains when the scene has ended.
+    tab.wait(f"{frame}.querySelector('input[type=range]')?.value > 0")
+    assert tab.page.evaluate(f"{frame}.querySelectorAll('.rp-voter').length") == 5
+    assert tab.faults == []
 
 
 @pytest.mark.slow
