@@ -108,7 +108,7 @@ class Shutdown:
                 if self._deployment.owns_nodes:
                     self.keep_last_state()
                     if reports and self._on_exit != "cancel":
-                        self._report("by close()", self._count_last(), "dropped")
+                        self._report("by close()", _count_accepted(self.last_status), "dropped")
                 else:
                     self._flush_last(self._close_timeout if timeout is None else timeout)
                 self._cluster._report_cache()
@@ -133,13 +133,6 @@ class Shutdown:
                 f'closes with {left} unfinished calls of map(chunksize="auto"), which '
                 "may never run; read its results first"
             )
-
-    def _count_last(self) -> int:
-        """Count the unfinished tasks in the last status."""
-        status = self.last_status
-        if status is None or not status["leader_ready"]:
-            return 0
-        return int(status["counters"]["pending"] + status["counters"]["assigned"])
 
     def keep_last_state(self) -> None:
         """Read what a script may want to see after the nodes have ended."""
@@ -218,11 +211,13 @@ class Shutdown:
         """Print what becomes of the unfinished tasks; ``None``: ask the cluster how many."""
         # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
         streamed = sum(not future._is_done() for future in self._cluster._streamed)
+        in_executors = 0
         if unfinished is None:
-            unfinished = self._unfinished(delayed=True) or 0
-        left = max(unfinished, self._client.pending()) - streamed
+            in_executors, unfinished = self._count_in_executors(), _count_accepted(self._status())
         # A disk keeps only what the cluster has accepted.
         unsent = 0 if self._data_dir is None else self._client.unanswered()
+        # The leader counts a task before its answer is here, so a sum could count that task twice.
+        left = max(unfinished + unsent, self._client.pending()) + in_executors - streamed
         if counted := self._count_with_earlier():
             left = counted[0] + unsent - streamed
         fate = fate if self._data_dir is None else f"kept in {self._data_dir}"
@@ -283,20 +278,26 @@ class Shutdown:
         except HustingsError as error:
             return str(error)
 
-    def _unfinished(self, *, delayed: bool = False) -> int | None:
-        """Count unfinished tasks and unsent calls; with ``delayed``, also delayed tasks. Return
-        ``None`` if there is no leader."""
-        executors = sys.modules.get("hustings.executor")
-        here = self._client.unanswered() + (executors.unsent(self._cluster) if executors else 0)
+    def _status(self) -> dict[str, Any] | None:
         try:
-            status = self._client.status(None, STATUS_TIMEOUT_S)
+            return self._client.status(None, STATUS_TIMEOUT_S)
         except HustingsError:
             return None
-        if not status["leader_ready"]:
+
+    def _count_in_executors(self) -> int:
+        executors = sys.modules.get("hustings.executor")
+        return executors.unsent(self._cluster) if executors else 0
+
+    def _unfinished(self) -> int | None:
+        """Count unfinished tasks and unsent calls, without delayed tasks. Return ``None`` if there
+        is no leader."""
+        here = self._client.unanswered() + self._count_in_executors()
+        status = self._status()
+        if status is None or not status["leader_ready"]:
             return None
         counts = status["counters"]
-        later = 0 if delayed else counts["delayed"]
-        left = int(here + counts["pending"] + counts["assigned"] - later)
+        later = counts["delayed"]
+        left = int(here + _count_accepted(status) - later)
         # What still waits then, waits for held calls.
         is_idle = later and left == counts["blocked"]
         return 0 if is_idle and self._count_held() else left
@@ -381,6 +382,13 @@ class Shutdown:
             self._cluster.close()
         except UnacceptedError as rest:
             _say_all(rest)
+
+
+def _count_accepted(status: dict[str, Any] | None) -> int:
+    """Count the unfinished tasks in a status; 0 without a leader."""
+    if status is None or not status["leader_ready"]:
+        return 0
+    return int(status["counters"]["pending"] + status["counters"]["assigned"])
 
 
 def _say_all(rest: UnacceptedError) -> None:
