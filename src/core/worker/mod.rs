@@ -146,13 +146,16 @@ impl Worker {
 
     /// When the worker needs the next `TimerFired`.
     pub fn next_deadline(&self) -> Option<MonotonicTime> {
-        self.ask_at
+        self.ask_at.filter(|_| self.connected)
     }
 
     /// The session with the leader has ended.
     pub(crate) fn on_disconnected(&mut self) {
         self.connected = false;
-        self.ask_at = None;
+        // A cool-down continues. If it began anew, leaders that change more often would prevent all steals.
+        if self.cooldown.is_zero() {
+            self.ask_at = None;
+        }
     }
 
     /// The runners gave back a staged attempt, or kept it because it has begun.
@@ -488,8 +491,11 @@ impl Worker {
     }
 
     fn ask_for_work(&mut self, now: MonotonicTime, out: &mut Outbox) {
+        if !self.connected {
+            return;
+        }
         let free = self.free_slots();
-        let takes_work = self.connected && !self.draining && self.me.slots > 0;
+        let takes_work = !self.draining && self.me.slots > 0;
         if !takes_work || free == 0 || self.queue.len() > 0 {
             self.ask_at = None;
             return;

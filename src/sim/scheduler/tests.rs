@@ -130,3 +130,12 @@ fn impossible_shops_are_refused_by_name() {
     assert!(refused(|s| s.cpu_available = 2.0).starts_with("cpu_available: 2"));
     assert!(refused(|s| s.workload.tasks = 0).starts_with("workload.tasks"));
 }
+
+#[test]
+fn a_cool_down_outlasts_leaders_that_change_more_often() {
+    let mut spec = spec(1);
+    (spec.workload.pile_up, spec.config.placement) = (true, Placement::Random);
+    spec.config.steal.cooldown = Duration::from_secs(5);
+    spec.elections = (1..20).map(|turn| turn * Duration::from_secs(3)).collect();
+    assert!(check(&spec).figures.steals > 0);
+}
