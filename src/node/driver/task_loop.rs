@@ -308,6 +308,9 @@ impl TaskLoop {
         let follows_voters = matches!(event, Event::VotersChanged { .. });
         if let Event::Applied { index, changes } = &event {
             self.follow_values(*index, changes);
+            if self.history.is_logged() && self.engine.scheduler().leads() {
+                crate::log::assignments::log(changes);
+            }
         } else if let Event::AttemptEnded(Ended { report: Report::NotLoaded(why), .. }) = &event {
             self.attempts.log_not_loaded(now, why);
         } else if let Event::ProposalEnded { commands, is_committed, .. } = &event {

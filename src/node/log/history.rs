@@ -222,6 +222,9 @@ fn log(node: &str, record: &Record) {
 
     let Record { kind, term, subject, task, detail, .. } = record;
     let task = task.map(tracing::field::display);
+    let detail = Some(detail).filter(|detail| !detail.is_empty());
+    let has_score = matches!(kind, K::Scored | K::Polled | K::Campaigned);
+    let score = has_score.then(|| (record.score * 1e3).round() / 1e3);
     let node = if *kind == K::Fault && subject.0 == 0 { "network" } else { node };
     let (kind, name) = (kind.into_str(), || (subject.0 != 0).then(|| names::name_of(*subject)));
     match record.kind {
@@ -233,14 +236,14 @@ fn log(node: &str, record: &Record) {
         | K::TaskFailed
         | K::Reassigned
         | K::LateCompletion => {
-            tracing::debug!(target: TARGET, term, subject = name(), task, detail, "{node} {kind}");
+            tracing::debug!(target: TARGET, term, subject = name(), score, task, detail, "{node} {kind}");
         }
 
         K::StorageFailed => tracing::error!(target: TARGET, detail, "{node} {kind}"),
         K::DiskChanged | K::Recovered | K::Rejoined | K::SecondHistory => {
-            tracing::warn!(target: TARGET, "{node} {kind}: {detail}");
+            tracing::warn!(target: TARGET, "{node} {kind}: {}", record.detail);
         }
-        _ => tracing::info!(target: TARGET, term, subject = name(), detail, "{node} {kind}"),
+        _ => tracing::info!(target: TARGET, term, subject = name(), score, detail, "{node} {kind}"),
     }
 }
 

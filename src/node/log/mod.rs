@@ -1,5 +1,6 @@
 //! A node's event history and log lines.
 
+pub(crate) mod assignments;
 pub(crate) mod failures;
 pub mod filter;
 pub mod history;
