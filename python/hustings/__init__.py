@@ -107,14 +107,18 @@ if TYPE_CHECKING:
     from .options import Limit as Limit
     from .simulation import (
         WORKLOADS as WORKLOADS,
+        Interval as Interval,
         LeaderChange as LeaderChange,
         Outcome as Outcome,
         Run as Run,
+        SimulatedTask as SimulatedTask,
+        SimulatedWorker as SimulatedWorker,
         Simulation as Simulation,
         SimulationResult as SimulationResult,
         Sweep as Sweep,
         TaskRun as TaskRun,
         TaskSimulation as TaskSimulation,
+        TaskSweep as TaskSweep,
         UnfinishedElection as UnfinishedElection,
         Violation as Violation,
         Workload as Workload,
@@ -149,8 +153,9 @@ _NAMES = {
     "_client.insight.stack": "TaskStack",
     "node": "Leadership Node NodeGroup",
     "options": "Limit",
-    "simulation": "LeaderChange Run Simulation SimulationResult Sweep TaskRun TaskSimulation "
-    "UnfinishedElection Violation WORKLOADS Workload grid",
+    "simulation": "Interval LeaderChange Run SimulatedTask SimulatedWorker Simulation "
+    "SimulationResult Sweep TaskRun TaskSimulation TaskSweep UnfinishedElection Violation "
+    "WORKLOADS Workload grid",
     "tasks": "Task task workflow",
 }
 _HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}

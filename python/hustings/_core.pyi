@@ -160,8 +160,8 @@ def run_hours(hours: float, seed: int, bug: str | None = None) -> dict[str, Any]
     """
 
 def run_shop(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Runs one imagined run of tasks described as ``hustings.TaskSimulation`` does; blocks without
-    the GIL.
+    """Runs one simulation of tasks for ``hustings.TaskSimulation``. Holds the GIL only to call a
+    policy.
 
     Raises:
         ConfigError: A part of ``spec`` is out of bounds.

@@ -25,6 +25,7 @@ mod outlet;
 mod page;
 mod parts;
 mod pauses;
+mod policies;
 mod records;
 mod recovery;
 mod resolver;

@@ -2,27 +2,63 @@
 
 use super::config::config_from;
 use super::errors::raise;
-use super::interruption::run_one;
+use super::policies::{Failure, Policies};
 use super::records::{Dict, dict};
+use super::runtime::SLICE;
 use super::simulation::{add_rows, seconds};
 use super::task_history::verdict_dict;
 use hustings_core::load::Position;
 use hustings_core::names::choose;
+use hustings_core::scheduler::custom::CustomPolicies;
 use hustings_sim::scheduler::workload::{Knowledge, Sizes, Workload};
-use hustings_sim::scheduler::{Churn, ClientFigures, Figures, SchedulerSpec, Stays, run};
+use hustings_sim::scheduler::{
+    Churn, ClientFigures, Figures, Meter, Phase, SchedulerSpec, Stays, run_measured,
+};
 use pyo3::prelude::*;
 use pyo3::types::PyMapping;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use strum::VariantArray;
 
-/// Runs one simulation of the scheduler. Releases the GIL. `spec` is created by `hustings.task_simulation`.
+/// Steps of the leader between two readings of the clock.
+const STEPS_PER_LOOK: u32 = 256;
+
+/// Lets Python handle its signals during a run.
+struct Signals<'a> {
+    failure: &'a Failure,
+    steps: u32,
+    checked: Instant,
+}
+
+impl Meter for Signals<'_> {
+    fn begin(&mut self, _: Phase) {
+        self.steps = (self.steps + 1) % STEPS_PER_LOOK;
+        if self.steps == 0 && self.checked.elapsed() >= SLICE {
+            self.failure.call(|py| py.check_signals());
+            self.checked = Instant::now();
+        }
+    }
+}
+
+/// Runs one simulation of the scheduler, without the GIL. It stays on the caller's thread, so that Ctrl-C and debuggers
+/// reach a policy. `spec` is created by `hustings.TaskSimulation`.
 #[pyfunction]
 pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> PyResult<Dict<'py>> {
     let wanted: bool = spec.get_item("rows")?.extract()?;
-    let spec = spec_from(spec)?;
-    let ran = run_one(py, |interrupt| {
-        run(&SchedulerSpec { interrupt: interrupt.clone(), ..spec.clone() }).map_err(raise)
-    })?;
+    let adapter = spec.get_item("policies")?;
+    let has = |name: &str| Ok::<_, PyErr>(!adapter.getattr(name)?.is_none());
+    let python = Arc::new(Policies::new(adapter.clone().unbind()));
+    let policies = CustomPolicies {
+        placement: has("placement_fn")?.then(|| python.clone() as _),
+        steal: has("steal_fn")?.then(|| python.clone() as _),
+    };
+    let failure = &python.failure;
+    let spec = SchedulerSpec { policies, interrupt: failure.interrupt.clone(), ..spec_from(spec)? };
+    let ran = py.detach(|| {
+        run_measured(&spec, &mut Signals { failure, steps: 0, checked: Instant::now() })
+    });
+    failure.check(py)?;
+    let ran = ran.map_err(raise)?;
     let dict = figures_dict(py, &ran.figures)?;
     dict.set_item("began_us", ran.began_us)?;
     dict.set_item("checked", verdict_dict(py, &ran.verdict)?)?;
@@ -64,7 +100,14 @@ fn named<T: Copy + Into<&'static str>>(field: &str, name: &str, known: &[T]) -> 
 
 fn workload_from(spec: &Bound<'_, PyMapping>) -> PyResult<Workload> {
     let text = |name: &str| spec.get_item(name)?.extract::<String>();
+    let times = |name: &str| -> PyResult<Vec<Duration>> {
+        let given: Vec<f64> = spec.get_item(name)?.extract()?;
+        Ok(given.into_iter().map(Duration::from_secs_f64).collect())
+    };
     Ok(Workload {
+        durations: times("durations_s")?,
+        arrivals: times("arrivals_s")?,
+        warm_up: spec.get_item("warm_up_tasks")?.extract()?,
         tasks: spec.get_item("tasks")?.extract()?,
         sizes: named("workload.sizes", &text("sizes")?, Sizes::VARIANTS)?,
         mean: seconds(spec, "mean_s")?,
@@ -92,6 +135,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<SchedulerSpec> {
         others: others.iter().map(workload_from).collect::<PyResult<_>>()?,
         bug: None,
         interrupt: Default::default(),
+        policies: Default::default(),
         machines: spec.get_item("workers")?.extract()?,
         slots: spec.get_item("slots")?.extract()?,
         speeds: spec.get_item("speeds")?.extract()?,

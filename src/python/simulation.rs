@@ -202,7 +202,9 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     let failures = spec.get_item("failures")?;
     let failures = match failures.is_none() {
         true => None,
-        false => Some(failures_from(failures.cast::<PyMapping>()?)?),
+        false => {
+            Some(failures_from(failures.cast::<PyMapping>()?, spec.get_item("seed")?.extract()?)?)
+        }
     };
     let recorded: Vec<(f64, f64)> = spec.get_item("recorded_s")?.extract()?;
     let recorded = recorded
@@ -296,7 +298,8 @@ fn loads_from(load: &Bound<'_, PyMapping>) -> PyResult<Loads> {
     loads.map_err(raise)
 }
 
-fn failures_from(failures: &Bound<'_, PyMapping>) -> PyResult<Failures> {
+/// `seed` is that of the simulation. It counts if the failures have none.
+fn failures_from(failures: &Bound<'_, PyMapping>, seed: u64) -> PyResult<Failures> {
     let kinds: Vec<String> = failures.get_item("kinds")?.extract()?;
     let kind =
         |name| choose(FailureKind::VARIANTS, "failures.kinds", name, "cannot fail; choose from");
@@ -306,7 +309,7 @@ fn failures_from(failures: &Bound<'_, PyMapping>) -> PyResult<Failures> {
         mttr: seconds(failures, "mttr_s")?,
         kinds: kinds.map_err(raise)?,
         spare_majority: failures.get_item("spare_majority")?.extract()?,
-        seed: failures.get_item("seed")?.extract()?,
+        seed: failures.get_item("seed")?.extract::<Option<u64>>()?.unwrap_or(seed),
     })
 }
 

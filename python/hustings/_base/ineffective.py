@@ -28,6 +28,10 @@ class Rule(NamedTuple):
 OWN_SCORE = Rule("score_fn replaces the formula", "score.cpu score.memory score.uptime")
 OWN_CLASSIC_SCORE = Rule("score_fn replaces the classic formula, with its jitter", "score.jitter")
 PLAIN_OWN_SCORE = Rule("plain Raft elects without scores", "score_fn")
+OWN_PLACEMENT = Rule("placement_fn replaces the policy", "placement")
+OWN_STEALS = Rule(
+    "steal_fn chooses the victim and the amount", "steal.batch steal.profit steal.random_victim"
+)
 NO_TASKS = Rule(
     "this simulation has no tasks; give tasks_per_s=",
     "steal.* placement assign_reach out_of_reach speculate fair_shares distances "

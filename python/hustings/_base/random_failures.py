@@ -45,8 +45,9 @@ class RandomFailures:
             ``"loss"``, ``"delay"``, ``"clock"``, ``"handover"``, ``"move"`` and ``"suspend"``, and
             with simulated disks ``"power_cut"``, ``"torn"``, ``"rot"``, ``"full"``,
             ``"sync_error"``, ``"slow_disk"``, ``"hung_disk"`` and ``"rollback"``.
-        seed: Of the generator, from 0 to 2**64 - 1. In a simulation the same seed gives the same
-            failures; on a live cluster the same plan, but the machine's clock decides the moments.
+        seed: Of the generator, from 0 to 2**64 - 1. ``None``: the seed of the simulation, or 0 on a
+            live cluster. A sweep always takes the seed of each run. On a live cluster a seed gives
+            the same plan, but the machine's clock decides the moments.
         spare_majority: Never have so many voters down at once that the rest is no majority; such a
             failure does not happen. ``False``: anything goes.
 
@@ -57,14 +58,14 @@ class RandomFailures:
     mtbf_s: float
     mttr_s: float
     kinds: tuple[str, ...] = field(default=("kill",), kw_only=True)
-    seed: int = field(default=0, kw_only=True)
+    seed: int | None = field(default=None, kw_only=True)
     spare_majority: bool = field(default=True, kw_only=True)
 
     def __post_init__(self) -> None:
         for name in ("mtbf_s", "mttr_s"):
             object.__setattr__(self, name, _seconds(name, getattr(self, name)))
         object.__setattr__(self, "kinds", _kinds(self.kinds))
-        seed = self.seed
+        seed = 0 if self.seed is None else self.seed
         if isinstance(seed, bool) or not isinstance(seed, int) or not 0 <= seed <= MAX_SEED:
             raise ConfigError(f"seed={seed!r}: give a whole number from 0 to 2**64 - 1")
         if not isinstance(self.spare_majority, bool):

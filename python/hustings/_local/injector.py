@@ -76,7 +76,7 @@ class Plan:
 
     def __init__(self, failures: RandomFailures, names: Iterable[str]) -> None:
         self._failures = failures
-        self._random = {name: Random(f"{failures.seed}/{name}") for name in names}
+        self._random = {name: Random(f"{failures.seed or 0}/{name}") for name in names}
 
     def uptime(self, name: str) -> float:
         """Return the seconds until the node's next failure."""

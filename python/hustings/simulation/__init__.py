@@ -5,6 +5,8 @@ among thousands of workers. ``verdict`` checks a history of tasks, simulated or 
 """
 
 from .clusters import MAX_NODES, MAX_SECONDS, MAX_WORKERS, NEIGHBOURS, Simulation, Step, Way
+from .intervals import Interval
+from .policies import SimulatedTask, SimulatedWorker
 from .results import (
     LeaderChange,
     Outcome,
@@ -14,8 +16,9 @@ from .results import (
     UnfinishedElection,
     Violation,
 )
-from .scheduling import ClientRun, Stays, TaskRun, TaskSimulation, grid
+from .scheduling import TaskSimulation, grid
 from .sweeps import Sweep
+from .task_results import ClientRun, Stays, TaskRun, TaskSweep
 from .workloads import WORKLOADS, Workload
 
 __all__ = [
@@ -25,9 +28,12 @@ __all__ = [
     "NEIGHBOURS",
     "WORKLOADS",
     "ClientRun",
+    "Interval",
     "LeaderChange",
     "Outcome",
     "Run",
+    "SimulatedTask",
+    "SimulatedWorker",
     "Simulation",
     "SimulationResult",
     "Stays",
@@ -36,6 +42,7 @@ __all__ = [
     "TaskFigures",
     "TaskRun",
     "TaskSimulation",
+    "TaskSweep",
     "UnfinishedElection",
     "Violation",
     "Way",

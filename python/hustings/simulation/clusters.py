@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from .. import _core
@@ -28,7 +29,7 @@ from .results import (
     call_native,
 )
 from .sweeps import Sweep
-from .variants import expand
+from .variants import check_seeds, expand
 
 MAX_NODES = 9
 """Nodes of one simulation; all of them vote."""
@@ -215,15 +216,7 @@ class Simulation:
         spec = self._spec_for(seconds)
         result = call_native(_core.run_simulation, spec)
         _warn_of_skipped([result])
-        events = EventLog(result["rows"])
-        return Run(
-            **_outcome(self.seed, self.nodes, result),
-            events=events,
-            task_rows=result["task_rows"],
-            positions=dict(spec["positions"]),
-            reach=(float(spec["config"]["assign_reach"]), float(spec["config"]["steal.reach"])),
-            _spec=spec,
-        )
+        return _as_run(spec, result, {})
 
     def sweep(
         self,
@@ -233,7 +226,8 @@ class Simulation:
         threads: int | None = None,
         settings: Mapping[str, Any] | None = None,
     ) -> Sweep:
-        """Runs it once for every seed and setting. Blocks until then, or until Ctrl-C.
+        """Runs it once for every seed and setting. Blocks until then, or until Ctrl-C. The runs
+        have no events; :meth:`SimulationResult.rerun` repeats one with them.
 
         Args:
             seeds: Each also seeds the random failures of its run.
@@ -244,11 +238,7 @@ class Simulation:
                 argument or setting, ``{"score.cpu": [0, 0.5, 1], "loss": [0, 0.01]}``. All
                 combinations run.
         """
-        if not isinstance(seeds, Iterable):
-            raise ConfigError(f"seeds={seeds!r}: give several, such as range({seeds!r})")
-        chosen = [_seed(seed) for seed in seeds]
-        if not chosen:
-            raise ConfigError("seeds: give at least one")
+        chosen = check_seeds(seeds)
         variants: list[tuple[Simulation, dict[str, Any]]] = [(self, {})]
         if settings is not None:
             variants = [
@@ -259,12 +249,14 @@ class Simulation:
         outcomes = []
         for simulation, labels in variants:
             spec = simulation._spec_for(seconds)
+            spec["failures"] = spec["failures"] and {**spec["failures"], "seed": None}
             results = call_native(_core.run_sweep, spec, chosen, threads)
             _warn_of_skipped(results)
-            outcomes += [
-                SimulationResult(**_outcome(seed, simulation.nodes, result), **labels)
-                for seed, result in zip(chosen, results, strict=True)
-            ]
+            for seed, result in zip(chosen, results, strict=True):
+                outcome = SimulationResult(**_outcome(seed, simulation.nodes, result), **labels)
+                outcomes.append(
+                    outcome._repeated_by(partial(_rerun, {**spec, "seed": seed}, labels))
+                )
         return Sweep(outcomes)
 
     def _spec_for(self, seconds: float) -> dict[str, Any]:
@@ -277,6 +269,22 @@ class Simulation:
 
     def __repr__(self) -> str:
         return f"Simulation({self.nodes} nodes, seed={self.seed})"
+
+
+def _as_run(spec: Mapping[str, Any], result: Mapping[str, Any], labels: dict[str, Any]) -> Run:
+    return Run(
+        **_outcome(spec["seed"], spec["nodes"], result),
+        **labels,
+        events=EventLog(result["rows"]),
+        task_rows=result["task_rows"],
+        positions=dict(spec["positions"]),
+        reach=(float(spec["config"]["assign_reach"]), float(spec["config"]["steal.reach"])),
+        _spec=spec,
+    )._repeated_by(partial(_rerun, spec, labels))
+
+
+def _rerun(spec: Mapping[str, Any], labels: dict[str, Any]) -> Run:
+    return _as_run(spec, call_native(_core.run_simulation, spec), labels)
 
 
 def _warn_of_skipped(results: Sequence[Mapping[str, Any]]) -> None:

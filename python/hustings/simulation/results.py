@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from .. import _core
 from .._local.scoring import SimulatedScore
@@ -13,6 +13,7 @@ from ..errors import HustingsError
 from ..history.events import EventLog
 from ..history.layout import Layout
 from ..history.members import html_table
+from .repeating import Repeatable
 
 if TYPE_CHECKING:
     from ..replay import Replay
@@ -101,7 +102,7 @@ class TaskFigures:
 
 
 @dataclass(frozen=True)
-class SimulationResult:
+class SimulationResult(Repeatable):
     """The result of one simulation run, without its events."""
 
     seed: int
@@ -135,6 +136,26 @@ class SimulationResult:
     def failovers(self) -> list[LeaderChange]:
         """The unplanned changes of leader."""
         return [change for change in self.changes if change.cause == "failover"]
+
+    @property
+    def failover_s(self) -> float:
+        """The mean duration of its failovers: NaN without one, infinite if one is unfinished."""
+        took = [x.duration_s for x in self.failovers() if x.duration_s is not None]
+        took += [math.inf] if self.unfinished and self.unfinished.cause == "failover" else []
+        return sum(took) / len(took) if took else math.nan
+
+    @property
+    def needless(self) -> int:
+        """The number of elections without a cause: they replaced a leader that was well."""
+        return sum(change.cause == "needless" for change in self.changes)
+
+    def rerun(self) -> Run:
+        """Runs it again, with all of its events, which a sweep does not keep.
+
+        Raises:
+            HustingsError: It came out differently, because a ``score_fn`` has a state of its own.
+        """
+        return cast(Run, self._repeat("trace"))
 
     def __repr__(self) -> str:
         broken = f", {len(self.violations)} BROKEN PROMISES" if self.violations else ""

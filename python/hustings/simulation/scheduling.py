@@ -1,12 +1,12 @@
-"""Assignment and stealing imagined: thousands of workers, every workload, the core's own leader and
-workers under virtual time."""
+"""Simulates assignment and stealing on up to thousands of workers, with the core's own leader and
+workers in virtual time."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from .. import _core
@@ -15,138 +15,15 @@ from .._base.numbers import number, pair, plain, whole
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
-from ..history.layout import Layout
-from ..history.members import html_table
 from ..node import Position, check_position, cores
 from .clusters import check_way
+from .policies import Adapter, PlacementFn, StealFn, check_policy
+from .task_results import ClientRun, Stays, TaskRun, TaskSweep
+from .variants import Variant, check_seeds, expand
 from .workloads import Workload
 
 MAX_WORKERS = 20_000
 """Workers of one run."""
-
-
-@dataclass(frozen=True)
-class Stays:
-    """Lengths of time in seconds."""
-
-    mean: float
-    p50: float
-    p99: float
-    max: float
-
-
-@dataclass(frozen=True)
-class ClientRun:
-    """The result of one client in a simulated run of tasks."""
-
-    makespan_s: float
-    """From its first submission to its last outcome."""
-    stays: Stays
-    """From a task's submission to its outcome."""
-    share: float
-    """Its part of the slots' time, from the start of the last client until one has started its last
-    task; NaN if there was no such time."""
-
-
-@dataclass(frozen=True)
-class TaskRun:
-    """The result of one simulated run of tasks."""
-
-    seed: int
-    tasks: int
-    """How many there were to do."""
-    finished: int
-    """How many have an outcome."""
-    failed: int
-    """How many of these have none but a failure."""
-    makespan_s: float
-    """From the first submission to the last outcome, as the client sees both; NaN where something
-    never came out."""
-    bound_s: float
-    """What no schedule can beat: ``max(work / speed of all, longest task / fastest worker)``."""
-    stays: Stays
-    """From a task's submission to its outcome."""
-    ideal: Stays
-    """The same where one queue feeds the fastest free place, first come first served, without any
-    delay."""
-    steals: int
-    """Tasks that moved from a victim to a thief."""
-    copies: int
-    """Copies of attempts that took too long."""
-    calls: int
-    """How often an idle worker asked for work."""
-    refused: Mapping[str, int]
-    """What came of it when it got none, by reason."""
-    idle: Stays
-    """Spells in which a worker was idle although there was work within its reach."""
-    idle_spells: int
-    """How many of them."""
-    idle_s: float
-    """Their sum."""
-    busy_s: float
-    """All attempts together, in seconds of slots."""
-    entries: int
-    """Entries of the log."""
-    late: int
-    """Completions that came after their attempt had been replaced."""
-    deaths: int
-    """Workers that died."""
-    flaws: int
-    """What the checker of histories found: lost, double, invented or contradicting tasks; and one
-    more if there is ``unfairness``."""
-    began_s: float
-    """When work began, in seconds of the rows."""
-    positions: Mapping[str, tuple[float, float]] = field(repr=False)
-    """Where each worker stands."""
-    speeds: Mapping[str, float] = field(repr=False)
-    reach: tuple[float, float] = field(default=(math.inf, math.inf), repr=False)
-    """How far the leader may assign, and how far thieves may steal."""
-    events: EventLog = field(default_factory=lambda: EventLog([]), repr=False)
-    """What the leaders wrote down."""
-    task_rows: Sequence[Mapping[str, Any]] = field(default=(), repr=False)
-    """What the client and the workers saw of tasks, as a checker of histories wants it."""
-    clients: Sequence[ClientRun] = field(default=(), repr=False)
-    """One for each workload."""
-    wide_waits: Stays = field(default=Stays(0.0, 0.0, 0.0, 0.0), repr=False)
-    """How long wide tasks waited as the oldest of their client."""
-    unfairness: str | None = field(default=None, repr=False)
-    """The task that others passed for longer than the scheduler promises, if there is one."""
-
-    def __post_init__(self) -> None:
-        self.events._with_layout(Layout(self.positions, self.reach, began_s=self.began_s))
-
-    @property
-    def over_bound(self) -> float:
-        """The makespan as a multiple of its lower bound; 1 is perfect."""
-        return self.makespan_s / self.bound_s
-
-    @property
-    def steals_per_task(self) -> float:
-        """Steals for each task that has an outcome."""
-        return self.steals / self.finished if self.finished else math.nan
-
-    def __repr__(self) -> str:
-        return (
-            f"TaskRun(seed={self.seed}, {self.finished} of {self.tasks} tasks on "
-            f"{len(self.positions)} workers, makespan {self.makespan_s:.3f} s = "
-            f"{self.over_bound:.3f} x the bound {self.bound_s:.3f} s, {self.steals} steals)"
-        )
-
-    def _repr_html_(self) -> str:
-        def ms(seconds: float) -> str:
-            return f"{seconds * 1e3:.1f} ms"
-
-        refused = ", ".join(f"{why} {count}" for why, count in self.refused.items() if count)
-        rows = [
-            ("makespan", f"{self.makespan_s:.3f} s"),
-            ("lower bound", f"{self.bound_s:.3f} s"),
-            ("makespan / bound", f"{self.over_bound:.3f}"),
-            ("stay p50, p99", f"{ms(self.stays.p50)}, {ms(self.stays.p99)}"),
-            ("steals per task", f"{self.steals_per_task:.3f}"),
-            ("calls for work, refused", f"{self.calls}; {refused or 'none'}"),
-            ("idle beside work, p99", ms(self.idle.p99)),
-        ]
-        return html_table(repr(self), ("", ""), rows)
 
 
 class TaskSimulation:
@@ -176,9 +53,20 @@ class TaskSimulation:
             leader's is spared. ``None``: none dies.
         leader_dies_at_s: When leaders die, in seconds after work began; another one begins 20 ms
             later.
+        placement_fn: Replaces ``config.placement``: a function of ``(task, workers, rng)`` that
+            returns one of the ``workers``. With ``None`` the task, and all behind it, wait at the
+            leader until some worker changes. ``task`` is a :class:`SimulatedTask`, ``workers`` a
+            list of each :class:`SimulatedWorker` that may get it, and ``rng`` a ``random.Random``
+            with the seed of the run.
+        steal_fn: Chooses the steals: a function of ``(thief, victims, refusals, rng)`` that returns
+            one of the ``victims`` and the most tasks to take from it, or ``None`` to decline.
+            ``victims`` are all workers within the reach of the idle ``thief``, also those without
+            waiting tasks. ``refusals`` counts its attempts that brought nothing since it became
+            idle.
 
     Raises:
-        ConfigError: A value is out of bounds; the text names it.
+        ConfigError: A value is out of bounds, or later a policy gives a wrong answer; the text
+            names it.
 
     Example:
         >>> import hustings as hs
@@ -202,7 +90,13 @@ class TaskSimulation:
         cpu_available: float = 1.0,
         churn: tuple[float, float] | None = None,
         leader_dies_at_s: Iterable[float] = (),
+        placement_fn: PlacementFn | None = None,
+        steal_fn: StealFn | None = None,
     ) -> None:
+        speeds, leader_dies_at_s = list(speeds), list(leader_dies_at_s)
+        self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
+        check_policy("placement_fn", placement_fn)
+        check_policy("steal_fn", steal_fn)
         workload = Workload() if workload is None else workload
         workloads = list(workload) if isinstance(workload, Sequence) else [workload]
         if not workloads or not all(isinstance(one, Workload) for one in workloads):
@@ -213,7 +107,11 @@ class TaskSimulation:
         positions = plain(positions)
         unused = [] if positions or config.distances else [ineffective.ONE_PLACE]
         unused += [ineffective.ONE_CLIENT] if len(workloads) == 1 else []
+        unused += [ineffective.OWN_PLACEMENT] if placement_fn else []
+        unused += [ineffective.OWN_STEALS] if steal_fn else []
         config._warn_unused(ineffective.TASK_SIMULATION, *unused)
+        if steal_fn and not config.resolved()["steal.per_task"]:
+            ineffective.warn(["steal_fn"], ineffective.Rule("steal.per_task is 0", "steal_fn"))
         count = whole("workers", workers, 1, MAX_WORKERS)
         if isinstance(positions, Mapping):
             if unknown := positions.keys() - {f"w{i + 1}" for i in range(count)}:
@@ -229,6 +127,7 @@ class TaskSimulation:
             raise ConfigError(f"positions: {len(places)} for {count} workers; give one each")
         self.workers = count
         self.workload = workload
+        self._workloads, self._policies = workloads, (placement_fn, steal_fn)
         self.config = config
         self.seed = whole("seed", seed, 0, 2**64 - 1)
         self._spec: dict[str, Any] = {
@@ -236,8 +135,6 @@ class TaskSimulation:
             "slots": whole("slots", slots, 1, 1_024),
             "speeds": given,
             "positions": places,
-            "workload": workloads[0].as_dict(),
-            "others": [other.as_dict() for other in workloads[1:]],
             "config": config.resolved(),
             "seed": self.seed,
             "latency_s": check_way(latency_s),
@@ -247,25 +144,53 @@ class TaskSimulation:
             "leader_dies_at_s": [
                 number("leader_dies_at_s", at, 0.0, 1e6) for at in leader_dies_at_s
             ],
-            "rows": True,
         }
 
     def run(self) -> TaskRun:
-        """Runs it until every task has its outcome. Blocks, without the GIL."""
+        """Runs it until every task has its outcome. Blocks until then, or until Ctrl-C."""
         return self._run(self.seed, rows=True)
 
-    def sweep(self, seeds: Iterable[int], *, threads: int | None = None) -> list[TaskRun]:
-        """Runs it once for every seed, on ``threads`` threads (default: all cores); without rows,
-        so there is nothing to draw."""
-        chosen = [whole("seeds", seed, 0, 2**64 - 1) for seed in seeds]
-        if not chosen:
-            raise ConfigError("seeds: give at least one")
-        most = cores() if threads is None else whole("threads", threads, 1, 256)
-        with ThreadPoolExecutor(most) as pool:
-            return list(pool.map(lambda seed: self._run(seed, rows=False), chosen))
+    def sweep(
+        self,
+        seeds: Iterable[int],
+        *,
+        threads: int | None = None,
+        settings: Mapping[str, Any] | None = None,
+    ) -> TaskSweep:
+        """Runs it once for every seed and setting, and returns the list of the runs. They have no
+        events to draw; :meth:`TaskRun.rerun` repeats one with them.
 
-    def _run(self, seed: int, *, rows: bool) -> TaskRun:
-        result = _core.run_shop({**self._spec, "seed": seed, "rows": rows})
+        Args:
+            seeds: A seed gives the same tasks in every setting with the same workload.
+            threads: By default as many as there are cores, or one if a policy is a Python function.
+            settings: Variants by their labels: a ``Config``, or a map of this class's arguments and
+                settings, ``{"default": {}, "mine": {"steal_fn": mine}}``. Or lists of values by the
+                name of an argument, a setting or a part of the workload,
+                ``{"placement": ["random", "p2c"], "workload.rho": [0.5, 0.9]}``. All combinations
+                run.
+        """
+        chosen = check_seeds(seeds)
+        variants = [(self, Variant("", {}, {}))]
+        if settings is not None:
+            variants = [
+                (TaskSimulation(**x.arguments), x) for x in expand(settings, self._arguments)
+            ]
+        if threads is None:
+            threads = 1 if any(any(made._policies) for made, _ in variants) else cores()
+        calls = [
+            partial(made._run, seed, rows=False, setting=label, values=values)
+            for made, (label, values, _) in variants
+            for seed in chosen
+        ]
+        if whole("threads", threads, 1, 256) == 1:
+            return TaskSweep(call() for call in calls)
+        with ThreadPoolExecutor(threads) as pool:
+            return TaskSweep(pool.map(lambda call: call(), calls))
+
+    def _run(self, seed: int, *, rows: bool, **labels: Any) -> TaskRun:
+        first, *others = (one._draw(seed, client) for client, one in enumerate(self._workloads))
+        drawn = {"workload": first, "others": others, "policies": Adapter(*self._policies, seed)}
+        result = _core.run_shop({**self._spec, **drawn, "seed": seed, "rows": rows})
         checked = result.pop("checked")
         flaws = ("lost", "double", "invented", "contradicting")
         names = [f"w{i + 1}" for i in range(self.workers)]
@@ -291,7 +216,8 @@ class TaskSimulation:
                 result.pop("rows"), {f"{i + 1:016x}": name for i, name in enumerate(names)}
             ),
             **result,
-        )
+            **labels,
+        )._repeated_by(partial(self._run, seed, rows=True, **labels))
 
     def __repr__(self) -> str:
         return f"TaskSimulation({self.workers} workers, {self.workload}, seed={self.seed})"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..history.members import html_table
 from ..history.tables import optional_module
+from .intervals import Figure, Interval, intervals
 from .results import LeaderChange, SimulationResult, UnfinishedElection, Violation
 
 if TYPE_CHECKING:
@@ -57,6 +58,16 @@ class Sweep(Sequence[SimulationResult]):
         for outcome in self._outcomes:
             groups[outcome.setting].append(outcome)
         return {label: Sweep(outcomes) for label, outcomes in groups.items()}
+
+    def intervals(self, figure: Figure, confidence: float = 0.95) -> dict[str, Interval]:
+        """The mean of a figure with its confidence interval, by the label of each setting.
+
+        Args:
+            figure: An attribute of :class:`SimulationResult`, such as ``"failover_s"`` or
+                ``"needless"``, or a function from a run to a number.
+            confidence: From 0.5 to 0.9999.
+        """
+        return intervals(self.by_setting(), figure, confidence)
 
     def wins(self, cause: str | None = None) -> dict[str, int]:
         """How many elections each node won: all, or those of one ``cause``, such as

@@ -1,17 +1,24 @@
-"""Turns the ``settings=`` of a sweep into the arguments of one simulation each."""
+"""Turns the seeds and the ``settings=`` of a sweep into the arguments of one simulation each."""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Mapping
+from dataclasses import fields, replace
 from typing import Any, NamedTuple
 
-from .._base.numbers import plain
+from .._base.numbers import plain, whole
 from ..config import Config, ScoreWeights
-from ..errors import ConfigError
+from ..errors import ConfigError, did_you_mean
+from .workloads import Workload
 
 MAX_LABEL = 40
 """A value with a longer text is labelled by its index."""
+_EXAMPLES = {
+    True: '{"plain": hs.Config.raft(), "mine": score_fn} or {"score.cpu": [0, 0.5, 1]}',
+    False: '{"default": {}, "mine": {"steal_fn": mine}} or {"workload.rho": [0.5, 0.9]}',
+}
+"""By whether the simulation has elections."""
 
 
 class Variant(NamedTuple):
@@ -23,13 +30,20 @@ class Variant(NamedTuple):
     arguments: dict[str, Any]
 
 
+def check_seeds(seeds: Iterable[int]) -> list[int]:
+    """Return the seeds of a sweep as a list."""
+    if not isinstance(seeds, Iterable):
+        raise ConfigError(f"seeds={seeds!r}: give several, such as range({seeds!r})")
+    chosen = [whole("seed", seed, 0, 2**64 - 1) for seed in seeds]
+    if not chosen:
+        raise ConfigError("seeds: give at least one")
+    return chosen
+
+
 def expand(settings: Mapping[str, Any], base: Mapping[str, Any]) -> list[Variant]:
     """Return each labelled setting with each combination of the values in lists."""
     if not isinstance(settings, Mapping) or not settings:
-        raise ConfigError(
-            f'settings={settings!r}: give a map, {{"plain": hs.Config.raft(), "mine": score_fn}} '
-            'or {"score.cpu": [0, 0.5, 1]}'
-        )
+        raise ConfigError(f"settings={settings!r}: give a map, {_EXAMPLES['score_fn' in base]}")
     lists = {name: [*map(plain, given)] for name, given in settings.items() if _is_list(given)}
     if empty := [name for name, values in lists.items() if not values]:
         raise ConfigError(f"settings[{empty[0]!r}]: give at least one value")
@@ -60,14 +74,19 @@ def _words(name: str, values: list[Any]) -> list[str]:
 def _changes(label: str, given: object, base: Mapping[str, Any]) -> Mapping[str, Any]:
     if isinstance(given, Config):
         return {"config": given}
+    if isinstance(given, Mapping):
+        return given
+    if "score_fn" not in base:
+        raise ConfigError(
+            f"settings[{label!r}]={given!r}: give a Config, a map of arguments, or a list of "
+            f"values for that setting, as in {_EXAMPLES[False]}"
+        )
     if isinstance(given, ScoreWeights):
         config = base["config"] or Config()
         weights = {f"score.{name}": x for name, x in vars(given).items() if x is not None}
         return {"config": config._with(weights), "score_fn": None}
     if callable(given):
         return {"score_fn": given}
-    if isinstance(given, Mapping):
-        return given
     raise ConfigError(
         f"settings[{label!r}]={given!r}: give a Config, ScoreWeights, a score function, a map of "
         "arguments, or a list of values for that setting"
@@ -79,9 +98,24 @@ def _apply(base: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any
     if "idle" in changes and "loads" not in changes:
         arguments["loads"] = None
     # A Config that is compared with the others must meet the same failures.
-    faults = base["config"] and base["config"].faults
+    faults = "failures" in base and base["config"] and base["config"].faults
     if faults and not (arguments["config"] and arguments["config"].faults):
         arguments["failures"] = arguments["failures"] or faults
-    if settings := {name: value for name, value in changes.items() if name not in base}:
+    settings = {name: value for name, value in changes.items() if name not in base}
+    for name in [x for x in settings if str(x).startswith("workload.") and "workload" in base]:
+        part = name.removeprefix("workload.")
+        arguments["workload"] = _changed(arguments["workload"], part, settings.pop(name))
+    if settings:
         arguments["config"] = (arguments["config"] or Config())._with(settings)
     return arguments
+
+
+def _changed(workload: Any, name: str, value: object) -> Any:
+    """Return the workload, or that of each client, with another value."""
+    if isinstance(workload, (list, tuple)):
+        return [_changed(one, name, value) for one in workload]
+    known = [field.name for field in fields(Workload)]
+    if name not in known:
+        raise ConfigError(f"a Workload has no {name!r}{did_you_mean(name, known)}")
+    change: dict[str, Any] = {name: value}
+    return replace(workload or Workload(), **change)

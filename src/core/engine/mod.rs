@@ -23,6 +23,7 @@ use crate::messages::{Change, Effect, Event, NodeStatus, Progress, ToLeader, ToW
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
+use crate::scheduler::custom::CustomPolicies;
 use crate::scheduler::extensions::calendar::TimeZones;
 use crate::scheduler::extensions::schedules::ScheduleChange;
 use crate::scheduler::nodes::workers::IDLE_STATUSES_PER_LEASE;
@@ -104,12 +105,14 @@ pub struct EngineOptions {
     /// Most tasks that one step scans, wakes, expires or places. Simulations lower it to get many slices.
     pub slice: usize,
     pub time_zones: TimeZones,
+    pub policies: CustomPolicies,
 }
 
 impl EngineOptions {
     pub fn new(config: Arc<Config>) -> Self {
-        let (intervals, time_zones) = Default::default();
-        EngineOptions { config, intervals, takes_code: true, stage: 0, slice: 1_024, time_zones }
+        let (intervals, time_zones, policies) = Default::default();
+        let (takes_code, stage, slice) = (true, 0, 1_024);
+        EngineOptions { config, intervals, takes_code, stage, slice, time_zones, policies }
     }
 }
 
@@ -143,7 +146,8 @@ pub struct Engine {
 impl Engine {
     /// `seed` decides the random choices of the scheduler.
     pub fn new(me: &Member, options: &EngineOptions, seed: u64) -> Self {
-        let EngineOptions { config, intervals, takes_code, stage, slice, time_zones } = options;
+        let EngineOptions { config, intervals, takes_code, stage, slice, time_zones, policies } =
+            options;
         Engine {
             scheduler: Scheduler::new(
                 me.id,
@@ -153,7 +157,8 @@ impl Engine {
                 *slice,
                 seed,
             )
-            .with_time_zones(*time_zones),
+            .with_time_zones(*time_zones)
+            .with_policies(policies.clone()),
             worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
             intervals: *intervals,
             worker_lease: config.limits.worker_lease,

@@ -6,6 +6,7 @@
 //! | how a task is accepted and waits | `queue/` |
 //! | which node gets it | `assign/`, first `placing.rs` |
 //! | how it moves to an idle node | `steal/`, first `pending_steals.rs` |
+//! | how a simulation replaces those two choices | `custom.rs` |
 //! | what the leader knows of the nodes, and when it gives one up | `nodes/` |
 //! | what follows a committed entry | `changes.rs`, then `moves.rs` |
 //! | what happens at the end of a step, or after some time | `timers.rs` |
@@ -16,6 +17,7 @@
 
 mod assign;
 mod changes;
+pub mod custom;
 pub mod explain;
 pub mod extensions;
 mod hooks;
@@ -44,6 +46,7 @@ use crate::state::active::ActiveTask;
 use crate::state::command::Command;
 use crate::state::notes::Note;
 use assign::{Durations, Kind, Pools, Reach, Reservations};
+use custom::CustomPolicies;
 use explain::Diagnoses;
 use extensions::{Extensions, Schedules, TimeZones};
 use nodes::{FailingNodes, Leases, LoadRecords, Voters, WorkerOutbox, Workers};
@@ -71,6 +74,7 @@ pub struct Scheduler {
     /// Changes up to this entry are included already.
     rebuilt_at: LogIndex,
     rng: SeededRng,
+    custom: CustomPolicies,
     /// For each kind, the requirements of its last task on a registry.
     codes: BTreeMap<Kind, Arc<Code>>,
     log_clock: LogClock,
@@ -161,6 +165,10 @@ impl Scheduler {
     pub(crate) fn with_time_zones(mut self, time_zones: TimeZones) -> Self {
         self.extensions.schedules = Schedules::new(time_zones);
         self
+    }
+
+    pub(crate) fn with_policies(self, custom: CustomPolicies) -> Self {
+        Scheduler { custom, ..self }
     }
 
     /// True if [`Scheduler::see_wall`] must be called.

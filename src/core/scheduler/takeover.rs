@@ -103,5 +103,6 @@ impl Scheduler {
             Scheduler::new(self.me, self.config.clone(), takes_code, interval, self.slice, 0);
         Scheduler { rng: self.rng.clone(), log_clock: self.log_clock, ..fresh }
             .with_time_zones(self.extensions.schedules.time_zones())
+            .with_policies(self.custom.clone())
     }
 }

@@ -111,17 +111,14 @@ impl Clients {
         self.jobs[index_of(task)]
     }
 
-    /// For the measured tasks of one client or of all: the time of the last outcome, and for each task the time from
-    /// submission to outcome.
+    /// For the measured tasks of one client or of all: the time of the last outcome, and for each task after the
+    /// warm-up the time from submission to outcome.
     pub(super) fn stays(&self, client: Option<usize>) -> (Option<MonotonicTime>, Vec<Duration>) {
         let all = self.lessons..self.jobs.len();
         let range = client.map_or(all, |client| self.ranges[client].clone());
-        let done = &self.done[range.clone()];
-        let stay = |(done, sent): (&Option<MonotonicTime>, &Option<MonotonicTime>)| {
-            Some(done.as_ref()?.since((*sent)?))
-        };
-        let stays = done.iter().zip(&self.sent[range]).filter_map(stay).collect();
-        (done.iter().flatten().max().copied(), stays)
+        let stay = |index: usize| Some(self.done[index]?.since(self.sent[index]?));
+        let stays = range.clone().filter(|index| !self.jobs[*index].is_warm_up).filter_map(stay);
+        (self.done[range].iter().flatten().max().copied(), stays.collect())
     }
 
     fn function(&self, index: usize) -> &Arc<Function> {
@@ -158,7 +155,7 @@ impl SchedulerSim<'_> {
         self.starving.begin(at);
         self.tally.begin(self.calls());
         for (workload, range) in self.spec.workloads().zip(self.client.ranges.clone()) {
-            let size = if workload.rho.is_some() { 1 } else { CHUNK };
+            let size = if workload.comes_one_by_one() { 1 } else { CHUNK };
             for (chunk, from) in range.clone().step_by(size).enumerate() {
                 let later = Duration::from_micros(if size == 1 { 0 } else { 200 * chunk as u64 });
                 let comes = at.after(self.client.jobs[from].comes + later);

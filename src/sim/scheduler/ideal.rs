@@ -12,7 +12,8 @@ pub(crate) fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration 
     Duration::from_secs_f64((work / together).max(longest / fastest))
 }
 
-/// The time of each task if one queue, first in first out, feeds the fastest free slot. A wide task takes one too.
+/// The time of each task after the warm-up if one queue, first in first out, feeds the fastest free slot. A wide task
+/// takes one too.
 pub(crate) fn central_queue(jobs: &[Job], speeds: &[f64], slots: u32) -> Vec<Duration> {
     let mut places: Vec<(Duration, f64)> =
         speeds.iter().flat_map(|speed| (0..slots).map(|_| (Duration::ZERO, *speed))).collect();
@@ -31,7 +32,7 @@ pub(crate) fn central_queue(jobs: &[Job], speeds: &[f64], slots: u32) -> Vec<Dur
         let Some((free_at, speed)) = places.get_mut(place) else { return stays };
         let ends = job.comes.max(*free_at) + job.takes.div_f64(*speed);
         *free_at = ends;
-        stays.push(ends - job.comes);
+        stays.extend((!job.is_warm_up).then(|| ends - job.comes));
     }
     stays
 }
@@ -42,7 +43,7 @@ mod tests {
 
     fn job(takes_ms: u64, comes_ms: u64) -> Job {
         let (takes, comes) = (Duration::from_millis(takes_ms), Duration::from_millis(comes_ms));
-        Job { takes, comes, class: 0, client: 0, slots: 1 }
+        Job { takes, comes, class: 0, client: 0, slots: 1, is_warm_up: false }
     }
 
     #[test]

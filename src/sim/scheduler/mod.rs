@@ -119,8 +119,12 @@ impl<'a> SchedulerSim<'a> {
     fn open(spec: &'a SchedulerSpec, meter: &'a mut dyn Meter) -> Self {
         let places = spec.places();
         let seeded = |salt: u64| SeededRng::seeded(spec.seed ^ (salt << 48));
+        let options = EngineOptions::new(Arc::new(spec.config.clone()));
         let mut sim = SchedulerSim {
-            cluster: TestCluster::new(START, EngineOptions::new(Arc::new(spec.config.clone()))),
+            cluster: TestCluster::new(
+                START,
+                EngineOptions { policies: spec.policies.clone(), ..options },
+            ),
             agenda: Agenda::new(),
             wires: seeded(1),
             fates: seeded(2),
@@ -158,7 +162,9 @@ impl<'a> SchedulerSim<'a> {
     }
 
     fn work_off(&mut self) {
-        let bound = self.client.bound(self.spec);
+        // A custom policy may use only one machine.
+        let machines = self.spec.policies.placement.as_ref().map_or(1, |_| self.spec.machines);
+        let bound = self.client.bound(self.spec) * machines as u32;
         let last = self.client.last_arrival();
         let limit = START.after(OPENING + last + (bound * PATIENCE.0).max(PATIENCE.1));
         while !self.client.is_done() && self.spec.interrupt.check().is_ok() {
@@ -293,6 +299,8 @@ fn draw(chance: &mut SeededRng, (least, most): (Duration, Duration)) -> Duration
     least + Duration::from_micros(chance.below(span + 1) as u64)
 }
 
+#[cfg(test)]
+mod custom_tests;
 #[cfg(test)]
 mod fairness_tests;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::interrupt::Interrupt;
 use hustings_core::config::{Config, Placement};
 use hustings_core::error::{Error, Result, within};
 use hustings_core::load::Position;
+use hustings_core::scheduler::custom::CustomPolicies;
 use std::time::Duration;
 
 pub(crate) const MAX_MACHINES: usize = 20_000;
@@ -38,6 +39,7 @@ pub struct SchedulerSpec {
     pub others: Vec<Workload>,
     /// The configuration of all nodes.
     pub config: Config,
+    pub policies: CustomPolicies,
     /// Seed of all random numbers. The tasks depend only on it, not on the configuration.
     pub seed: u64,
     /// Shortest and longest delay of a message in one direction.
@@ -68,6 +70,7 @@ impl Default for SchedulerSpec {
             others: Vec::new(),
             bug: None,
             config: Config::default(),
+            policies: CustomPolicies::default(),
             seed: 0,
             latency: (us(200), us(600)),
             commit: (us(500), us(1_500)),
@@ -135,6 +138,7 @@ impl SchedulerSpec {
     /// True if tasks wait at the leader, which can then keep their order.
     pub(crate) fn assigns_late(&self) -> bool {
         match self.config.placement {
+            _ if self.policies.placement.is_some() => false,
             Placement::Auto => self.config.assign_reach.is_infinite(),
             placement => matches!(placement, Placement::Window | Placement::Lpt),
         }

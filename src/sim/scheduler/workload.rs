@@ -83,6 +83,12 @@ pub struct Workload {
     pub wide: f64,
     /// When the first task arrives, after the start of the measurement.
     pub start: Duration,
+    /// The duration of each task, instead of `sizes` and `mean`; or empty.
+    pub durations: Vec<Duration>,
+    /// The arrival of each task after `start`, instead of `rho`; or empty.
+    pub arrivals: Vec<Duration>,
+    /// The first so many tasks do not count in the times from submission to outcome.
+    pub warm_up: usize,
 }
 
 impl Default for Workload {
@@ -99,6 +105,9 @@ impl Default for Workload {
             rho: None,
             wide: 0.0,
             start: Duration::ZERO,
+            durations: Vec::new(),
+            arrivals: Vec::new(),
+            warm_up: 0,
         }
     }
 }
@@ -114,6 +123,7 @@ pub struct Job {
     /// The position of its workload.
     pub(crate) client: usize,
     pub(crate) slots: u32,
+    pub(crate) is_warm_up: bool,
 }
 
 impl Job {
@@ -151,7 +161,18 @@ impl Workload {
             let problem = format!("{:?} is out of bounds; it must lie in [0.01, 2]", self.rho);
             return bound("workload.rho", problem);
         }
+        for (name, given) in [("durations_s", &self.durations), ("arrivals_s", &self.arrivals)] {
+            if !given.is_empty() && given.len() != self.tasks {
+                let problem = format!("{} values for {} tasks", given.len(), self.tasks);
+                return bound(&format!("workload.{name}"), problem);
+            }
+        }
+        within("workload.warm_up_tasks", self.warm_up, 0..=self.tasks - 1)?;
         Ok(())
+    }
+
+    pub(crate) fn comes_one_by_one(&self) -> bool {
+        self.rho.is_some() || !self.arrivals.is_empty()
     }
 
     /// Draws the tasks from `seed`, for machines with so many `slots` each, and the total speed `capacity`. The
@@ -168,10 +189,15 @@ impl Workload {
         let job = |takes: Duration| {
             let takes = takes.max(Duration::from_micros(1));
             let class = if named { takes.as_micros().ilog2() } else { 0 };
-            Job { takes, comes: self.start, class, client, slots: 1 }
+            Job { takes, comes: self.start, class, client, slots: 1, is_warm_up: false }
         };
-        let mut jobs: Vec<Job> =
-            (0..self.tasks).map(|_| job(self.sizes.draw(&mut chance, self.mean))).collect();
+        let measured = |at: usize| {
+            let given = self.durations.get(at).copied();
+            let takes = given.unwrap_or_else(|| self.sizes.draw(&mut chance, self.mean));
+            let comes = self.start + self.arrivals.get(at).copied().unwrap_or_default();
+            Job { comes, is_warm_up: at < self.warm_up, ..job(takes) }
+        };
+        let mut jobs: Vec<Job> = (0..self.tasks).map(measured).collect();
         if self.wide > 0.0 {
             let wide = jobs.iter_mut().filter(|_| unit(&mut chance) < self.wide);
             wide.for_each(|job| job.slots = slots);

@@ -1,5 +1,5 @@
-//! Filters the nodes for one task, and answers a policy's questions about them. No question costs more in a larger
-//! cluster.
+//! Filters the nodes for one task, and answers a policy's questions about them. No question of a built-in policy
+//! costs more in a larger cluster.
 //!
 //! The pools have only nodes that answer, do not drain and are in the leader's reach. Of those, the candidates offer
 //! what the task needs.
@@ -154,6 +154,15 @@ impl<'a> Candidates<'a> {
         }
         let room = |worker: &&WorkerState| self.fits(worker) && self.has_room(worker);
         self.first().find(room).map(id)
+    }
+
+    /// All nodes that [`Candidates::drawn`] could return, by their ids.
+    pub(super) fn all(&self) -> Vec<&'a WorkerState> {
+        let roomy = self.pools.iter().flat_map(|pool| pool.all_roomy());
+        let workers = roomy.filter_map(|node| self.workers.get(node));
+        let mut all = Vec::from_iter(workers.filter(|worker| self.fits(worker)));
+        all.sort_by_key(|worker| id(worker));
+        all
     }
 
     /// When the node would finish the task, in microseconds from now.

@@ -26,7 +26,7 @@ impl Policy {
         assigns_late: true,
         order: Order::Accepted,
     };
-    const RANDOM: Policy =
+    pub(super) const RANDOM: Policy =
         Policy { choose: |from, rng| from.drawn(rng), assigns_late: false, order: Order::Accepted };
     const P2C: Policy =
         Policy { choose: better_of_two, assigns_late: false, order: Order::Accepted };

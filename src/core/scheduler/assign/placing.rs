@@ -10,6 +10,7 @@ use super::preference::Preference;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
 use crate::registry::Code;
+use crate::scheduler::custom::{CustomPlacement, TaskView, WorkerView};
 use crate::scheduler::hooks::Hooks;
 use crate::scheduler::nodes::{Footprint, TaskCost};
 use crate::scheduler::queue::{Head, Parked};
@@ -144,10 +145,33 @@ impl Scheduler {
         // 3. Apply the policy.
         let policy = if self.keeps_order(spec) { Policy::WINDOW } else { self.policy() };
         let mut rng = self.rng.clone();
-        let chosen = preference.choose(policy, &candidates, &mut rng);
+        let chosen = match (&self.custom.placement, preference) {
+            (Some(custom), Preference::None) => self.ask_custom(&**custom, spec, &candidates),
+            (_, preference) => preference.choose(policy, &candidates, &mut rng),
+        };
         let why_not = if candidates.is_empty() { Parked::NoOffer } else { Parked::NoPlace };
         self.rng = rng;
         chosen.ok_or(why_not)
+    }
+
+    fn ask_custom(
+        &self,
+        custom: &dyn CustomPlacement,
+        spec: &TaskSpec,
+        from: &Candidates<'_>,
+    ) -> Option<NodeId> {
+        let view = |worker| WorkerView::of(worker, &self.durations);
+        let nodes = Vec::from_iter(from.all().into_iter().map(view));
+        if nodes.is_empty() {
+            return None;
+        }
+        let task = TaskView {
+            id: spec.id,
+            slots: from.cost.slots(),
+            expected_us: self.durations.expected_us(from.cost.kind),
+            may_wait: self.workers.values().any(|worker| worker.assigned_count() > 0),
+        };
+        Some(nodes.get(custom.choose(&task, &nodes)?)?.member.id)
     }
 
     /// The nodes that meet the needs of a task.
@@ -180,7 +204,11 @@ impl Scheduler {
     }
 
     pub(crate) fn policy(&self) -> Policy {
-        Policy::of(self.config.placement, self.pools.has_unreached())
+        match self.custom.placement {
+            // It differs from `random` only in its choice.
+            Some(_) => Policy::RANDOM,
+            None => Policy::of(self.config.placement, self.pools.has_unreached()),
+        }
     }
 
     /// The cost of a task for the node that holds it.

@@ -126,6 +126,11 @@ impl Pool {
         self.roomy.get(at).copied()
     }
 
+    /// The nodes whose queue is not full, by their ids.
+    pub(super) fn all_roomy(&self) -> impl Iterator<Item = &NodeId> {
+        self.places.keys()
+    }
+
     fn insert(&mut self, node: NodeId, rank: Rank, has_room: bool) {
         self.order.insert((rank, node));
         self.note_room(node, has_room);

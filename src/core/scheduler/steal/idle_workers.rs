@@ -51,6 +51,8 @@ pub(crate) struct IdleWorkers {
     /// The last of the `hesitant` nodes that was tried again.
     tried: NodeId,
     try_at: Option<MonotonicTime>,
+    /// For a custom policy: the failed attempts of each thief since it last got a task.
+    refusals: BTreeMap<NodeId, u32>,
 }
 
 impl IdleWorkers {
@@ -61,15 +63,29 @@ impl IdleWorkers {
         self.by_cell.entry(cell).or_default().insert((self.turns, node));
     }
 
+    /// The node has got a task, or is gone.
     pub(crate) fn forget(&mut self, node: NodeId) {
+        self.withdraw(node);
+        self.refusals.remove(&node);
+    }
+
+    fn withdraw(&mut self, node: NodeId) {
         self.remove_request(node);
         self.hesitant.remove(&node);
+    }
+
+    pub(super) fn refusals(&self, node: NodeId) -> u32 {
+        self.refusals.get(&node).copied().unwrap_or(0)
+    }
+
+    pub(super) fn count_refusal(&mut self, node: NodeId) {
+        self.refusals.insert(node, self.refusals(node).saturating_add(1));
     }
 
     /// Notes why `node` got nothing. Its request stays if the reason may pass.
     pub(super) fn note_refusal(&mut self, now: MonotonicTime, node: NodeId, why: StealRefusal) {
         if !why.may_pass() {
-            self.forget(node);
+            self.withdraw(node);
         } else if why == StealRefusal::NoProfit && self.of(now, node).is_some() {
             self.hesitant.insert(node);
             self.try_at.get_or_insert(now.after(TRY_AGAIN));
@@ -128,7 +144,7 @@ impl IdleWorkers {
     ) -> Vec<(NodeId, WorkRequest)> {
         for cell in cells {
             while let Some(node) = self.outdated(now, *cell) {
-                self.forget(node);
+                self.withdraw(node);
             }
         }
         let here = cells.iter().filter_map(|cell| self.by_cell.get(cell));
@@ -181,9 +197,12 @@ impl Scheduler {
                 near && !steals.is_served(step.now, thief)
             };
             for (thief, request) in self.idle_workers.next_around(step.now, &cells, may) {
-                let steal_context = self.steal_context(step);
-                match steal_context.offer(victim, thief, request.free_slots, request.cpu_available)
-                {
+                let (free, cpu) = (request.free_slots, request.cpu_available);
+                let found = match self.custom.steal {
+                    Some(_) => self.plan_steal(step, thief, free, cpu),
+                    None => self.steal_context(step).offer(victim, thief, free, cpu),
+                };
+                match found {
                     Ok(steal) => self.begin_steal(step.now, thief, steal),
                     Err(StealRefusal::NoProfit) => {
                         self.idle_workers.note_refusal(step.now, thief, StealRefusal::NoProfit);
@@ -224,6 +243,7 @@ impl StealRefusal {
                 | StealRefusal::NeedsUnmet
                 | StealRefusal::StolenTooOften
                 | StealRefusal::NoProfit
+                | StealRefusal::Declined
         )
     }
 }

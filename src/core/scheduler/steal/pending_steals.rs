@@ -62,10 +62,12 @@ impl PendingSteals {
         self.granted
     }
 
-    /// Refusals by reason. Up to `no_profit` they count requests, from `started` on single tasks.
+    /// Refusals by reason. Up to `declined` they count requests, from `started` on single tasks.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let count = |why: &StealRefusal| self.refused.get(why).copied().unwrap_or(0);
-        StealRefusal::VARIANTS.iter().map(move |why| (why.into_str(), count(why)))
+        // Real nodes have no custom policy.
+        let is_shown = move |why: &&_| **why != StealRefusal::Declined || count(why) > 0;
+        StealRefusal::VARIANTS.iter().filter(is_shown).map(move |why| (why.into_str(), count(why)))
     }
 
     fn refuse(&mut self, why: StealRefusal) {
@@ -156,6 +158,15 @@ impl Scheduler {
         free_slots: u32,
         cpu_available: f64,
     ) -> Result<Steal, StealRefusal> {
+        if let Some(custom) = &self.custom.steal {
+            let custom = (&**custom, self.idle_workers.refusals(thief));
+            let found =
+                self.steal_context(step).plan_custom(custom, thief, free_slots, cpu_available);
+            if found.as_ref().is_err_and(|why| why.may_pass()) {
+                self.idle_workers.count_refusal(thief);
+            }
+            return found;
+        }
         let mut rng = self.rng.clone();
         let found = self.steal_context(step).plan(thief, free_slots, cpu_available, &mut rng);
         self.rng = rng;
@@ -233,6 +244,7 @@ impl Scheduler {
             }
         }
         for thief in thieves {
+            self.idle_workers.count_refusal(thief);
             self.retry_steal(step, thief);
         }
     }

@@ -6,6 +6,7 @@ use crate::config::StealPolicy;
 use crate::ids::{NodeId, TaskId};
 use crate::rng::SeededRng;
 use crate::scheduler::assign::{Durations, Pools, Reach, Reservations};
+use crate::scheduler::custom::{CustomSteal, WorkerView};
 use crate::scheduler::nodes::{FailingNodes, Held, WorkerState, Workers, needed_until};
 use crate::state::ClusterState;
 use crate::state::needs::Taken;
@@ -52,6 +53,8 @@ pub(crate) enum StealRefusal {
     StolenTooOften,
     /// The tasks would finish as soon where they are.
     NoProfit,
+    /// A custom policy chose no steal.
+    Declined,
     /// The victim had already started the task or no longer had it.
     Started,
     /// The thief is gone or drains. The tasks that the victim gave back are queued at the leader.
@@ -116,6 +119,39 @@ impl StealContext<'_> {
         Ok(Steal { victim: victim.member.id, tasks })
     }
 
+    /// Like [`StealContext::plan`], with the victim and the number of tasks that `custom` chooses.
+    pub(super) fn plan_custom(
+        &self,
+        (custom, refusals): (&dyn CustomSteal, u32),
+        thief: NodeId,
+        free_slots: u32,
+        cpu_available: f64,
+    ) -> Result<Steal, StealRefusal> {
+        let (thief, _) = self.idle(thief, free_slots, cpu_available)?;
+        self.check_for_victims(thief)?;
+        let is_near = |worker: &&WorkerState| {
+            worker.member.id != thief.member.id
+                && worker.answers()
+                && self.reach.may_steal(&worker.member, &thief.member)
+        };
+        let view = |worker| WorkerView::of(worker, self.durations);
+        let near = Vec::from_iter(self.workers.values().filter(is_near).map(view));
+        if near.iter().all(|victim| victim.load.waiting == 0) {
+            return Err(StealRefusal::OutOfReach);
+        }
+        let (at, most) = custom.choose(&view(thief), &near, refusals).unwrap_or_default();
+        let victim =
+            near.get(at).filter(|_| most > 0).and_then(|it| self.workers.get(&it.member.id));
+        let victim = victim.ok_or(StealRefusal::Declined)?;
+        let tasks = self.take_newest(victim, thief, most, |_, _| Ok(true))?;
+        Ok(Steal { victim: victim.member.id, tasks })
+    }
+
+    fn check_for_victims(&self, thief: &WorkerState) -> Result<(), StealRefusal> {
+        let own = usize::from(thief.queued() > 0);
+        if self.pools.victim_count() > own { Ok(()) } else { Err(StealRefusal::NoVictim) }
+    }
+
     /// The thief and its number of free slots, if it may steal.
     fn idle(
         &self,
@@ -142,10 +178,7 @@ impl StealContext<'_> {
         thief: &WorkerState,
         rng: &mut SeededRng,
     ) -> Result<Vec<&WorkerState>, StealRefusal> {
-        let own = usize::from(thief.queued() > 0);
-        if self.pools.victim_count() <= own {
-            return Err(StealRefusal::NoVictim);
-        }
+        self.check_for_victims(thief)?;
         let cells = self.reach.cells_around(self.reach.cell(thief.member.position));
         let looks = match self.policy.random_victim || self.reach.is_by_name() {
             true => MANY_LOOKS,
@@ -164,8 +197,8 @@ impl StealContext<'_> {
         Ok(near.into_iter().take(VICTIMS).map(|(_, _, worker)| worker).collect())
     }
 
-    /// The tasks that the victim gives: its newest ones, because it would start them last. The number follows from the
-    /// speed and slots of both nodes, rounded, but at least one.
+    /// The tasks that the victim gives. The number follows from the speed and slots of both nodes, rounded, but at
+    /// least one.
     fn select_tasks(
         &self,
         victim: &WorkerState,
@@ -176,9 +209,30 @@ impl StealContext<'_> {
         let mine = free as f64 * thief.speed.ratio();
         let waiting_us = waiting_us(victim, self.durations);
         let wanted_us = (waiting_us as f64 * mine / (mine + its)) as u64;
-        let (mut given_us, mut tasks, mut why_not) = (0, Vec::new(), StealRefusal::NoVictim);
+        let mut given_us = 0;
+        self.take_newest(victim, thief, self.policy.batch as usize, |is_first, held| {
+            let expected_us = self.durations.expected_us(held.cost.kind);
+            if is_first && !self.is_worth_it(victim, thief, expected_us) {
+                return Err(StealRefusal::NoProfit);
+            }
+            let is_wanted = is_first || given_us + expected_us / 2 <= wanted_us;
+            given_us += expected_us;
+            Ok(is_wanted)
+        })
+    }
+
+    /// At `most` so many waiting tasks that suit the thief, while it `wants` the next. The newest come first, because
+    /// the victim would start them last.
+    fn take_newest(
+        &self,
+        victim: &WorkerState,
+        thief: &WorkerState,
+        most: usize,
+        mut wants: impl FnMut(bool, &Held) -> Result<bool, StealRefusal>,
+    ) -> Result<Vec<TaskId>, StealRefusal> {
+        let (mut tasks, mut why_not) = (Vec::new(), StealRefusal::NoVictim);
         let mut taken = thief.holds.taken().clone();
-        let batch = (self.policy.batch as usize).min(victim.queued());
+        let batch = most.min(victim.queued());
         for (task, held) in victim.holds.newest_first().take(batch + LOOKS_BEYOND) {
             let asked_back = held.leaving || victim.revoking.contains_key(&task);
             if asked_back || victim.status.running.contains(&task) {
@@ -188,18 +242,12 @@ impl StealContext<'_> {
                 why_not = why;
                 continue;
             }
-            let expected_us = self.durations.expected_us(held.cost.kind);
-            if tasks.is_empty() && !self.is_worth_it(victim, thief, expected_us) {
-                return Err(StealRefusal::NoProfit);
-            }
-            let enough = !tasks.is_empty() && given_us + expected_us / 2 > wanted_us;
-            if enough || tasks.len() >= batch {
+            if !wants(tasks.is_empty(), held)? || tasks.len() >= batch {
                 break;
             }
             if let Some(needs) = &held.cost.needs {
                 taken.take(needs);
             }
-            given_us += expected_us;
             tasks.push(task);
         }
         if tasks.is_empty() { Err(why_not) } else { Ok(tasks) }
