@@ -33,7 +33,8 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     """Return the ``started`` and ``ended`` rows of the tasks that a cluster still knows.
 
     The log says when a node was given an attempt and when that ended, but not when it started. It
-    counts as started once the node had it, a slot was free, and the runner had started.
+    counts as started once the node had it, a slot was free, and the runner had started and
+    imported the function.
     """
     kept = getattr(cluster, "_kept_tasks", None)
     source, now = (cluster, time.time()) if kept is None else (kept, kept.read_at)
@@ -81,7 +82,7 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
             }
             # A node numbers attempts in another way than the log does, so the times decide.
             times = ready.get((stay.task, node), ())
-            ready_s = min((at for at in times if stay.given_s <= at < stay.next_s), default=0.0)
+            ready_s = max((at for at in times if stay.given_s <= at < stay.next_s), default=0.0)
             for kind, at in (
                 ("started", max(slot, stay.given_s, min(ready_s, stay.ended_s))),
                 ("ended", stay.ended_s),

@@ -1,12 +1,14 @@
-"""Finds the crashes that nobody injected, in what the other nodes saw."""
+"""Finds the crashes and silences that nobody injected, in what the other nodes saw."""
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from .elections import SOON_US
 from .faults import Fault
 
 NOTICED_WITHIN_US = 1_000_000
@@ -51,6 +53,15 @@ def read_crashes(
             if name not in down and name not in stopping and since_us >= back_us.get(name, 0):
                 down[name] = len(found)
                 found.append((Fault(what, name, since_us, None), at_us))
+    noticed: dict[str, list[Fault]] = defaultdict(list)
+    for loss, _ in found:
+        noticed[loss.node].append(loss)
+    for loss, seen_us in _silent_leaders(rows, name_of):
+        # A loss that was noticed in another way goes on from there.
+        ends = [x.at_us for x in noticed[loss.node] if (x.until_us or math.inf) > loss.at_us]
+        until_us = min([*ends, loss.until_us or math.inf])
+        if until_us > seen_us + SOON_US:
+            found.append((replace(loss, until_us=int(until_us)) if ends else loss, seen_us))
     by_node: dict[str, list[Fault]] = defaultdict(list)
     for fault in injected:
         by_node["" if fault.listener or fault.what == "clock" else fault.node].append(fault)
@@ -63,6 +74,37 @@ def read_crashes(
         )
 
     return [loss for loss, seen_us in found if not is_explained(loss, seen_us)]
+
+
+def _silent_leaders(
+    rows: Sequence[Mapping[str, Any]], name_of: Callable[[object], str]
+) -> Iterator[tuple[Fault, int]]:
+    """Yield each leader that was replaced for its silence, with the time of that election. No
+    leader reports such a loss: the old one cannot, and the new one has never heard the old."""
+    suspicions: dict[str, Mapping[str, Any]] = {}
+    silent: dict[str, tuple[Fault, Mapping[str, Any]]] = {}
+    for row in rows:
+        kind, writer = row["kind"], name_of(row.get("node"))
+        if kind == "suspected":
+            suspicions[writer] = row
+        elif kind in ("false_suspicion", "followed", "node_started"):
+            suspicions.pop(writer, None)
+        elif kind == "became_leader" and (doubt := suspicions.pop(writer, None)):
+            name = doubt["subject_name"]
+            if doubt["cause"] == "silence" and name not in ("", writer):
+                since_us = doubt["at_us"] - round(doubt["value"] * 1e6)
+                silent.setdefault(name, (Fault("unreachable", name, since_us, None), row))
+        if kind in ("followed", "voted", "became_leader", "node_started", "node_stopped"):
+            name = writer
+        elif kind in ("peer_up", "peer_stopping") or (kind == "scored" and row["score"]):
+            name = row["subject_name"]
+        else:
+            continue
+        # A leader that is cut off goes on writing in its old term.
+        if name in silent and not 0 < row["term"] < silent[name][1]["term"]:
+            loss, win = silent.pop(name)
+            yield replace(loss, until_us=row["at_us"]), win["at_us"]
+    yield from ((loss, win["at_us"]) for loss, win in silent.values())
 
 
 def _loss(row: Mapping[str, Any]) -> str:

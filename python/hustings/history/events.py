@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import itertools
 import os
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
+from .._base.texts import check_texts
 from ..errors import ConfigError, did_you_mean
 from .cells import from_cells, to_cells
 from .crashes import read_crashes
@@ -23,7 +25,7 @@ from .elections import (
     LeadershipPeriod,
     Reign as Reign,
 )
-from .faults import Fault, read_faults
+from .faults import Fault, read_downtimes, read_faults
 from .fields import with_fields
 from .files import read_table, write_table
 from .foundings import split_by_cluster
@@ -194,12 +196,14 @@ class EventLog(Sequence[Row]):
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the rows and the positions to a ``.csv``, ``.jsonl`` or ``.parquet`` file. Parquet
         needs pyarrow."""
+        check_texts(EventLog.save, locals())
         write_table(Path(path).expanduser(), to_cells(self._rows, self._layout))
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> EventLog:
         """Read a file of :meth:`save` or of ``hustings events --json``. Raises ``ConfigError`` if
         it has no events, or a spreadsheet has changed one."""
+        check_texts(EventLog.load, locals())
         rows, layout = from_cells(read_table(Path(path).expanduser()))
         return cls(rows)._with_layout(layout)
 
@@ -240,6 +244,7 @@ class EventLog(Sequence[Row]):
     ) -> EventLog:
         """The rows of these kinds (all, if none is given), of a node (name or id), of a term, of a
         time."""
+        check_texts(EventLog.filter, locals())
         for kind in kinds:
             if kind not in KINDS:
                 near = did_you_mean(kind, KINDS)
@@ -271,6 +276,12 @@ class EventLog(Sequence[Row]):
             whole = self._whole._all_faults
             crashes = [x for x in whole if not x.is_injected and self._covers(x.at_us, x.at_us)]
         return sorted([*self._faults, *crashes], key=lambda fault: fault.at_us)
+
+    @cached_property
+    def _downtimes(self) -> dict[str, list[tuple[int, float]]]:
+        if self._whole is not None:
+            return self._whole._downtimes
+        return read_downtimes(self._rows, self.name_of, self._all_faults)
 
     def _covers(self, since_us: int, until_us: int) -> bool:
         rows = self._rows
@@ -311,11 +322,12 @@ class EventLog(Sequence[Row]):
         return Listing("reigns", self._history.reigns)
 
     def faults(self) -> Listing[Fault]:
-        """The injected faults and the crashes that other nodes saw, each with its end."""
+        """The injected faults and the losses that other nodes saw, each with its end."""
         return Listing("faults", self._all_faults)
 
     def gaps(self, *what: str) -> Listing[Gap]:
         """The times for which events are missing: of these kinds of ``Gap``, or of all."""
+        check_texts(EventLog.gaps, locals())
         parts = (self._whole or self)._rows_by_cluster
         found = (gap for rows in parts for gap in find_gaps(rows, self.name_of))
         wanted = (gap for gap in found if not what or gap.what in what)
@@ -329,7 +341,8 @@ class EventLog(Sequence[Row]):
     def scores(self) -> dict[str, ScoreHistory]:
         """The scores and ranks of every node, by name, as the leaders saw them.
 
-        What a deposed leader wrote before it knew is left out.
+        What a deposed leader wrote before it knew is left out. While a node is down its score is 0,
+        also before the leader has noticed.
         """
         found: dict[str, ScoreHistory] = {}
         for row in (row for rows in self._rows_by_cluster for row in _current_scores(rows)):
@@ -340,6 +353,10 @@ class EventLog(Sequence[Row]):
             history.at_us.append(int(row["at_us"]))
             history.scores.append(float(row["score"]))
             history.ranks.append(int(row["rank"]))
+        for name, history in found.items():
+            for span in self._downtimes.get(name, ()):
+                first, last = (bisect_left(history.at_us, at_us) for at_us in span)
+                history.scores[first:last] = [0.0] * (last - first)
         return {name: found[name] for name in sorted(found, key=natural_order)}
 
     def steadiness(self) -> LeadershipStats:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
@@ -13,6 +14,8 @@ NODE_FAULTS = {"killed": ("restarted",), "frozen": ("resumed", "killed", "restar
 """What is done to a node, and the words that end it."""
 LINK_FAULTS = ("cut", "delayed", "lossy")
 """What is done to the words of one node to another."""
+OUTAGES = ("killed", "crashed", "frozen", "unreachable")
+"""The faults during which a node is down."""
 
 
 @dataclass(frozen=True)
@@ -22,7 +25,7 @@ class Fault:
     what: str
     """``"killed"``, ``"frozen"``, ``"partitioned"``, ``"cut"``, ``"delayed"``, ``"lossy"``,
     ``"clock"`` or the first word of another ``cause``. If nobody injected it: ``"crashed"`` (its
-    port refused connections) or ``"unreachable"`` (it fell silent)."""
+    port refused connections) or ``"unreachable"`` (it fell silent, as a stopped process does)."""
     node: str
     """Whom it hit; for a link, who speaks; empty for a partition."""
     at_us: int
@@ -75,6 +78,26 @@ def read_faults(rows: Iterable[Mapping[str, Any]], name_of: Callable[[object], s
         elif row["kind"] == "node_started":
             reader.take_start(name_of(row["node"]), int(row["at_us"]))
     return reader.found
+
+
+def read_downtimes(
+    rows: Iterable[Mapping[str, Any]], name_of: Callable[[object], str], faults: Iterable[Fault]
+) -> dict[str, list[tuple[int, float]]]:
+    """Return from when until when each node was down: by a fault, or after an orderly stop."""
+    found: dict[str, list[tuple[int, float]]] = {}
+    stopped: dict[str, int] = {}
+    for row in rows:
+        if row["kind"] == "node_stopped":
+            stopped.setdefault(name_of(row["node"]), row["at_us"])
+        elif row["kind"] in ("node_started", "member_joined", "peer_up"):
+            name = name_of(row.get("subject") or row["node"])
+            if name in stopped:
+                found.setdefault(name, []).append((stopped.pop(name), row["at_us"]))
+    for name, since_us in stopped.items():
+        found.setdefault(name, []).append((since_us, math.inf))
+    for fault in (fault for fault in faults if fault.what in OUTAGES):
+        found.setdefault(fault.node, []).append((fault.at_us, fault.until_us or math.inf))
+    return found
 
 
 _Groups: TypeAlias = "tuple[tuple[str, ...], ...]"

@@ -91,8 +91,8 @@ class Member:
 
     @property
     def score_text(self) -> str:
-        """Its score for people, labelled if it is synthetic."""
-        return score_text(self.score, self.synthetic)
+        """Its score for people, labelled if it is synthetic; ``"-"`` if it is gone."""
+        return score_text(self.score, self.synthetic) if self.alive else "-"
 
     @property
     def state(self) -> str:

@@ -62,14 +62,16 @@ def load(obj: Any, ax: Axes | None = None) -> Axes:
     style.plain(ax)
     style.title(ax, "Work held by each node")
     time.dress(ax)
+    handles = []
     if many:
         _draw_shades(ax, time, series, end)
     else:
-        _draw_lanes(ax, time, series, story)
+        handles = _draw_lanes(ax, time, series, story)
     gaps = log.gaps("leader")
     mark_gaps(ax, gaps, lambda us: time.x(story.at(us)))
     if not gaps and not any(value > 0 for points in series.values() for _, value in points):
         style.say_why_empty(ax, "no node held a task in this time")
+    style.legend_below(ax, handles)
     return ax
 
 
@@ -83,22 +85,24 @@ def _end_at_losses(series: Series, story: Story) -> None:
             points[first:last] = [(since, 0.0)]
 
 
-def _draw_lanes(ax: Axes, time: style.TimeAxis, series: Series, story: Story) -> None:
+def _draw_lanes(ax: Axes, time: style.TimeAxis, series: Series, story: Story) -> list[Any]:
     most = max([1.0, *(value for points in series.values() for _, value in points)])
+    lane_points = style.points_high(ax) / max(len(series), 1)
     for name, points in series.items():
         y, colour = story.lanes[name].y, style.colour_of(name)
         xs = [time.x(at) for at, _ in points]
         ys = [y + HEIGHT * value / most for _, value in points]
         ax.fill_between(xs, y, ys, step="post", color=colour, linewidth=0, label=name, zorder=1.5)
         peak = max(value for _, value in points)
-        look: style.Look = {"fontsize": style.SMALL, "color": style.SOFT, "va": "center"}
+        look: style.Look = {"color": style.SOFT, "va": "center"}
+        look["fontsize"] = min(style.SMALL, max(5.0, 0.85 * lane_points))
         ax.text(
             1.005, y, f"peak {peak:g}" if peak else "", transform=ax.get_yaxis_transform(), **look
         )
     ax.set_yticks([story.lanes[name].y for name in series], list(map(style.literal, series)))
     ax.set_ylim(-0.5, len(series) - 0.1)
     ax.set_ylabel("tasks queued and running", fontsize=style.TEXT)
-    style.legend_below(ax, Troubles(story, ax, time.x, style.points_wide(ax), 20.0).draw())
+    return Troubles(story, ax, time.x, style.points_wide(ax), min(20.0, 2 * lane_points)).draw()
 
 
 def _draw_shades(ax: Axes, time: style.TimeAxis, series: Series, end: float) -> None:
@@ -121,9 +125,9 @@ def _draw_shades(ax: Axes, time: style.TimeAxis, series: Series, end: float) -> 
     every = 1 + (len(names) - 1) // 32
     ax.set_yticks(range(0, len(names), every), names[::every])
     ax.grid(visible=False)
-    bar = ax.figure.colorbar(image, ax=ax, pad=0.015, aspect=30)
-    bar.set_label("tasks queued and running", fontsize=style.TEXT, color=style.INK)
-    bar.ax.tick_params(labelsize=style.SMALL, colors=style.INK)
+    bar = ax.figure.colorbar(image, cax=ax.inset_axes((1.015, 0.0, 0.02, 1.0)))
+    bar.set_label("tasks queued and running", fontsize=style.small_size(ax) + 1, color=style.INK)
+    bar.ax.tick_params(labelsize=style.small_size(ax), colors=style.INK)
     bar.outline.set_visible(False)
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from ..history.elections import Election, Phases
 from . import style
 from .story import Story
+from .troubles import DOWN
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -58,18 +59,8 @@ def draw_change(story: Story, election: Election, ax: Axes) -> None:
     ax.set_xlabel(f"milliseconds since the old leader {lost}", fontsize=style.TEXT)
     words = f"{election.previous} → {election.leader} in {_ms(length)} (term {election.term})"
     style.title(ax, f"The {election.cause}, enlarged: {words}")
-    steps = _describe(election.phases) if election.cause == "failover" else ""
-    ax.text(
-        0.0,
-        1.0,
-        steps,
-        transform=ax.transAxes,
-        fontsize=style.SMALL,
-        color=style.SOFT,
-        va="bottom",
-    )
-    if steps:
-        ax.set_title(ax.get_title(loc="left"), loc="left", fontsize=style.TITLE, pad=16)
+    if election.cause == "failover" and (steps := _describe(election.phases)):
+        style.note(ax, steps)
     style.legend_below(ax, handles)
 
 
@@ -105,7 +96,7 @@ def _span(
 
 
 def _draw_outages(story: Story, ax: Axes, x: Any, low: float, high: float) -> None:
-    for fault in story.faults_of("killed", "crashed", "frozen"):
+    for fault in story.faults_of(*DOWN, "frozen"):
         lane = story.lanes.get(fault.node)
         since, until = (x(moment) for moment in story.span(fault))
         if lane is None or since > high or until < low:
@@ -115,7 +106,7 @@ def _draw_outages(story: Story, ax: Axes, x: Any, low: float, high: float) -> No
             continue
         ends = (max(since, low), min(until, high))
         ax.plot(ends, (lane.y, lane.y), color="white", linewidth=2.5, zorder=1.5)
-        ax.plot(ends, (lane.y, lane.y), color=style.RED, linestyle=":", zorder=1.6)
+        ax.plot(ends, (lane.y, lane.y), color=style.RED, linestyle=":", zorder=2.5)
         if low <= since <= high:
             ax.plot(
                 since,

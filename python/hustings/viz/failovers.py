@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 SHARES = (0.5, 0.9, 0.99, 1.0)
 LEAST_MS = 0.1
 """Anything shorter is drawn here: the axis is logarithmic."""
-_LINES = ("-", "--", "-.", ":")
 _GOAL: style.Look = {
     "marker": "<",
     "markersize": 8,
@@ -64,8 +63,8 @@ def failover_cdf(
         )
     for share, goal_s in (goals or {}).items():
         ax.plot(goal_s * 1e3, share, zorder=6, **_GOAL)
-    _dress(ax, samples, goals or {})
     mark_gaps(ax, gaps)
+    _dress(ax, samples, goals or {})
     return ax
 
 
@@ -102,19 +101,13 @@ def _count_unfinished(source: Any) -> int:
 
 
 def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, float]) -> None:
-    from matplotlib.ticker import LogLocator, NullFormatter
-
     if not any(s < math.inf for seconds in samples.values() for s in seconds):
         ax.set_xlim(1.0, 1_000.0)
     ax.set_xscale("log")
+    ax.autoscale_view()
     ax.set_ylim(0.0, 1.02)
     ax.set_yticks([0.0, 0.25, 0.5, 0.75, 0.9, 1.0])
-    low, high = ax.get_xlim()
-    if high / low < 30:
-        # A decade holds too few round numbers for a short range.
-        ax.xaxis.set_major_locator(LogLocator(subs=(1.0, 2.0, 5.0)))
-    ax.xaxis.set_major_formatter(lambda value, _: f"{value:g}")
-    ax.xaxis.set_minor_formatter(NullFormatter())
+    style.log_ticks(ax.xaxis)
     style.plain(ax, "both")
     ax.set_xlabel("milliseconds without a leader (logarithmic)", fontsize=style.TEXT)
     ax.set_ylabel("share of failovers", fontsize=style.TEXT)
@@ -132,8 +125,7 @@ def _dress(ax: Axes, samples: Mapping[str, list[float]], goals: Mapping[float, f
 
 
 def _look(number: int) -> style.Look:
-    line = _LINES[number // len(style.COLOURS) % len(_LINES)]
-    return {"color": style.colour(number), "linestyle": line, "linewidth": 2.0}
+    return {**style.curve(number), "marker": "", "linewidth": 1.7}
 
 
 def _cell(seconds: float) -> str:

@@ -26,17 +26,23 @@ LANE = 0.26
 SHORT, LONG = "#9CC3E0", "#0B3C5D"
 """Colours of the shortest and the longest attempt."""
 IDLE = "#F4F4F4"
+MARKED: dict[str, style.Look] = {
+    "stolen": {"facecolor": "#FFD9A0", "edgecolor": "#A85400", "hatch": "////"},
+    "ran before": {"facecolor": "#FBE3DC", "edgecolor": style.RED, "hatch": "xxxx"},
+}
+"""Dark lines on a light ground, which remain in black and white."""
 
 
 def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     """A bar for each attempt on the line of the node that ran it, the darker the longer it took;
-    orange edges mark tasks that were stolen, red ones those that ran before. Faults and the ends
-    of failed attempts are marked.
+    orange stripes mark tasks that were stolen, red crosses those that ran before. Faults and the
+    ends of failed attempts are marked.
 
     Args:
         obj: a cluster, nodes, a simulated run, or rows of a history of tasks: mappings with
             ``at_us``, ``kind`` (``"started"``, ``"ended"``), ``task``, ``node`` and ``token``. On a
-            live cluster a bar begins when its node had the task, a free slot and a runner.
+            live cluster a bar begins when its node had the task and a free slot, and its runner had
+            imported the function.
         ax: where to draw; without it, a figure of its own.
 
     Raises:
@@ -80,9 +86,9 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
         xs = [time.x(story.at(row["at_us"])) for row in failed]
         look: style.Look = {"color": "white", "markeredgecolor": style.RED, "zorder": 4}
         faults += ax.plot(xs, [lanes[row["node"]] for row in failed], "<", label="failed", **look)
-    _legend(ax, attempts, stolen, faults)
     if log._layout.missing_steals:
         mark_gaps(ax, log.gaps())
+    _legend(ax, attempts, stolen, faults)
     return ax
 
 
@@ -114,24 +120,25 @@ def _draw(
     by_lane: dict[int, list[Attempt]] = defaultdict(list)
     for attempt in attempts:
         by_lane[lanes[attempt.node]].append(attempt)
-    bold = 1.0 if len(lanes) <= 24 else 0.6
-    widths = {"white": min(0.4, room / 4), style.ORANGE: bold, style.RED: 1.2 * bold}
-    for (lane, found), (edge, width) in itertools.product(by_lane.items(), widths.items()):
-        if spans := [(x.since_s, x.until_s - x.since_s) for x in found if _edge(x, stolen) == edge]:
+    for (lane, found), mark in itertools.product(by_lane.items(), ("", *MARKED)):
+        if spans := [(x.since_s, x.until_s - x.since_s) for x in found if _mark(x, stolen) == mark]:
+            look: style.Look = MARKED.get(mark) or {
+                "facecolor": [to_hex(shades((length / longest) ** 0.5)) for _, length in spans],
+                "edgecolor": "white",
+            }
             ax.broken_barh(
                 [(time.x(since - begin), time.x(length)) for since, length in spans],
                 (lane - 0.4, 0.8),
-                facecolors=[to_hex(shades((length / longest) ** 0.5)) for _, length in spans],
-                edgecolors=edge,
-                linewidth=width,
-                zorder=2 if edge == "white" else 3,
+                linewidth=0.6 if mark else min(0.4, room / 4),
+                zorder=3 if mark else 2,
+                **look,
             )
 
 
-def _edge(attempt: Attempt, stolen: set[str]) -> str:
+def _mark(attempt: Attempt, stolen: set[str]) -> str:
     if attempt.again:
-        return style.RED
-    return style.ORANGE if attempt.task in stolen else "white"
+        return "ran before"
+    return "stolen" if attempt.task in stolen else ""
 
 
 def _legend(ax: Axes, attempts: list[Attempt], stolen: set[str], faults: list[Any]) -> None:
@@ -139,10 +146,8 @@ def _legend(ax: Axes, attempts: list[Attempt], stolen: set[str], faults: list[An
         style.patch("short attempt", facecolor=SHORT),
         style.patch("long attempt", facecolor=LONG),
     ]
-    if any(attempt.task in stolen for attempt in attempts):
-        handles.append(style.patch("stolen", facecolor=SHORT, edgecolor=style.ORANGE))
-    if any(attempt.again for attempt in attempts):
-        handles.append(style.patch("ran before", facecolor=SHORT, edgecolor=style.RED))
+    marks = {_mark(attempt, stolen) for attempt in attempts}
+    handles += [style.patch(mark, **look) for mark, look in MARKED.items() if mark in marks]
     style.legend_below(ax, handles + faults)
 
 

@@ -19,7 +19,7 @@ MAX_REASONS = 2
 def mark_gaps(
     ax: Axes, gaps: Sequence[Gap], x: Callable[[int], float] | None = None, zorder: float = -1
 ) -> None:
-    """Call this after the title is set. ``x`` places a time in microseconds on the axis."""
+    """Call this before the legend is made. ``x`` places a time in microseconds on the axis."""
     if not gaps:
         return
     reasons = list(dict.fromkeys(gap.why for gap in gaps))
@@ -31,10 +31,7 @@ def mark_gaps(
         HustingsWarning,
         stacklevel=3,
     )
-    ax.set_title(ax.get_title("left"), loc="left", fontsize=style.TITLE, color=style.INK, pad=18)
-    text = style.literal(f"Events are missing{' (grey)' if x else ''}: {why}")
-    look: style.Look = {"fontsize": style.SMALL, "color": style.RED}
-    ax.annotate(text, (0, 1), (0, 4), "axes fraction", "offset points", **look)
+    style.note(ax, f"Events are missing{' (grey)' if x else ''}: {why}", style.RED)
     if x is not None:
         for gap in gaps:
             ax.axvspan(

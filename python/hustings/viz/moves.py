@@ -39,29 +39,31 @@ def leader_moves(
     ax.set_yscale("log")
     rows: list[tuple[style.Look, list[str]]] = []
     for number, (label, (moves, hours)) in enumerate(rates.items()):
-        look: style.Look = {"color": style.colour(number), "linewidth": 1.5, "zorder": 3}
+        look: style.Look = {**style.curve(number), "linewidth": 1.5, "markersize": 7, "zorder": 3}
         took = sorted(s for s in reactions.get(label, ()) if s is not None)
         # The axis has no zero: no move at all is drawn as fewer than one, by an arrow to the left.
         rate = (moves or 1) / hours
-        marker = "o" if moves else "<"
         said = ["never", "never"]
         if took:
             middle, slow = (max(quantile(took, share), LEAST_S) for share in (0.5, 0.95))
-            ax.plot((rate, rate), (middle, slow), **look)
-            ax.plot(rate, slow, marker="_", markersize=12, **look)
-            ax.plot(rate, middle, marker=marker, markersize=10, **look)
+            ax.plot((rate, rate), (middle, slow), markevery=[0], **look)
+            ax.plot(rate, slow, marker="_", markersize=10, color=look["color"])
+            if not moves:
+                arrow = {"arrowstyle": "<-", "color": look["color"], "shrinkB": 4}
+                ax.annotate("", (rate, middle), (-16, 0), "data", "offset points", arrow)
             said = [f"{quantile(took, share):.3g}" for share in (0.5, 0.95)]
         often = f"{moves / hours:.3g}" if moves < 1000 * hours else f"{moves / hours:.0f}"
-        rows.append(({**look, "marker": marker, "markersize": 7}, [label, often, *said]))
+        rows.append((look, [label, often, *said]))
     _dress(ax)
     style.table_below(ax, ("", "moves/hour", "p50", "p95 / s"), rows)
     return ax
 
 
 def _dress(ax: Axes) -> None:
-    ax.margins(0.08, 0.15)
+    ax.margins(0.12, 0.15)
+    ax.autoscale_view()
     for axis in (ax.xaxis, ax.yaxis):
-        axis.set_major_formatter(lambda value, _: f"{value:g}")
+        style.log_ticks(axis)
     style.plain(ax, "both")
     ax.set_xlabel("moves of leadership per hour, under noise alone", fontsize=style.TEXT)
     ax.set_ylabel("seconds until it leaves a bad node", fontsize=style.TEXT)

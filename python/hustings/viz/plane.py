@@ -34,8 +34,10 @@ FILL = "#F8CFAE"
 """Light enough for the dark names on it."""
 GAINED = "#4DC9A0"
 """Fill of the node that stole most. Its name must stay readable."""
+MAX_NODE_POINTS = 44.0
 NAMES = 80
 """Up to so many nodes are named."""
+_CROSS: style.Look = {"marker": "X", "markersize": 8, "color": style.RED, "linestyle": ""}
 
 
 def map(obj: Any, ax: Axes | None = None) -> Axes:
@@ -57,17 +59,19 @@ def map(obj: Any, ax: Axes | None = None) -> Axes:
     ax = _axes(ax, places, circles)
     work = _work(obj)
     leader = _leader(log)
-    _draw_nodes(ax, places, work, leader)
-    style.legend_below(ax, [*circles, *_mark_down(ax, places, log)], below=6)
     tasks, nodes = sum(work.values()), style.count(len(places), "node")
     ran = f", and what they ran: {style.count(tasks, 'task')} on" if tasks else ":"
     style.title(ax, f"Where nodes stand{ran} {nodes}")
+    # First the texts, since the size of the nodes depends on the room that they leave.
+    style.legend_below(ax, [*circles, *_down_entry(places, log)], below=6)
+    _draw_nodes(ax, places, work, leader)
+    _mark_down(ax, places, log)
     return ax
 
 
 def steals(obj: Any, ax: Axes | None = None) -> Axes:
     """Who stole from whom: an arrow from each victim to each thief, the thicker the more tasks
-    moved; a node is the bluer the more it lost, the greener the more it gained.
+    moved; a node is the bluer the more it lost, and a square, the greener, the more it gained.
 
     Args:
         obj: a simulated run, a cluster, nodes, or their events.
@@ -85,15 +89,10 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
     )
     most = max(moved.values(), default=1)
     drawn = sorted(moved.items(), key=lambda item: (-item[1], item[0]))[:MAX_ARROWS]
-    radius = BALANCE * _node_points(ax, places) / 2
-    for (victim, thief), count in reversed(drawn):
-        _draw_arrow(ax, places[victim], places[thief], count / most, radius)
     balance: Counter[str] = Counter()
     for (victim, thief), count in moved.items():
         balance[victim] -= count
         balance[thief] += count
-    _draw_balance(ax, places, balance, _leader(log))
-    _balance_legend(ax, _mark_down(ax, places, log))
     left = f", the busiest {len(drawn)} of {len(moved)} pairs" if len(moved) > len(drawn) else ""
     total = sum(moved.values())
     gaps, missing = log.gaps(), log._layout.missing_steals
@@ -103,6 +102,12 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
         left += f", and {missing} whose events are missing"
     style.title(ax, f"Who stole from whom: {total} steals between {len(moved)} pairs{left}")
     mark_gaps(ax, gaps if missing else ())
+    _balance_legend(ax, _down_entry(places, log))
+    radius = BALANCE * _node_points(ax, places) / 2
+    for (victim, thief), count in reversed(drawn):
+        _draw_arrow(ax, places[victim], places[thief], count / most, radius)
+    _draw_balance(ax, places, balance, _leader(log))
+    _mark_down(ax, places, log)
     return ax
 
 
@@ -154,13 +159,14 @@ def _axes(ax: Axes | None, places: Mapping[str, Place], circles: Sequence[Circle
         height = min(7.0, max(2.6, style.WIDTH * shape))
         ax = style.new_axes(height + 1.1, min(style.WIDTH, max(6.5, height / shape)))
     ax.figure.set_facecolor("white")
-    ax.set(
-        facecolor="white", xlim=(left, right), ylim=(low, top), aspect="equal", xticks=[], yticks=[]
-    )
+    # The limits adapt to the axes, so that these keep their place under the title.
+    ax.set(facecolor="white", aspect="equal", adjustable="datalim", xticks=[], yticks=[])
+    ax.update_datalim([(left, low), (right, top)])
+    ax.margins(0)
     for side in ax.spines.values():
         side.set_visible(False)
     for circle in circles:
-        ax.add_patch(circle)
+        ax.add_artist(circle)
     return ax
 
 
@@ -180,18 +186,21 @@ def _leader(log: EventLog) -> str | None:
     return names[-1] if names and names[-1] not in _down(log) else None
 
 
-def _mark_down(ax: Axes, places: Mapping[str, Place], log: EventLog) -> list[Any]:
-    """Draw a cross below each node that is down at the end, and return its entry of the legend."""
+def _down_entry(places: Mapping[str, Place], log: EventLog) -> list[Any]:
+    return [style.line("down", **_CROSS)] if _down(log) & places.keys() else []
+
+
+def _mark_down(ax: Axes, places: Mapping[str, Place], log: EventLog) -> None:
+    """Draw a cross below each node that is down at the end."""
     from matplotlib.transforms import ScaledTranslation
 
     if not (down := [places[name] for name in sorted(_down(log) & places.keys())]):
-        return []
+        return
     below = ScaledTranslation(
         0, -(_node_points(ax, places) / 2 + 4) / 72, ax.figure.dpi_scale_trans
     )
-    look: style.Look = {"color": style.RED, "transform": ax.transData + below, "zorder": 7}
     xs, ys = zip(*down, strict=True)
-    return ax.plot(xs, ys, "X", markersize=8, label="down", **look)
+    ax.plot(xs, ys, transform=ax.transData + below, zorder=7, **_CROSS)
 
 
 def _work(obj: Any) -> Counter[str]:
@@ -243,19 +252,22 @@ def _draw_balance(
 
     most = max((abs(count) for count in balance.values()), default=0) or 1
     shades = LinearSegmentedColormap.from_list("balance", [style.COLOURS[5], "#E9E9E9", GAINED])
-    fills = [shades(0.5 + balance[name] / most / 2) for name in places]
-    xs, ys = zip(*places.values(), strict=True)
     size = (BALANCE * _node_points(ax, places)) ** 2
-    ax.scatter(xs, ys, s=size, c=fills, edgecolor=style.SOFT, linewidth=0.7, zorder=4)
+    look: style.Look = {"edgecolor": style.SOFT, "linewidth": 0.7, "zorder": 4}
+    for marker, area, has_gained in (("o", size, False), ("s", 0.8 * size, True)):
+        if names := [name for name in places if (balance[name] > 0) == has_gained]:
+            xs, ys = zip(*(places[name] for name in names), strict=True)
+            fills = [shades(0.5 + balance[name] / most / 2) for name in names]
+            ax.scatter(xs, ys, s=area, c=fills, marker=marker, **look)
     words = [f"{name}\n{balance[name]:+d}" if balance[name] else name for name in places]
     _ring_and_names(ax, places, leader, words, zorder=6)
 
 
 def _balance_legend(ax: Axes, more: list[Any]) -> None:
-    dot: style.Look = {"linestyle": "", "marker": "o", "markersize": 9}
+    dot: style.Look = {"linestyle": "", "markersize": style.small_size(ax)}
     handles = [
-        style.line("gave more than it took", color=style.COLOURS[5], **dot),
-        style.line("took more than it gave", color=GAINED, **dot),
+        style.line("gave more than it took", color=style.COLOURS[5], marker="o", **dot),
+        style.line("took more than it gave", color=GAINED, marker="s", **dot),
         style.line("from victim to thief", color=style.PURPLE, linewidth=3),
     ]
     style.legend_below(ax, handles + more, below=6)
@@ -286,13 +298,17 @@ def _ring_and_names(
             (0, 0.62 * points),
             textcoords="offset points",
             ha="center",
-            fontsize=style.SMALL,
+            fontsize=style.small_size(ax),
             color=style.RED,
             zorder=zorder,
         )
-    if len(places) > NAMES:
+    size = max(5.0, min(style.small_size(ax), points / 3.4))
+    if points < 3 * size:
+        words = list(places)  # without their numbers
+    # A name may be wider than its node, but must not reach the next one.
+    longest = max(style.text_points(name, size) for name in places)
+    if len(places) > NAMES or (points < MAX_NODE_POINTS and longest > 1.3 * points):
         return
-    size = max(5.0, min(style.SMALL, points / 3.4))
     for (x, y), word in zip(places.values(), words, strict=True):
         look: style.Look = {"fontsize": size, "color": style.INK, "zorder": zorder}
         ax.text(x, y, style.literal(word), ha="center", va="center", **look)
@@ -300,26 +316,27 @@ def _ring_and_names(
 
 def _node_points(ax: Axes, places: Mapping[str, Place]) -> float:
     """The diameter of a node that leaves room between neighbours, in points."""
-    gap, (wide, high) = _spacing(places), ax.viewLim.size
-    box = ax.get_window_extent()
+    gap, (wide, high) = _spacing(places), ax.dataLim.size
+    box = ax.get_position(original=True).transformed(ax.figure.transSubfigure)
     per_unit = min(float(box.width) / wide, float(box.height) / high) / float(ax.figure.dpi) * 72
-    return float(min(44.0, 0.72 * gap * per_unit))
+    return float(min(MAX_NODE_POINTS, 0.72 * gap * per_unit))
 
 
 def _draw_arrow(ax: Axes, victim: Place, thief: Place, share: float, radius: float) -> None:
     from matplotlib.patches import FancyArrowPatch
 
+    scale = 0.7 if style.is_narrow(ax) else 1.0
     arrow = FancyArrowPatch(
         victim,
         thief,
         connectionstyle="arc3,rad=0.28",
         arrowstyle="-|>",
-        mutation_scale=7 + 7 * share,
+        mutation_scale=scale * (7 + 7 * share),
         shrinkA=radius,
         shrinkB=radius + 1.0,
-        linewidth=0.5 + 3.5 * share,
+        linewidth=0.5 + 3.5 * share * scale**2,
         color=style.PURPLE,
         alpha=0.25 + 0.55 * share,
         zorder=2,
     )
-    ax.add_patch(arrow)
+    ax.add_artist(arrow)

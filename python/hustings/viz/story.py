@@ -34,7 +34,7 @@ class Lane:
     """Moments by what happened: ``suspected``, ``misjudged``, ``polled``, ``campaigned``,
     ``voted``."""
     scores: list[tuple[float, float]] = field(default_factory=list)
-    """Moments and scores; 0 is what a leader writes that has not heard of the node."""
+    """Moments and scores; 0 while the node is down, or the leader has not heard of it."""
 
 
 @dataclass
@@ -120,7 +120,8 @@ def tell_story(obj: Any) -> Story:
     for name, history in log.scores().items():
         if name in lanes:
             recorded = zip(history.at_us, history.scores, strict=True)
-            points = sorted([*recorded, *unknown], key=lambda point: point[0])
+            lost = [(us, 0.0) for us, _ in log._downtimes.get(name, ()) if start <= us <= end_us]
+            points = sorted([*recorded, *unknown, *lost], key=lambda point: point[0])
             lanes[name].scores = [(story.at(us), score) for us, score in points]
     return story
 

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 BAR = 0.4
-"""Height of a reign, in lanes."""
+"""Height of a reign, in lanes; more where they are low, so that its term can be read."""
 BAND = 0.78
 """Height of the highest score, in lanes."""
 SCALED = 24.0
-"""Points of height that a lane needs for a scale of its own; else only the first lane has one."""
+"""Points of height that a lane needs for a scale of its own; the first lane needs half."""
 ROOM = 24.0
 """Points of width that the votes and polls of an election need; with less they are left out."""
 ARROWS, BATONS = 60, 200
@@ -76,8 +76,8 @@ class Timeline:
         self.time = style.TimeAxis(story.end)
         self.x = self.time.x
         self.points = max(style.points_wide(ax), 50.0)
-        lane_points = float(ax.get_window_extent().height) / float(ax.figure.dpi) * 72
-        self.lane_points = max(4.0, lane_points / max(len(story.lanes), 1))
+        self.lane_points = max(4.0, style.points_high(ax) / max(len(story.lanes), 1))
+        self.bar = max(BAR, min(0.6, 8.0 / self.lane_points))
 
     def draw(self) -> None:
         dress_lanes(self.story, self.ax)
@@ -85,7 +85,9 @@ class Timeline:
         scored = [lane for lane in self.story.lanes.values() if len(lane.scores) > 1]
         top = max([1.0, *(score for lane in scored for _, score in lane.scores)])
         for lane in scored:
-            self._score(lane, top, has_scale=lane is scored[0] or self.lane_points >= SCALED)
+            self._score(
+                lane, top, has_scale=self.lane_points >= SCALED / (2 if lane is scored[0] else 1)
+            )
         for lane in self.story.lanes.values():
             self._reigns(lane)
         handles = [style.patch("leads", color="#555555")]
@@ -102,9 +104,9 @@ class Timeline:
         if not any(lane.led for lane in self.story.lanes.values()):
             style.say_why_empty(self.ax, "nobody led in this time")
         style.title(self.ax, f"Who led when: {', '.join(counts)}")
-        style.legend_below(self.ax, handles)
         gaps = self.story.log.gaps("leader", "elections")
         mark_gaps(self.ax, gaps, lambda us: self.x(self.story.at(us)))
+        style.legend_below(self.ax, handles)
 
     def seconds(self, points: float) -> float:
         """How long so many points of width are."""
@@ -144,7 +146,7 @@ class Timeline:
                 lane.y,
                 self.x(until - since),
                 left=self.x(since),
-                height=BAR,
+                height=self.bar,
                 edgecolor=style.colour_of(lane.name),
                 zorder=2.8,
                 **_BELIEF,
@@ -154,12 +156,12 @@ class Timeline:
         for since, until, term in lane.led:
             length = max(until - since, least)
             self.ax.barh(
-                lane.y, self.x(length), left=self.x(since), height=BAR, color=colour, zorder=3
+                lane.y, self.x(length), left=self.x(since), height=self.bar, color=colour, zorder=3
             )
             room = length / self.story.end * self.points - 6
-            size = min(style.TEXT, 0.8 * BAR * self.lane_points)
+            size = min(style.TEXT, 0.8 * self.bar * self.lane_points)
             for words in (f"leads, term {term}", f"term {term}", f"{term}"):
-                if size >= 5 and style.text_points(words, size) < room:
+                if size >= 5 and style.text_points(words, 1.1 * size) < room:
                     self.ax.text(
                         self.x(since + length / 2),
                         lane.y - 0.01,
@@ -178,7 +180,7 @@ class Timeline:
         """Draw the steps of elections on their lanes; near ones are one larger mark."""
         dense = len(self.story.elections) * ROOM > self.points
         crowded = len(self.story.elections) * ROOM > 6 * self.points
-        size = min(7.0, 0.4 * self.lane_points) * (0.75 if dense else 1.0)
+        size = min(7.0, max(4.0, 0.4 * self.lane_points)) * (0.75 if dense else 1.0)
         gap = self.seconds(1.3 * size)
         handles = []
         for kind, (marker, fill, edge, label) in _MARKS.items():
@@ -233,7 +235,7 @@ class Timeline:
     def _arrow(self, at: float, old: float, new: float, line: str) -> None:
         self.ax.annotate(
             "",
-            (at, new + (BAR / 2 if old > new else -BAR / 2)),
+            (at, new + self.bar * (0.5 if old > new else -0.5)),
             (at, old),
             zorder=6,
             arrowprops={

@@ -22,6 +22,13 @@ CROWDED = 0.35
 """Share of a lane that crosses may cover."""
 ARROWS = 12
 """Past that many faulty links only the deaf ends are marked."""
+_DEAD: style.Look = {"color": style.RED, "linewidth": 1.2, "linestyle": ":", "zorder": 2.9}
+"""Above the bar of a silent leader that believes that it leads."""
+_SIDES: list[style.Look] = [
+    {"facecolor": fill, "edgecolor": "#B8BCC2", "hatch": hatch}
+    for fill, hatch in zip(style.SIDES, ("\\\\\\", "...", "|||", "---"), strict=True)
+]
+_CUT_OFF: style.Look = {"facecolor": style.CUT_OFF, "edgecolor": "#B8BCC2", "hatch": "+++"}
 
 
 @dataclass
@@ -52,7 +59,7 @@ class Troubles:
             for fault in (f for f in down if f.node == lane.name):
                 since, until = self.story.span(fault)
                 self._level(lane.y, alive_from, since, color=style.FAINT, linewidth=1.5)
-                self._level(lane.y, since, until, color=style.RED, linewidth=1.2, linestyle=":")
+                self._level(lane.y, since, until, **_DEAD)
                 alive_from = until
             self._level(lane.y, alive_from, self.story.end, color=style.FAINT, linewidth=1.5)
         places = [(f, self.story.lanes[f.node].y) for f in down if f.node in self.story.lanes]
@@ -60,7 +67,7 @@ class Troubles:
             return []
         look: style.Look = {"marker": "X", "color": style.RED, "markeredgecolor": "white"}
         label = " or ".join(word for word in DOWN if any(x.what == word for x in down))
-        size = min(11.0, 0.5 * self.lane_points)
+        size = min(11.0, max(6.0, 0.5 * self.lane_points))
         crowd = max(Counter(y for _, y in places).values()) * size / self.points
         if crowd > CROWDED:
             # Crosses would cover the lane; strokes do not.
@@ -82,7 +89,7 @@ class Troubles:
 
     def _level(self, y: float, since: float, until: float, **look: Any) -> None:
         if until > since:
-            self.ax.plot((self.x(since), self.x(until)), (y, y), zorder=1, **look)
+            self.ax.plot((self.x(since), self.x(until)), (y, y), **{"zorder": 1, **look})
 
     def _frozen(self) -> list[Any]:
         look = style.FROZEN
@@ -105,30 +112,29 @@ class Troubles:
         for fault in sided:
             since, until = self._ends(fault)
             for side, group in enumerate(fault.groups):
-                fill = style.SIDES[side % len(style.SIDES)]
                 for name in group:
-                    self._background(name, since, until, fill, 0.0)
+                    self._background(name, since, until, _SIDES[side % len(_SIDES)], 0.0)
             for edge in (since, until):
                 self.ax.axvline(edge, color=style.SOFT, linewidth=0.8, linestyle="--", zorder=0.6)
         for fault in alone:
             since, until = self._ends(fault)
-            self._background(fault.isolated, since, until, style.CUT_OFF, 0.1)
+            self._background(fault.isolated, since, until, _CUT_OFF, 0.1)
         sides = min(max((len(fault.groups) for fault in sided), default=0), len(style.SIDES))
         handles = [
-            style.patch(f"partition, side {side + 1}", facecolor=fill, edgecolor=style.FAINT)
-            for side, fill in enumerate(style.SIDES[:sides])
+            style.patch(f"partition, side {side + 1}", **look)
+            for side, look in enumerate(_SIDES[:sides])
         ]
         if alone:
-            handles.append(
-                style.patch("cut off from all", facecolor=style.CUT_OFF, edgecolor=style.FAINT)
-            )
+            handles.append(style.patch("cut off from all", **_CUT_OFF))
         return handles
 
-    def _background(self, name: str, since: float, until: float, fill: str, z: float) -> None:
+    def _background(
+        self, name: str, since: float, until: float, look: style.Look, z: float
+    ) -> None:
         lane = self.story.lanes.get(name)
         if lane is not None:
             self.ax.barh(
-                lane.y, until - since, left=since, height=1.0, color=fill, linewidth=0, zorder=z
+                lane.y, until - since, left=since, height=1.0, linewidth=0, zorder=z, **look
             )
 
     def _links(self) -> list[Any]:

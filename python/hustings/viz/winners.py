@@ -13,8 +13,6 @@ from . import style
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-_LEAST_NAMED = 0.07
-"""A smaller share has no room for its label."""
 _UNFINISHED: style.Look = {"facecolor": "white", "edgecolor": style.SOFT, "hatch": "//"}
 
 
@@ -32,15 +30,15 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
     ax = ax or style.new_axes(1.6 + 0.45 * len(wins))
     from matplotlib.ticker import PercentFormatter
 
+    names = sorted({name for won in wins.values() for name in won}, key=natural_order)
+    areas = {name: style.area(name, number) for number, name in enumerate(names)}
+    shares = []
     for row, won in enumerate(wins.values()):
         left, total = 0.0, sum(won.values()) + unfinished[row]
         for name, count in won.items():
             share = count / max(total, 1)
-            ax.barh(-row, share, left=left, color=style.colour_of(name), edgecolor="white")
-            if share >= _LEAST_NAMED:
-                words = f"{name}\n{share:.0%}"
-                look: style.Look = {"fontsize": style.TEXT, "color": style.ink_on(name)}
-                ax.text(left + share / 2, -row, words, ha="center", va="center", **look)
+            ax.barh(-row, share, left=left, **areas[name])
+            shares.append((name, share, left + share / 2, -row))
             left += share
         if unfinished[row]:
             ax.barh(-row, 1.0 - left, left=left, **_UNFINISHED)
@@ -55,11 +53,25 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
         f"share of the {_elections(cause)} (their number in brackets)", fontsize=style.TEXT
     )
     style.title(ax, "Who wins")
-    names = sorted({name for won in wins.values() for name in won}, key=natural_order)
-    handles = [style.patch(name, color=style.colour_of(name)) for name in names]
+    handles = [style.patch(style.literal(name), **look) for name, look in areas.items()]
     handles += [style.patch("unfinished", **_UNFINISHED)] if any(unfinished) else []
     style.legend_below(ax, handles)
+    for part in shares:
+        _label_share(ax, *part)
     return ax
+
+
+def _label_share(ax: Axes, name: str, share: float, x: float, y: float) -> None:
+    """Write a node's name and share on its part of a bar, as far as they fit."""
+    size = style.small_size(ax) + (not style.is_narrow(ax))
+    wide = share * style.points_wide(ax) - 3
+    high = 0.8 * ax.bbox.height / ax.figure.dpi * 72 / ax.viewLim.height
+    for lines in ([name, f"{share:.0%}"], [f"{name} {share:.0%}"], [name]):
+        if style.text_points(max(lines, key=len), 1.2 * size) < wide and size * len(lines) < high:
+            look: style.Look = {"fontsize": size, "color": style.INK, "ha": "center"}
+            behind = {"facecolor": "white", "linewidth": 0, "boxstyle": "round,pad=0.15"}
+            ax.text(x, y, style.literal("\n".join(lines)), va="center", bbox=behind, **look)
+            return
 
 
 def fairness(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Axes:
@@ -75,12 +87,12 @@ def fairness(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> A
     ax = ax or style.new_axes(4.0 + 0.18 * len(sweeps), 7.0)
     from matplotlib.ticker import PercentFormatter
 
-    even: style.Look = {"color": style.SOFT, "linestyle": ":", "linewidth": 1.2}
+    even: style.Look = {"color": style.SOFT, "linewidth": 0.6}
     ax.plot((0, 1), (0, 1), **even)
     rows: list[tuple[style.Look, list[str]]] = []
     for number, (label, runs) in enumerate(sweeps.items()):
         wins = sorted(runs.wins(cause).values())
-        look: style.Look = {"color": style.colour(number), "linewidth": 2.0, "marker": "o"}
+        look: style.Look = {**style.curve(number), "linewidth": 1.7, "markersize": 5}
         if sum(wins):
             shares = [count / sum(wins) for count in itertools.accumulate(wins, initial=0)]
             ax.plot([i / len(wins) for i in range(len(shares))], shares, **look)
@@ -89,7 +101,7 @@ def fairness(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> A
     for axis in (ax.xaxis, ax.yaxis):
         axis.set_major_formatter(PercentFormatter(1.0))
     style.plain(ax, "both")
-    ax.set_xlabel("share of the nodes, those with the fewest wins first", fontsize=style.TEXT)
+    ax.set_xlabel("share of the nodes, fewest wins first", fontsize=style.TEXT)
     ax.set_ylabel(f"share of the {_elections(cause)} won", fontsize=style.TEXT)
     style.title(ax, "How evenly the wins are shared")
     rows.append((even, ["all equal", "", "1.00"]))

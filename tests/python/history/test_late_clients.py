@@ -1,5 +1,7 @@
 """Faults and elections, as inferred from rows that have outlived other nodes' processes."""
 
+import pytest
+
 import hustings as hs
 
 
@@ -30,6 +32,34 @@ def test_a_silent_member_is_unreachable_until_it_is_heard_or_another_one_leads()
     silent = ("a", "member_silent", "w", 0, "")
     events = log(silent, ("a", "peer_up", "w", 0, ""), silent, *B_WINS)
     assert spans(events) == [("unreachable", "w", 1, 2), ("unreachable", "w", 3, 5)]
+
+
+A_IS_SILENT = ("b", "suspected", "a", 5, "silence"), *B_WINS
+
+
+@pytest.mark.parametrize(
+    "back", [("a", "followed", "b", 6, ""), ("a", "node_started", None, 0, "")]
+)
+def test_a_leader_that_was_replaced_for_its_silence_is_unreachable_until_it_is_back(back):
+    events = log(*A_IS_SILENT, ("a", "scored", "a", 5, ""), back)
+    assert spans(events) == [("unreachable", "a", 1, 5)]
+    assert [x.until_us for x in log(*A_IS_SILENT).faults()] == [None]
+
+
+def test_the_silence_of_a_leader_is_not_reported_twice():
+    frozen = log(("a", "fault", "a", 0, "frozen"), *A_IS_SILENT)
+    assert [x.what for x in frozen.faults()] == ["frozen"]
+    killed_later = log(*A_IS_SILENT, ("b", "peer_down", "a", 0, "refused"))
+    assert [(x.what, x.until_us) for x in killed_later.faults()] == [
+        ("unreachable", 4_000_000),
+        ("crashed", None),
+    ]
+
+
+def test_a_leader_that_follows_at_once_was_suspected_wrongly():
+    rows = log(*A_IS_SILENT, ("a", "followed", "b", 6, "")).to_dicts()
+    rows[-1]["at_us"] = rows[-2]["at_us"] + 5_000
+    assert hs.EventLog(rows).faults() == []
 
 
 def test_a_new_process_ends_the_injected_fault_of_the_last_one():

@@ -163,8 +163,48 @@ def test_scores_break_off_where_nothing_was_heard() -> None:
     thin = {line.get_color(): line.get_ydata() for line in ax.lines if line.get_linewidth() == 1.1}
     assert len(thin) == 5
     heard = [sum(y == y for y in values) for values in thin.values()]
-    assert sorted(heard) == [17, 38, 38, 38, 38]
+    assert heard == [38, 29, 17, 38, 38], "n2 is frozen for nine tables"
     assert "n3→n1" in texts(ax)
+
+
+@pytest.mark.parametrize("tables", [10, 700])
+@pytest.mark.parametrize("how", ["killed", "frozen", "stopped"])
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_node_has_no_score_and_no_rank_while_it_is_down(tables, how, is_listed) -> None:
+    rows = Rows()
+    rows.add(0.0, "n1", "became_leader", "n1", term=1)
+    for at in (10 * (i + 0.5) / tables for i in range(tables)):
+        rows.table(at, "n1", 1, *("n1", "n2")[: 2 if is_listed or not 3 < at < 7 else 1])
+    if how == "stopped":
+        rows.add(3.0, "n2", "node_stopped")
+    else:
+        rows.fault(3.0, how, "n2")
+    rows.add(7.0, "n2", "node_started")
+    told = hs.EventLog(rows).scores()["n2"]
+    assert [x == 0 for x in told.scores] == [3e6 < us - START_US < 7e6 for us in told.at_us]
+    colour = hs.viz.style.colour_of("n2")
+    scores = hs.viz.scores(rows)
+    for ax in (scores, hs.viz.elections(rows, zoom=False)):
+        (line,) = (line for line in ax.lines if line.get_color() == colour)
+        steps = [(a, b) for (a, y), (b, _) in itertools.pairwise(line.get_xydata()) if y == y]
+        assert max(b for a, b in steps if a < 7) == pytest.approx(3)
+        assert steps[-1][1] > 9
+    second_rank = [x for x in scores.collections if type(x).__name__ == "PolyCollection"][-1]
+    before, after = (path.get_extents().intervalx for path in second_rank.get_paths())
+    assert before[1] == pytest.approx(3)
+    assert after[0] >= 7
+
+
+def test_a_leader_that_fell_silent_is_drawn_as_a_fault() -> None:
+    rows = Rows()
+    rows.add(0.0, "n1", "became_leader", "n1", term=1)
+    rows.add(1.12, "n2", "suspected", "n1", term=1, value=0.12, detail="silence")
+    rows.add(1.13, "n2", "became_leader", "n2", term=2)
+    rows.add(3.0, "n1", "followed", "n2", term=2)
+    for ax in hs.viz.elections(rows).figure.axes:
+        dotted = [line for line in ax.lines if line.get_linestyle() == ":"]
+        assert [(x.get_color(), *x.get_ydata()) for x in dotted] == [(hs.viz.style.RED, 1, 1)]
+    assert "unreachable" in legend(hs.viz.elections(rows))
 
 
 def test_a_cdf_takes_what_has_failovers_or_seconds() -> None:
