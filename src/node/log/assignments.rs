@@ -8,7 +8,7 @@ use tracing::{Level, debug};
 const TARGET: &str = "hustings::assignments";
 
 pub(crate) fn log(changes: &[Change]) {
-    if !tracing::enabled!(target: TARGET, Level::DEBUG) {
+    if !tracing::event_enabled!(target: TARGET, Level::DEBUG) {
         return;
     }
     for change in changes {
