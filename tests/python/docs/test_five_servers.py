@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 
@@ -22,6 +23,7 @@ def addresses(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("FIRST_PORT", str(ports[0]))
     monkeypatch.setenv("PYTHON", sys.executable)
+    monkeypatch.setenv("IDLE", "0.9")
     yield [f"localhost:{port}" for port in ports]
     run("./stop.sh")
 
@@ -30,6 +32,10 @@ def run(*command):
     done = subprocess.run(command, capture_output=True, text=True, timeout=200)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def logs():
+    return "".join(path.read_text() for path in Path("run").glob("*.log"))
 
 
 @pytest.mark.slow
@@ -43,6 +49,7 @@ def test_the_client_and_the_notebook_work_under_random_failures(addresses, monke
     with hs.Cluster.connect(*addresses, timeout=60) as cluster:
         assert cluster.metrics()["accepted"] == 40
         eventually(lambda: any(x.what == "killed" for x in cluster.events.faults()), 120)
+    eventually(lambda: "is killed" in logs(), 120)
 
     def saves_a_kill():
         run(sys.executable, "-m", "pytest", "-p", "kernels", "--nbmake", "plots.ipynb")
@@ -77,11 +84,16 @@ def test_a_late_client_reports_what_was_done_to_the_servers(addresses, monkeypat
         return next(x for x in living().values() if x.name not in {x.name for x in leaders})
 
     monkeypatch.setenv("MTBF_S", "1e9")
+    # This test tells leaders from followers, and needs only some steal.
+    monkeypatch.setenv("HUSTINGS_ELECTION__HANDOVER_COOLDOWN_S", "3600")
+    monkeypatch.setenv("HUSTINGS_STEAL__COOLDOWN_S", "0.2")
     run("./start.sh")
     with hs.Cluster.connect(*addresses, timeout=60) as early:
         eventually(lambda: len(living()) == 5)
         eventually(lambda: run(sys.executable, "client.py") and early.metrics()["steals"], 120)
         leaders = [early.wait_leader()]
+        told = ("has the score", "voted", "became_leader", "assigned to", "duplicate ignored")
+        eventually(lambda: all(words in logs() for words in (*told, "stolen by")))
         crashes = [end(follower(), signal.SIGKILL)]
         run("./start.sh")
         eventually(lambda: len(living()) == 5)
