@@ -22,7 +22,7 @@ from skips import needs_toml
 DOCS = ROOT / "docs"
 GUIDE = [page for page in PAGES if page.startswith("docs/guide/")]
 WITH_EXAMPLES = [page for page in PAGES if any(isinstance(x, Command) for x in steps(page))]
-SIMULATED = {"docs/guide/experiments.md", "docs/rules/simulation.md"}
+SIMULATED = {"docs/guide/experiments.md", "docs/guide/policies.md", "docs/rules/simulation.md"}
 """The output of these pages depends on the default timeouts."""
 FOR_A_BUSY_MACHINE = {
     "HUSTINGS_PROFILE": "ci",

@@ -88,13 +88,13 @@ def test_an_unfinished_failover_counts_as_infinite():
 
 
 def test_the_failures_follow_the_seed_of_the_simulation_unless_they_have_one():
-    def first_fault(seed, **own):
+    def victims(seed, /, **own):
         failures = hs.RandomFailures(2, 0.5, **own)
         run = hs.Simulation(3, seed=seed, failures=failures, writes_per_s=0).run(seconds=4)
-        return run.events.faults()[0].at_us
+        return [fault.node for fault in run.events.faults()]
 
-    assert first_fault(1) == first_fault(1, seed=1) != first_fault(2)
-    assert first_fault(2, seed=1) == first_fault(1)
+    assert victims(1) == victims(1, seed=1) != victims(2)
+    assert victims(2, seed=1) == victims(1)
 
 
 def test_any_run_of_a_sweep_runs_again_with_its_events():

@@ -83,7 +83,7 @@ def test_placement_is_only_offered_workers_in_reach():
     def last(task, workers, rng):
         return workers[-1]
 
-    config = hs.Config(assign_reach=1, out_of_reach="idle", steal=NO_STEALS)
+    config = hs.Config(assign_reach=1, steal=NO_STEALS)
     places = [(x, 0) for x in range(5)]
     work = hs.Workload(tasks=20)
     run = hs.TaskSimulation(5, workload=work, config=config, positions=places, placement_fn=last)
@@ -137,9 +137,11 @@ def test_one_attempt_to_steal_matches_the_theory():
     load = 0.7
     two = (1 + load - math.sqrt(1 + 2 * load - 3 * load**2)) / 2
     theory = (load + two / (1 - load / (1 + load - two))) / load
-    work = poisson(15_000, load, warm_up_tasks=1_000)
-    run = hs.TaskSimulation(32, workload=work, config=PUSHED, steal_fn=one_attempt).run()
-    assert run.stays.mean == pytest.approx(theory, rel=0.05)
+    work = poisson(8_000, load, warm_up_tasks=800)
+    sweep = hs.TaskSimulation(32, workload=work, config=PUSHED, steal_fn=one_attempt).sweep(
+        range(3)
+    )
+    assert sweep.intervals("stays.mean")[""].mean == pytest.approx(theory, rel=0.05)
 
 
 def test_the_seed_repeats_the_policies_through_deaths_of_workers_and_leaders():
