@@ -13,7 +13,7 @@ MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
 ALL := tasks tiny kill failover slow leadership values machines workflows coroutines cache footprint
-.PHONY: all $(ALL) peers builds check memory election sim makespan fairness runners ssh
+.PHONY: all $(ALL) peers builds check memory election sim makespan fairness policies runners ssh
 
 all: $(ALL)
 
@@ -100,6 +100,9 @@ makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum,
 
 fairness: $(INSTALLED)  ## the order of tasks, the shares of clients, the waits of wide tasks; the chart
 	for section in simulated real; do $(MEASURE) benches/fairness.py $$section --out $(OUT); done
+
+policies: $(INSTALLED)  ## a placement policy in Python beside the built-in one, simulated
+	$(MEASURE) benches/policies.py
 
 runners: $(INSTALLED)  ## seven ways to take a runner down: heartbeats, outcomes, replacement; needs root
 	$(MEASURE) benches/runner_deaths.py --out $(OUT)

@@ -93,7 +93,8 @@ class TaskSimulation:
         placement_fn: PlacementFn | None = None,
         steal_fn: StealFn | None = None,
     ) -> None:
-        speeds, leader_dies_at_s = list(speeds), list(leader_dies_at_s)
+        speeds = _listed("speeds", speeds)
+        leader_dies_at_s = _listed("leader_dies_at_s", leader_dies_at_s)
         self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
         check_policy("placement_fn", placement_fn)
         check_policy("steal_fn", steal_fn)
@@ -221,6 +222,12 @@ class TaskSimulation:
 
     def __repr__(self) -> str:
         return f"TaskSimulation({self.workers} workers, {self.workload}, seed={self.seed})"
+
+
+def _listed(name: str, values: Iterable[float]) -> list[float]:
+    if not isinstance(values, Iterable):
+        raise ConfigError(f"{name}={values!r}: give a list, such as [{values!r}]")
+    return list(values)
 
 
 def grid(columns: int, rows: int, spacing: float = 1.0) -> list[tuple[float, float]]:

@@ -8,7 +8,7 @@ from dataclasses import fields, replace
 from typing import Any, NamedTuple
 
 from .._base.numbers import plain, whole
-from ..config import Config, ScoreWeights
+from ..config import Config, ScoreWeights, _knob_names
 from ..errors import ConfigError, did_you_mean
 from .workloads import Workload
 
@@ -105,6 +105,9 @@ def _apply(base: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any
     for name in [x for x in settings if str(x).startswith("workload.") and "workload" in base]:
         part = name.removeprefix("workload.")
         arguments["workload"] = _changed(arguments["workload"], part, settings.pop(name))
+    for name in settings:
+        if name not in (known := [*base, *_knob_names(), "profile"]):
+            raise ConfigError(f"{name!r} is no setting{did_you_mean(str(name), known)}")
     if settings:
         arguments["config"] = (arguments["config"] or Config())._with(settings)
     return arguments

@@ -63,6 +63,8 @@ def test_a_sweep_of_tasks_is_a_list_of_all_settings_and_seeds():
     [
         (lambda made: made.sweep(3), r"range\(3\)"),
         (lambda made: made.sweep([1], settings={"workload.roh": [1]}), "did you mean 'rho'"),
+        (lambda made: made.sweep([1], settings={"a": {"stealfn": 1}}), "did you mean 'steal_fn'"),
+        (lambda made: made.sweep([1], settings={"speeds": [1, 2]}), r"speeds=1: .*\[1\]"),
         (lambda made: made.sweep([1]).intervals("stays"), "gives a Stays"),
         (lambda made: made.sweep([1]).intervals("stays.p98"), "did you mean 'p99'"),
         (lambda made: made.sweep([1]).intervals("steals", 95), "confidence=95"),
