@@ -176,12 +176,13 @@ fn gauss(chance: &mut SeededRng) -> f64 {
     radius * (std::f64::consts::TAU * unit(chance)).cos()
 }
 
-/// Measures for one life of a node. The next life continues with the same `loads`, and with a new uptime.
+/// Measures for one life of a node. The uptime that `loads` gives it at its start counts only in the first life.
 pub(super) async fn measure(
     loads: Arc<Mutex<Loads>>,
     score_fn: Option<ScoreFn>,
     config: Arc<Config>,
     post: SimVoter,
+    is_restarted: bool,
 ) {
     let SimVoter { clock, consensus, founding, life, .. } = post;
     let lock = || lock(&loads);
@@ -191,12 +192,16 @@ pub(super) async fn measure(
         }
         _ => Duration::ZERO,
     };
-    let before_start = skipped + clock.now().since(START);
+    let started = clock.now();
+    let before_start = skipped + started.since(START);
     let mut scorer = Scorer::new(&config.score, config.election.score_tau);
     while !life.has_ended() {
         let now = clock.now();
         let mut load = lock().sample(skipped + now.since(START));
-        load.uptime_s = (load.uptime_s - before_start.as_secs_f64()).max(0.0);
+        load.uptime_s = match is_restarted {
+            true => now.since(started).as_secs_f64(),
+            false => (load.uptime_s - before_start.as_secs_f64()).max(0.0),
+        };
         let measured = match &score_fn {
             Some(own) => scorer.smooth(now, own.score(&load)),
             None => scorer.update(now, &load, random_jitter()),

@@ -182,6 +182,7 @@ impl Nodes {
         };
         spawn(self.clone().end_with_disk(name.clone(), post.clone()));
         self.watch_log(name.clone(), post.clone());
+        let is_restarted = world.post(name).is_some();
         world.take_post(name, post.clone());
         world.note(Fact::Started { node: id });
         world.record(id, name, Record::new(RecordKind::NodeStarted));
@@ -198,7 +199,7 @@ impl Nodes {
         };
         self.watch_disk(name, &post, place.as_ref());
         spawn(watch_applied(world, name.clone(), post.clone(), place, number, changes));
-        self.measure(name, post);
+        self.measure(name, post, is_restarted);
         Ok(())
     }
 
@@ -267,12 +268,12 @@ impl Nodes {
         *lives
     }
 
-    fn measure(&self, name: &Arc<str>, post: SimVoter) {
+    fn measure(&self, name: &Arc<str>, post: SimVoter, is_restarted: bool) {
         let (loads, score_fn) = (self.loads.get(name).cloned(), self.score_fn.clone());
         let config = self.config.clone();
         spawn(async move {
             match loads {
-                Some(loads) => measure(loads, score_fn, config, post).await,
+                Some(loads) => measure(loads, score_fn, config, post, is_restarted).await,
                 // All nodes measure the same.
                 None => post.founding.on_score(post.consensus.own_score()),
             }

@@ -64,7 +64,9 @@ def test_a_leader_that_comes_back_with_less_than_it_sent_votes_for_who_has_it() 
     # has it. That one suspects the leader, and has to ask it for its vote all the same.
     def run(script: list[Any], seconds: float) -> Any:
         imagined = {"workers": 1, "tasks_per_s": 5, "disk": "imagined", "seed": 1}
-        return hs.Simulation(3, script=script, **imagined).run(seconds=seconds)
+        # If its lost uptime counted, the restarted leader would not be the first to poll.
+        config = hs.Config(score=hs.ScoreWeights(uptime=0))
+        return hs.Simulation(3, script=script, config=config, **imagined).run(seconds=seconds)
 
     leader = run([], 5).changes[-1].leader
     dead = next(name for name in ("n1", "n2", "n3") if name != leader)
