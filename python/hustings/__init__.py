@@ -109,6 +109,8 @@ if TYPE_CHECKING:
         WORKLOADS as WORKLOADS,
         Interval as Interval,
         LeaderChange as LeaderChange,
+        Message as Message,
+        NodeState as NodeState,
         Outcome as Outcome,
         Run as Run,
         SimulatedTask as SimulatedTask,
@@ -153,9 +155,9 @@ _NAMES = {
     "_client.insight.stack": "TaskStack",
     "node": "Leadership Node NodeGroup",
     "options": "Limit",
-    "simulation": "Interval LeaderChange Run SimulatedTask SimulatedWorker Simulation "
-    "SimulationResult Sweep TaskRun TaskSimulation TaskSweep UnfinishedElection Violation "
-    "WORKLOADS Workload grid",
+    "simulation": "Interval LeaderChange Message NodeState Run SimulatedTask SimulatedWorker "
+    "Simulation SimulationResult Sweep TaskRun TaskSimulation TaskSweep UnfinishedElection "
+    "Violation WORKLOADS Workload grid",
     "tasks": "Task task workflow",
 }
 _HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}

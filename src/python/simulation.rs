@@ -18,8 +18,9 @@ use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::hours::{self, Broken, HoursSpec};
 use hustings_sim::interrupt::Interrupt;
 use hustings_sim::loads::{Loads, ScoreFn, Spikes};
-use hustings_sim::messages::{LogTail, Message, Wait};
+use hustings_sim::messages::{LogTail, MAX_MESSAGES, Message, Wait};
 use hustings_sim::script::{Action, Step, Who};
+use hustings_sim::states::NodeState;
 use hustings_sim::work::Work;
 use hustings_sim::world::{NetworkModel, Row};
 use hustings_sim::{Run, Spec, simulate};
@@ -48,10 +49,13 @@ pub(super) fn run_simulation<'py>(
     let dict = summary_dict(py, &run)?;
     add_rows(&dict, &run.rows, &run.task_rows)?;
     let recorded: Vec<_> = run.recorded.iter().map(message_tuple).collect();
+    dict.set_item("is_truncated", recorded.len() >= MAX_MESSAGES)?;
     dict.set_item("recorded", recorded)?;
     let waits = run.waits.iter().map(wait_tuple).collect::<Vec<_>>();
     dict.set_item("waits", waits)?;
     dict.set_item("logs", run.logs.iter().map(log_tuple).collect::<Vec<_>>())?;
+    let states = run.states.iter().map(|nodes| nodes.iter().map(state_tuple).collect::<Vec<_>>());
+    dict.set_item("states", states.collect::<Vec<_>>())?;
     Ok(dict)
 }
 
@@ -149,6 +153,15 @@ fn log_tuple(log: &LogTail) -> (u64, &str, &[(u64, u64)], u64) {
     (log.at.as_micros() as u64, &log.node, &log.entries, log.commit)
 }
 
+/// Role, term, score, term and index of the last entry, and commit index.
+type VoterTuple<'a> = (&'a str, u64, f64, (u64, u64), u64);
+
+/// The name of a node, its status, and its state as a voter.
+fn state_tuple(state: &NodeState) -> (&str, &str, Option<VoterTuple<'_>>) {
+    let voter = state.voter.as_ref().map(|it| (it.role, it.term, it.score, it.last_log, it.commit));
+    (&state.node, state.status, voter)
+}
+
 fn summary_dict<'py>(py: Python<'py>, run: &Run) -> PyResult<Dict<'py>> {
     let reigns: Vec<_> =
         run.reigns.iter().map(|reign| reign_dict(py, run, reign)).collect::<PyResult<_>>()?;
@@ -210,6 +223,8 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     let recorded = recorded
         .into_iter()
         .map(|(from, until)| Ok((duration("recorded_s", from)?, duration("recorded_s", until)?)));
+    let sampled: Vec<f64> = spec.get_item("sampled_s")?.extract()?;
+    let sampled = sampled.into_iter().map(|at| duration("sampled_s", at));
     let positions: BTreeMap<String, (f64, f64)> = spec.get_item("positions")?.extract()?;
     let bug: Option<String> = spec.get_item("bug")?.extract()?;
     let bug = bug.map(|name| Bug::parse(&name)).transpose().map_err(raise)?;
@@ -236,6 +251,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         bug,
         stop_at_violation: spec.get_item("stop_at_violation")?.extract()?,
         recorded: recorded.collect::<PyResult<_>>()?,
+        sampled: sampled.collect::<PyResult<_>>()?,
         positions: positions.into_iter().map(|(name, (x, y))| (name, Position { x, y })).collect(),
         leaderships: false,
         interrupt: Interrupt::default(),

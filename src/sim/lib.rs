@@ -39,6 +39,7 @@ pub mod scheduler;
 pub mod script;
 mod sickness;
 pub mod slowness;
+pub mod states;
 mod tampering;
 mod timetable;
 pub mod total_queue;
@@ -61,7 +62,7 @@ use hustings_core::load::Position;
 use hustings_core::record::RecordKind;
 use hustings_core::rng::SeededRng;
 use hustings_node::platform::random;
-use hustings_node::platform::spawn;
+use hustings_node::platform::{lock, spawn};
 use interrupt::Interrupt;
 use invariants::{Observer, Violation};
 use loads::{Loads, ScoreFn};
@@ -69,8 +70,9 @@ use messages::{LogTail, Message, Wait};
 use nodes::Nodes;
 use script::{Action, Director, Step};
 use slowness::Slowness;
+use states::NodeState;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use total_queue::Verdict;
 use value_audit::ValueFigures;
@@ -131,6 +133,8 @@ pub struct Spec {
     pub stop_at_violation: bool,
     /// Times whose messages are recorded, in order and without overlaps.
     pub recorded: Vec<(Duration, Duration)>,
+    /// Times at which the states of all nodes are recorded, in order.
+    pub sampled: Vec<Duration>,
     /// Where nodes stand, by name. The others are at the origin.
     pub positions: BTreeMap<String, Position>,
     /// True if a script on each voter asks for the leadership.
@@ -168,6 +172,7 @@ impl Default for Spec {
             bug: None,
             stop_at_violation: false,
             recorded: Vec::new(),
+            sampled: Vec::new(),
             positions: BTreeMap::new(),
             leaderships: false,
             job_step: Duration::ZERO,
@@ -225,6 +230,8 @@ pub struct Run {
     pub waits: Vec<Wait>,
     /// How their logs changed in those times.
     pub logs: Vec<LogTail>,
+    /// The nodes at each time of [`Spec::sampled`].
+    pub states: Vec<Vec<NodeState>>,
     pub values: ValueFigures,
 }
 
@@ -295,18 +302,29 @@ impl Spec {
 pub fn simulate(spec: Spec) -> Result<Run> {
     spec.check()?;
     let _seeded = random::seed(spec.seed);
-    let tokio = tokio::runtime::Builder::new_current_thread()
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let observed = Arc::new(OnceLock::<Arc<World>>::new());
+    if !spec.sampled.is_empty() {
+        let observed = observed.clone();
+        builder.on_thread_park(move || {
+            if let Some(world) = observed.get() {
+                lock(&world.sampler).on_idle(world);
+            }
+        });
+    }
+    let tokio = builder
         .enable_time()
         .start_paused(true)
         .build()
         .map_err(|e| Error::Consensus { problem: format!("no runtime: {e}") })?;
-    tokio.block_on(run_spec(spec))
+    tokio.block_on(run_spec(spec, &observed))
 }
 
-async fn run_spec(mut spec: Spec) -> Result<Run> {
+async fn run_spec(mut spec: Spec, observed: &OnceLock<Arc<World>>) -> Result<Run> {
     spec.config.score.seed = spec.seed;
     spec.config.election.max_voters = MAX_VOTERS;
-    let (world, ledger) = (Arc::new(World::new(&spec)), Arc::new(Ledger::default()));
+    let world = observed.get_or_init(|| Arc::new(World::new(&spec))).clone();
+    let ledger = Arc::new(Ledger::default());
     let played = spec.interrupt.clone().run(play(spec, &world, &ledger)).await;
     match played {
         Ok(run) => Ok(close(&world, &ledger, run).await),
@@ -434,6 +452,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
     }
     let task_rows = world.diary(Diary::take_rows);
     let (recorded, waits, logs) = world.recorder.take();
+    let states = lock(&world.sampler).take(world);
     end_nodes(world).await;
     let facts = world.observed(Observer::facts);
     let reigns = world.chronicle().take_reigns();
@@ -450,7 +469,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
     Run {
         rows,
         dropped,
-        skipped: hustings_node::platform::lock(&world.skipped).clone(),
+        skipped: lock(&world.skipped).clone(),
         reigns,
         unfinished: unfinished.or(run.unfinished),
         leaderships: world.leaderships.load(std::sync::atomic::Ordering::SeqCst),
@@ -469,6 +488,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
         recorded,
         waits,
         logs,
+        states,
         ..run
     }
 }

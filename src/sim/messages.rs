@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Messages that one run records. Further ones are left out.
-pub(crate) const MAX_MESSAGES: usize = 300_000;
+pub const MAX_MESSAGES: usize = 300_000;
 /// Changes of patience that one run records.
 const MAX_WAITS: usize = 300_000;
 /// Changes of logs that one run records, and the entries of each.
@@ -29,6 +29,8 @@ pub enum Fate {
     Lost,
     /// Its sender or its receiver had stopped waiting for it.
     Unheard,
+    /// It was never sent, because its receiver's port refused the connection.
+    Unreachable,
 }
 
 /// The kind of a message and its content, as far as it matters for an election.

@@ -140,8 +140,14 @@ impl Wire {
         let within = wire.world.clock.stretch(ttl);
         let late = unreachable(&to, "no answer in time");
         let asking = async move {
-            let (_, life) = wire.receiver(&to)?;
             let slip = wire.world.sends(request.content, wire.me, to.node);
+            let life = match wire.receiver(&to) {
+                Ok((_, life)) => life,
+                Err(error) => {
+                    slip.end(Fate::Unreachable);
+                    return Err(error);
+                }
+            };
             let sent = wire.carry(&life, wire.me, to.node).await;
             slip.end(sent.fate());
             match sent {
@@ -206,6 +212,15 @@ impl Wire {
 
 fn unreachable(to: &Target, reason: &str) -> PeerError {
     PeerError::Unreachable { address: to.address.clone(), reason: reason.to_owned() }
+}
+
+/// How the answer to an append of `term` is recorded.
+fn append_answer(answer: &pb::AppendResult, term: Term) -> Content {
+    match (answer.higher_vote, answer.conflict) {
+        (Some(vote), _) => Content::new("newer term", vote.term),
+        (None, Some(_)) => Content::new("conflict", term),
+        (None, None) => Content::new("appended", term),
+    }
 }
 
 fn refused(to: &Target, error: &Error) -> PeerError {
@@ -456,11 +471,12 @@ impl Wire {
                 let (wire, life) = (wire.clone(), life.clone());
                 async move {
                     let term = request.vote.map_or(0, |vote| vote.term);
-                    let content = match (lane, request.entries.is_empty()) {
-                        (Lane::Heartbeat, true) => Some(Content::new("heartbeat", term)),
-                        (_, false) => Some(Content::new("entries", term)),
-                        (Lane::Replication, true) => None,
+                    let kind = match (lane, request.entries.is_empty()) {
+                        (Lane::Heartbeat, true) => "heartbeat",
+                        (_, false) => "entries",
+                        (Lane::Replication, true) => "commit",
                     };
+                    let content = Some(Content::new(kind, term));
                     let lags = || wire.world.lags().contains(&(wire.me, node));
                     while !request.entries.is_empty() && lags() && !wire.life.has_ended() {
                         wire.world.clock.sleep(LAG_CHECK).await;
@@ -493,8 +509,8 @@ impl Wire {
         answers
             .map(move |answer| {
                 let (wire, to, life) = (wire.clone(), to.clone(), life.clone());
+                let (voter, term) = (to.node, sent_in.load(SeqCst));
                 if let Ok(answer) = &answer {
-                    let (voter, term) = (to.node, sent_in.load(SeqCst));
                     let refused_in = answer.higher_vote.map(|vote| vote.term);
                     wire.world.note_for_paper(PaperFact::AppendAnswered {
                         voter,
@@ -504,9 +520,7 @@ impl Wire {
                 }
                 async move {
                     wire.world.waits(to.node);
-                    // Other answers do not matter for an election.
-                    let newer = answer.as_ref().ok().and_then(|answer| answer.higher_vote);
-                    let content = newer.map(|vote| Content::new("newer term", vote.term));
+                    let content = answer.as_ref().ok().map(|answer| append_answer(answer, term));
                     let sent = wire.pass_recorded(&life, to.node, wire.me, content).await;
                     sent.map_err(|e| unreachable(&to, &e.to_string()))?;
                     let answer = answer.map_err(|e| refused(&to, &e))?;

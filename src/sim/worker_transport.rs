@@ -60,7 +60,9 @@ impl Wire {
         let carried = said.map(move |said| {
             let (wire, life) = (wire.clone(), life.clone());
             async move {
-                let kinds = [("revoke", said.revoked.len()), ("assign", said.assignments.len())];
+                let (revoked, assigned) = (said.revoked.len(), said.assignments.len());
+                let both = ("revoke and assign", revoked.min(assigned));
+                let kinds = [both, ("revoke", revoked), ("assign", assigned)];
                 wire.pass_recorded(&life, wire.me, node, content(&kinds, said.term)).await.ok()?;
                 wire.world.trace(ASSIGN, wire.me, node, &digest(&said).to_le_bytes());
                 wire.world.weigh(said.encoded_len());
@@ -103,10 +105,15 @@ impl WorkerTransport for Wire {
             let answers = UnboundedReceiverStream::new(answers).map(move |answer| {
                 let (wire, life) = (back.clone(), life.clone());
                 async move {
-                    let released = answer.as_ref().ok().and_then(|answer| {
-                        content(&[("release", answer.released.len())], answer.term)
+                    let recorded = answer.as_ref().ok().and_then(|answer| {
+                        let kinds = [
+                            ("release", answer.released.len()),
+                            ("keep", answer.kept.len()),
+                            ("report", answer.reports.len()),
+                        ];
+                        content(&kinds, answer.term)
                     });
-                    let passed = wire.pass_recorded(&life, node, wire.me, released).await;
+                    let passed = wire.pass_recorded(&life, node, wire.me, recorded).await;
                     passed.map_err(|_| End::Broken)?;
                     let answer = answer.map_err(|status| end_of(&status))?;
                     wire.world.trace(ASSIGNED, node, wire.me, &digest(&answer).to_le_bytes());

@@ -12,6 +12,7 @@ use crate::network::{KEEP_ALIVE, RETRANSMISSION};
 use crate::places::Place;
 use crate::recovery::Cut;
 use crate::slowness::Slowness;
+use crate::states::Sampler;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
@@ -180,6 +181,8 @@ pub struct World {
     pub bug: Option<Bug>,
     /// The messages of chosen times.
     pub(crate) recorder: Recorder,
+    /// The states of the nodes at chosen times.
+    pub(crate) sampler: Mutex<Sampler>,
     /// True if the voters run plain Raft, so that the rules of the paper are checked.
     pub(crate) is_plain: bool,
     pub(crate) slowness: Slowness,
@@ -228,6 +231,7 @@ impl World {
             table: FaultTable::default(),
             bug: spec.bug,
             recorder: Recorder::new(spec.recorded.clone()),
+            sampler: Mutex::new(Sampler::new(spec.sampled.clone())),
             is_plain: spec.config.election.plain,
             slowness: spec.slowness.clone().unwrap_or_default(),
             positions: spec.positions.clone(),

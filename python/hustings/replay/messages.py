@@ -4,7 +4,7 @@ wrote down."""
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any
 
@@ -18,8 +18,10 @@ TYPICAL_US = 400
 node."""
 EARLIER_US = 80_000
 """What is recorded before a scene, so that it is known how long everybody waits as it begins."""
-OF_TASKS = ("work request", "revoke", "release", "assign")
+OF_TASKS = ("work request", "revoke", "release", "assign", "revoke and assign")
 """Kinds of messages that only the scene of a steal shows."""
+UNPLAYED = ("commit", "appended", "conflict", "keep", "report")
+"""Kinds of messages that no scene shows."""
 MOST_GHOSTS = 8
 """Heartbeats drawn that never came, for each voter that missed them."""
 
@@ -39,8 +41,8 @@ class Message:
     sent_us: int
     ended_us: int
     fate: str
-    """``"arrived"``, ``"lost"``, ``"unheard"`` (nobody waited for it any more) or
-    ``"travelling"``."""
+    """``"arrived"``, ``"lost"``, ``"unheard"`` (nobody waited for it any more),
+    ``"travelling"``, or ``"unreachable"`` (its receiver was dead, so it was not sent)."""
 
 
 @dataclass(frozen=True)
@@ -68,6 +70,11 @@ class Recording:
         messages = [Message(*row) for row in result["recorded"]]
         tails = [LogTail(*row) for row in result["logs"]]
         return cls(messages, [Wait(*row) for row in result["waits"]], logs=tails)
+
+    def for_replay(self) -> Recording:
+        """Without the messages that explain nothing in a scene."""
+        played = [m for m in self.messages if m.kind not in UNPLAYED and m.fate != "unreachable"]
+        return replace(self, messages=played)
 
     def within(self, parts: Sequence[tuple[int, int]]) -> Recording:
         """The messages that were sent in these times, and who waits in them."""
@@ -150,10 +157,10 @@ def _first(rows: Sequence[Row], kind: str, term: int, **fields: str) -> Row | No
 
 
 def find_missing(
-    messages: Sequence[Message], leader: str, suspicions: Mapping[str, int]
+    messages: Sequence[Message], leader: str, lost_us: int, suspicions: Mapping[str, int]
 ) -> list[Message]:
-    """The heartbeats of a silent ``leader`` that did not come before each voter suspected it, at
-    the pace of those before."""
+    """The heartbeats of a silent ``leader`` that did not come from ``lost_us`` until each voter
+    suspected it, at the pace of those before."""
     missing = []
     for voter, suspected_us in suspicions.items():
         beats = [
@@ -170,6 +177,7 @@ def find_missing(
             sent = beats[-1].sent_us + number * gap
             if sent >= suspected_us:
                 break
-            ends = (leader, voter, sent, sent + TYPICAL_US)
-            missing.append(Message("missing", "", beats[-1].term, *ends, "lost"))
+            if sent >= lost_us:
+                ends = (leader, voter, sent, sent + TYPICAL_US)
+                missing.append(Message("missing", "", beats[-1].term, *ends, "lost"))
     return missing

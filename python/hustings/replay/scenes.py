@@ -245,7 +245,7 @@ def _film_one(
     if election.previous and not heard.inferred:
         old = [m for m in messages if m.kind == "heartbeat" and m.sender == election.previous]
         if not any(m.sent_us > span.zero_us and m.fate == "lost" for m in old):
-            messages += find_missing(messages, election.previous, suspicions)
+            messages += find_missing(messages, election.previous, span.zero_us, suspicions)
     messages.sort(key=lambda message: message.sent_us)
     heard = replace(heard, messages=messages[:MOST_MESSAGES])
     first = [dict(begin.of(name)) for name in names]

@@ -209,8 +209,11 @@ class Teller:
             if (m.kind, m.sender, m.fate) == ("heartbeat", leader, "lost")
         ]
         heard = max(int(r["at_us"]) - round(float(r["value"]) * 1e6) for r in silent)
-        at = min((at for at in missed + lost if at > heard), default=heard + 20_000)
         first = min(int(row["at_us"]) for row in silent)
+        causes = (f.at_us for f in self._faults if f.node == leader or f.groups)
+        silent_us = max([heard, *(at for at in causes if at < first)])
+        # Where the pace of heartbeats is not known, one is surely overdue halfway to the timeout.
+        at = min((at for at in missed + lost if at > silent_us), default=(silent_us + first) // 2)
         if since_us < at < first:
             patience = [float(row["value"]) * 1e6 for row in silent]
             who = [str(row["node_name"]) for row in silent]

@@ -7,6 +7,7 @@ among thousands of workers. ``verdict`` checks a history of tasks, simulated or 
 from .clusters import MAX_NODES, MAX_SECONDS, MAX_WORKERS, NEIGHBOURS, Simulation, Step, Way
 from .intervals import Interval
 from .policies import SimulatedTask, SimulatedWorker
+from .recorded import Message, NodeState
 from .results import (
     LeaderChange,
     Outcome,
@@ -30,6 +31,8 @@ __all__ = [
     "ClientRun",
     "Interval",
     "LeaderChange",
+    "Message",
+    "NodeState",
     "Outcome",
     "Run",
     "SimulatedTask",

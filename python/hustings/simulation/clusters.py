@@ -208,6 +208,7 @@ class Simulation:
             "bug": bug,
             "stop_at_violation": bug is not None,
             "recorded_s": [],
+            "sampled_s": [],
         }
 
     def run(self, *, seconds: float = 60.0) -> Run:

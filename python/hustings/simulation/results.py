@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from .. import _core
+from .._base.numbers import number, plain
 from .._local.scoring import SimulatedScore
 from ..errors import HustingsError
 from ..history.events import EventLog
 from ..history.layout import Layout
 from ..history.members import html_table
+from ..history.tables import Listing
+from ..replay import Replay, replay, spans_s
+from ..replay.messages import Recording
+from .recorded import Message, NodeState, message_table, state_table
 from .repeating import Repeatable
-
-if TYPE_CHECKING:
-    from ..replay import Replay
-    from ..replay.messages import Recording
 
 T = TypeVar("T")
 
@@ -199,17 +200,52 @@ class Run(SimulationResult):
             HustingsError: The run could not be repeated.
             ValueError: There was no election.
         """
-        from ..replay import replay, spans_s
-
         return replay(self.events, term, self._record(spans_s(self.events, term)))
 
-    def _record(self, spans_s: Sequence[tuple[float, float]]) -> Recording:
-        from ..replay.messages import Recording
+    def messages_between(
+        self, since_s: float = 0.0, until_s: float | None = None
+    ) -> Listing[Message]:
+        """The messages that were sent from ``since_s`` until before ``until_s``, in that order: a
+        list with ``to_pandas()``. By default until the end. The run is repeated to record them.
 
-        result = call_native(_core.run_simulation, {**self._spec, "recorded_s": spans_s})
+        Raises:
+            ConfigError: A time is outside the run.
+            HustingsError: They are 300 000 or more, or the run could not be repeated.
+        """
+        since_s = number("since_s", since_s, 0.0, self.duration_s)
+        until_s = number("until_s", math.inf if until_s is None else until_s, since_s, math.inf)
+        result = self._observe(recorded_s=[(since_s, min(until_s, self.duration_s + 1.0))])
+        if result["is_truncated"]:
+            count = len(result["recorded"])
+            raise HustingsError(f"{count} messages or more were sent then: give a shorter time")
+        return message_table(Recording.of(result).messages, self.events)
+
+    def states_at(self, at_s: float | Iterable[float]) -> Listing[NodeState]:
+        """The state of every node after all that happened until ``at_s``: a list with
+        ``to_pandas()``. The run is repeated for each call, so give many times at once.
+
+        Raises:
+            ConfigError: A time is outside the run.
+            HustingsError: The run could not be repeated.
+        """
+        given = plain(at_s)
+        given = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+        times = sorted(number("at_s", at, 0.0, self.duration_s) for at in given)
+        return state_table(times, self._observe(sampled_s=times)["states"], self.events)
+
+    def _record(self, spans_s: Sequence[tuple[float, float]]) -> Recording:
+        return Recording.of(self._observe(recorded_s=spans_s)).for_replay()
+
+    def _observe(self, **times: Sequence[Any]) -> dict[str, Any]:
+        """Run again, and record what the simulator keeps only on request."""
+        spec = {**self._spec, "sampled_s": [], **times}
+        result = call_native(_core.run_simulation, spec)
         if result["trace"] != self.trace:
-            raise HustingsError("the run did not repeat itself; replay it where it was made")
-        return Recording.of(result)
+            raise HustingsError(
+                "the run did not repeat itself: it was made by another build, or its score_fn "
+                "does not depend on its argument alone"
+            )
+        return result
 
     def _repr_html_(self) -> str:
         rows: list[tuple[object, ...]] = [

@@ -1,6 +1,7 @@
 """Pictures of what happened: who led when, how a failover went, how scores and ranks moved, how
 fast failovers are, how much work every node held; which node ran what, where nodes stand, and who
-stole from whom; who wins the elections of a sweep. Needs matplotlib.
+stole from whom; which messages an election or a steal took; who wins the elections of a sweep.
+Needs matplotlib.
 
 Most take a cluster, nodes, their events, a simulated run, rows or a data frame of rows. Each draws
 into ``ax`` or a figure of its own, and returns the axes.
@@ -13,6 +14,7 @@ from .moves import leader_moves
 from .overview import picture
 from .plane import map, steals
 from .scores import scores
+from .spacetime import messages
 from .timeline import elections
 from .winners import fairness, winners
 
@@ -23,6 +25,7 @@ __all__ = [
     "leader_moves",
     "load",
     "map",
+    "messages",
     "picture",
     "scores",
     "steals",

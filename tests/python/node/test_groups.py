@@ -16,7 +16,7 @@ from hustings.viz import plane
 
 matplotlib.use("Agg")
 CI = hs.Config.ci()
-PLOTS = ("elections", "scores", "tasks", "load", "map", "steals", "picture")
+PLOTS = ("elections", "scores", "tasks", "load", "map", "steals", "messages", "picture")
 
 
 def start(names="abc", folder=None, **options):
