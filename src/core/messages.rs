@@ -117,7 +117,7 @@ pub enum Event {
     RegistryChanged,
     /// A runner calls the function of this attempt. Sent only for tasks with a rate limit.
     AttemptStarted(FencingToken),
-    /// This attempt has waited for a runner to start, and begins.
+    /// This attempt has waited for a runner's start or imports, and begins.
     RunnerReady {
         task: TaskId,
         attempt: u32,

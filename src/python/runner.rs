@@ -281,6 +281,7 @@ impl<'py> RunnerLoop<'py> {
             return Ok(callable.clone_ref(py));
         }
         let is_timed = spec.timeout_ms > 0 || spec.concurrency > 0;
+        let imports = matches!(function, Function::Source { .. }) || self.submitter.is_none();
         if is_timed {
             self.line.send(py, &Frame::Loading { seq, is_over: false })?;
         }
@@ -301,7 +302,7 @@ impl<'py> RunnerLoop<'py> {
         self.home = Home::here();
         if is_timed && spec.share().is_some() {
             self.line.send(py, &Frame::Loading { seq, is_over: true })?;
-        } else if is_timed {
+        } else if is_timed || imports {
             // The first arguments and the first workflow import modules too.
             info.setattr(intern!(py, "is_loading"), true)?;
         }

@@ -64,7 +64,7 @@ pub enum RecordKind {
     PeerUp,
     /// `subject` has announced an orderly stop.
     PeerStopping,
-    /// A runner has started, and `task`, which waited for that, begins.
+    /// A runner has started or imported a function, and `task`, which waited for that, begins.
     RunnerReady,
     /// A callback of this node's leadership raised an exception: `detail`.
     CallbackFailed,

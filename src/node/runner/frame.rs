@@ -101,7 +101,8 @@ pub enum Frame<'a> {
         #[serde(serialize_with = "at_once")]
         body: &'a [u8],
     },
-    /// The runner loads the function first. Loading does not count towards the timeout.
+    /// The runner loads the function first. Loading does not count towards the timeout or the duration. Without a
+    /// timeout, only its end is reported.
     Loading {
         /// The number of the run.
         seq: u64,

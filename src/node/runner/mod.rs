@@ -294,6 +294,14 @@ impl Inner {
         result
     }
 
+    /// Records when attempts begin that have waited for their runner's imports.
+    fn on_loading(self: &Arc<Self>, run: (RunnerId, u64), is_over: bool) {
+        for delayed in self.update(|roster, now| roster.on_loading(now, run, is_over)) {
+            let event = Event::RunnerReady { task: delayed.task, attempt: delayed.attempt };
+            drop(self.options.pauses.send(event));
+        }
+    }
+
     fn perform(self: &Arc<Self>, act: Act) {
         match act {
             Act::Start(id) => self.start_thread(id),

@@ -16,7 +16,7 @@ mod views;
 use super::backoff::Backoff;
 use super::frame::{self, PROTOCOL};
 use super::gpus::Gpus;
-use super::output::last_line;
+use super::output::{AtWork, last_line};
 use super::slot::{Busy, Host, Job, KillReason, Slot};
 use super::subprocess::Runner;
 use super::thread_slot::{Interrupt, Work};
@@ -46,6 +46,13 @@ const KILL_AFTER: Duration = Duration::from_secs(1);
 const CANCEL_AFTER: Duration = Duration::from_millis(500);
 /// Longest time to load the function of an attempt with a timeout, including its module or script.
 const LOAD_LIMIT: Duration = Duration::from_secs(600);
+/// Shorter loads are not recorded, since each task may have a function of its own.
+const RECORDED_LOAD: Duration = Duration::from_millis(10);
+
+/// Sets `started` to `now`. Returns true if the time between them is worth a record.
+fn restart_clock(started: &mut MonotonicTime, now: MonotonicTime) -> bool {
+    now.since(std::mem::replace(started, now)) >= RECORDED_LOAD
+}
 /// Longest time until a runner is ready; a cold disk can be slow.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Longest time until a runner is ready if it first imports an application.
@@ -491,20 +498,24 @@ impl PoolState {
         self.acts.push(send);
     }
 
-    /// An attempt loads its function first; its timeout starts afterwards.
+    /// An attempt loads its function first; its time starts afterwards. Returns the attempts that begin late for that.
     pub(super) fn on_loading(
         &mut self,
         now: MonotonicTime,
         (id, seq): (RunnerId, u64),
         is_over: bool,
-    ) {
-        self.sharing.on_loading(now, (id, seq), is_over);
+    ) -> Vec<AtWork> {
+        let mut delayed = self.sharing.on_loading(now, (id, seq), is_over);
         let busy = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut());
         if let Some(busy) = busy.filter(|busy| busy.seq == seq) {
             busy.is_loading = !is_over;
+            if is_over {
+                delayed.extend(restart_clock(&mut busy.started, now).then(|| busy.job.at_work()));
+            }
         }
         let since = if is_over { now } else { now.after(LOAD_LIMIT) };
         self.time(since, (id, seq));
+        delayed
     }
 
     /// Sets the timers of an attempt whose time starts at `since`.

@@ -140,9 +140,7 @@ impl Inner {
                     let memory = NodeEnd::map(runner.process(), descriptor);
                     self.lock().on_can_batch(id, memory);
                 }
-                Frame::Loading { seq, is_over } => {
-                    self.update(|roster, now| roster.on_loading(now, (id, seq), is_over));
-                }
+                Frame::Loading { seq, is_over } => self.on_loading((id, seq), is_over),
                 Frame::Started { token } => self.note_started(token),
                 Frame::Beat => {
                     self.lock().on_beat(id);

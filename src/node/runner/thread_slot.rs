@@ -155,7 +155,7 @@ impl ThreadSlot {
     /// Reports that attempt `seq` loads its function, or has loaded it; see [`super::frame::Frame::Loading`].
     pub fn loading(&self, seq: u64, is_over: bool) {
         if let Some(inner) = self.inner.upgrade() {
-            inner.update(|roster, now| roster.on_loading(now, (self.id, seq), is_over));
+            inner.on_loading((self.id, seq), is_over);
         }
     }
 

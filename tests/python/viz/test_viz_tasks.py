@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -136,16 +137,34 @@ def test_a_bar_begins_when_its_runner_is_ready_and_ends_when_its_node_is_killed(
         nodes.register("sleep", "time:sleep")
         nodes.add_node("w", slots=1)
         future = nodes.submit("sleep", 600)
-        (ready,) = eventually(lambda: nodes.events.filter("runner_ready"))
+        eventually(lambda: nodes.events.filter("runner_ready"))
         nodes.kill("w")
         eventually(lambda: future.history()[-1].kind == "node_lost")
         (killed,) = nodes.events.faults()
+        ready = nodes.events.filter("runner_ready")[-1]  # a slow import has a row of its own
         assert [row["at_us"] for row in task_rows(nodes)] == [ready["at_us"], killed.at_us]
         assert hs.viz.tasks(nodes).get_legend().get_texts()[-1].get_text() == "killed"
         future.cancel(kill=True)
         nodes.restart("w")
         hs.wait([nodes.submit("sleep", -1)], 60)
         assert hs.viz.tasks(nodes).get_legend().get_texts()[-1].get_text() == "failed"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, {"timeout": 600}, {"run_in": "thread"}])
+def test_the_import_of_a_function_is_no_part_of_its_bar(options, tmp_path, monkeypatch):
+    name = f"slow_import_{len(str(options))}"
+    source = "import time\ntime.sleep(0.1)\nAT = time.time()\ndef imported_at():\n    return AT\n"
+    (tmp_path / f"{name}.py").write_text(source)
+    monkeypatch.syspath_prepend(tmp_path)
+    node = hs.Node("a", slots=1, allow_threads=True, config=hs.Config.ci())
+    with hs.Node.start_all([node]) as nodes:
+        nodes.register("imported_at", f"{name}:imported_at")
+        del sys.modules[name]
+        imported_at = nodes.cluster.options(**options).submit("imported_at").result(60)
+        eventually(lambda: nodes.events.filter("runner_ready", since_us=int(imported_at * 1e6)))
+        started, ended = (row["at_us"] / 1e6 for row in task_rows(nodes))
+    assert min(imported_at, ended) <= started <= ended
 
 
 def test_a_ready_runner_delays_only_the_attempt_that_it_was_started_for():

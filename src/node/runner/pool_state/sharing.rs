@@ -118,11 +118,15 @@ impl Sharing {
         now: MonotonicTime,
         (id, seq): (RunnerId, u64),
         is_over: bool,
-    ) {
-        if let Some(group) = self.groups.get_mut(&id) {
-            (group.is_loading, group.silence) = (!is_over, Duration::ZERO);
-            group.calls.range_mut(seq..).for_each(|(_, call)| call.started = now);
-        }
+    ) -> Vec<AtWork> {
+        let Some(group) = self.groups.get_mut(&id) else { return Vec::new() };
+        (group.is_loading, group.silence) = (!is_over, Duration::ZERO);
+        let calls = group.calls.range_mut(seq..).map(|(_, call)| call);
+        calls
+            .filter_map(|call| {
+                super::restart_clock(&mut call.started, now).then(|| call.job.at_work())
+            })
+            .collect()
     }
 
     fn call(&mut self, id: RunnerId, seq: u64) -> Option<&mut Call> {
