@@ -181,7 +181,7 @@ def _row(member: Member, view: Snapshot) -> tuple[object, ...]:
     bar = ("#" * round(score * _BAR)).ljust(_BAR, ".")
     cpu, memory = (_percent(member.load.get(f"{name}_available")) for name in ("cpu", "memory"))
     busy = f"{member.running}/{member.slots}"
-    told = f"{member.score:4.2f} {bar}"
+    told = f"{member.score:4.2f} {bar}" if member.alive else "-"
     return (
         member.name,
         view.role_of(member),

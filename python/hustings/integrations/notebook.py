@@ -101,8 +101,10 @@ class Feeder:
         self._thread: threading.Thread | None = None
 
     def on_message(self, content: Mapping[str, Any]) -> None:
-        """Takes what the view says: that it is there, or a question."""
-        if content.get("type") == "start":
+        """Takes what the view says: that it is there, a ping, or a question."""
+        if content.get("type") == "ping":
+            self._send({"type": "pong"})  # from the kernel's own thread, which a cell blocks
+        elif content.get("type") == "start":
             self._position = None
             self._asked_for.set()
             self.start()

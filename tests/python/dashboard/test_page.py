@@ -67,6 +67,20 @@ def test_a_suspicion_that_proved_false_is_no_part_of_the_next_failover(browser: 
 
 
 @pytest.mark.slow
+def test_a_dead_node_has_no_score(browser: Any) -> None:
+    view = Told(browser)
+    view.tell(Rows(), make_status("n2", 2, "n1"), 1.0)
+    view.wait_text(".hst-nodes", "gone")
+    assert view.page.locator(".hst-nodes td:nth-child(3)").all_inner_texts()[:2] == [
+        "\u2013",
+        "0.50",
+    ]
+    dead, leader = (view.page.locator(f".hst-node[data-name={x}]") for x in ("n1", "n2"))
+    assert [x.get_attribute("data-state") for x in (dead, leader)] == ["gone", "leads"]
+    assert ["score" in x.text_content() for x in (dead, leader)] == [False, True]
+
+
+@pytest.mark.slow
 def test_without_a_majority_the_page_says_whom_to_start(browser: Any) -> None:
     rows = Rows()
     rows.add(0.0, "n1", "became_leader", "n1", term=1)
@@ -379,15 +393,27 @@ def test_the_same_module_is_the_widget_of_notebooks(
         }"""
     )
     assert tab.page.evaluate("window.said") == [{"type": "start"}]
+    tab.wait_text("#cell .hst-link", "kernel gone or busy")
     tab.page.evaluate(
-        "(early) => { window.early = early; window.kernel['change:early'](); }",
-        watch.first_news(feed),
+        "(early) => { window.early = early; setInterval(window.kernel['change:early'], 100); }",
+        {**watch.first_news(feed), "told_at": time.time() + 30},
     )
     tab.wait_text("#cell .hst-leader", f"{cluster.wait_leader().name} leads")
-    assert tab.text("#cell .hst-link") == "connecting"
-    tab.page.evaluate("(news) => window.kernel.hear(news)", news)
+    tab.wait_text("#cell .hst-link", "kernel busy")
+    tab.page.evaluate(
+        """(news) => {
+          kernel.send = ({ type }) => type === "ping" && kernel.hear({ type: "pong" });
+          window.telling = setInterval(() => kernel.hear(news), 500);
+        }""",
+        news,
+    )
+    tab.wait_text("#cell .hst-link", "live")
     tab.wait_text("#cell .hst-leader", f"{cluster.wait_leader().name} leads")
     tab.wait_true("document.querySelectorAll('#cell .hst-node').length >= 3")
+    tab.page.evaluate("() => { kernel.send = () => {}; }")
+    tab.wait_text("#cell .hst-verdict", "kernel is busy")
+    tab.page.evaluate("clearInterval(window.telling)")
+    tab.wait_text("#cell .hst-verdict", "kernel is gone")
     tab.page.evaluate("window.kernel.hear({ type: 'ended' })")
     tab.wait_text("#cell .hst-link", "ended")
     assert tab.complaints == []

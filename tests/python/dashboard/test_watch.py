@@ -65,6 +65,8 @@ def test_a_view_asks_for_tasks_and_reasons(cluster: hs.Cluster, view: View) -> N
     future = cluster.submit(fault_tasks.echo, "x")
     future.result(30)
     view.say(type="start")
+    view.say(type="ping")
+    assert view.next("pong") == {"type": "pong"}
     view.say(type="ask", number=1, what="tasks", parameters={"state": "succeeded"})
     listed = view.next("answer")
     assert listed["number"] == 1

@@ -360,7 +360,7 @@ def _member_lines(now: Snapshot) -> list[str]:
     rows = []
     for member in sorted(now.members, key=lambda member: natural_order(member.name)):
         busy = f"{member.running}/{member.slots}" if member.slots else "-"
-        score = member.score_text if member.alive else "-"
+        score = member.score_text
         role = now.role_of(member)
         rows.append((member.name, role, member.state, score, member.queued, busy, member.address))
     header = ("node", "role", "state", "score", "queued", "running", "address")

@@ -87,6 +87,10 @@ const commandOf = (words, connect) => words && `hustings ${words.map(shellWord).
 /** The problems of the cluster, after those of the page itself. `seen` is what the panel noticed over time. */
 function findTroubles(model, seen) {
   const found = [];
+  if (seen.link === KERNEL_SILENT) {
+    return [{ state: "ill", parts: ["The notebook's kernel is gone, or too busy to send anything."],
+      next: "What this view shows is old. After a restart of the kernel, run the cell again." }];
+  }
   if (seen.silent_since) {
     found.push({ state: "ill", parts: [`This page hears nothing of its node since ${clock(seen.silent_since)}.`],
       next: "What it shows is old. If the node is dead, start it again, or open the page of another node." });
@@ -117,9 +121,8 @@ function remedyOf({ advice, command, remedy }, model, { about, may_act }) {
 /** `summed` gets the counts of tasks, which come with each answer. */
 function troubles(source, summed) {
   const seen = { about: null, told: null, told_at: 0, problem: null, silent_since: null, lost_at: null,
-    may_act: Boolean(source.act) };
+    link: "connecting", may_act: Boolean(source.act) };
   let model = null;
-  let link = "connecting";
   let asking = false;
   let search = "";
 
@@ -141,6 +144,10 @@ function troubles(source, summed) {
     const found = findTroubles(model, seen);
     const { status } = model;
     if (found.length > 0) return found;
+    if (seen.link === KERNEL_BUSY) {
+      return [{ parts: ["The notebook's kernel is busy."], state: "unknown",
+        next: "This view is up to date, but its buttons and its lists of tasks wait for the end of the cell." }];
+    }
     if (!status) return [{ parts: ["Connecting to the cluster."], next: "", state: "unknown" }];
     if (!seen.told || !status.verdict.knows_tasks) {
       const why = seen.problem ? `Nobody can say how the tasks are: ${seen.problem}` : "Looking at the tasks.";
@@ -207,16 +214,15 @@ function troubles(source, summed) {
   const timer = setInterval(look, LOOK_EVERY_MS);
   const ticking = setInterval(() => {
     // A stream that breaks is opened again at once; only a lasting silence counts.
-    if (link === "live") seen.silent_since = null;
-    else if (link !== "connecting") seen.lost_at ??= Date.now();
-    if (link === "live") seen.lost_at = null;
+    if (["live", KERNEL_BUSY].includes(seen.link)) seen.silent_since = seen.lost_at = null;
+    else if (["reconnecting", "ended"].includes(seen.link)) seen.lost_at ??= Date.now();
     if (seen.lost_at && Date.now() - seen.lost_at > QUIET_MS) seen.silent_since = seen.lost_at;
     show();
   }, 1000);
   return {
     elements: [verdict, ...failures.elements],
     link(state) {
-      link = state;
+      seen.link = state;
     },
     update(now) {
       const first = !model;

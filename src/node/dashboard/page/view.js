@@ -10,6 +10,9 @@ const KEPT_MARKS = 6000;
 const OLD_NEWS_US = 5e6;
 const GONE_S = 20;
 const EARLY_S = 60;
+const PING_MS = 2000;
+const KERNEL_PATIENCE_MS = 4000;
+const [KERNEL_BUSY, KERNEL_SILENT] = ["kernel busy", "kernel gone or busy"];
 const ALIKE_US = 5e6;
 const LOOK_BACK = 60;
 const RIBBON_S = 120;
@@ -739,7 +742,7 @@ function nodeFigure(member) {
     update(now, place, standing, side) {
       group.setAttribute("transform", `translate(${place.x.toFixed(1)} ${place.y.toFixed(1)}) scale(${place.size})`);
       paint(group, now.name);
-      group.dataset.state = stateOf(now, standing);
+      group.dataset.state = stateOf(standing);
       if (side < 0) delete group.dataset.side;
       else group.dataset.side = side % SIDES;
       group.dataset.name = now.name;
@@ -752,7 +755,8 @@ function nodeFigure(member) {
       const [works, room] = [!BROKEN.has(standing), CELL.width - 8];
       setLabel(figures, works ? `${now.running}/${now.slots} running` : standing, room);
       setLabel(queue, works && now.queued > 0 ? `${whole.format(now.queued)} queued` : "", room);
-      setText(title, `${standing}, ${now.synthetic ? "synthetic " : ""}score ${now.score.toFixed(2)}, ${now.address}: ${now.name}`);
+      const scored = works ? `${now.synthetic ? "synthetic " : ""}score ${now.score.toFixed(2)}, ` : "";
+      setText(title, `${standing}, ${scored}${now.address}: ${now.name}`);
     },
     flash(kind) {
       group.classList.remove(`hst-${kind}`);
@@ -964,10 +968,11 @@ function table() {
       setText(label, member.name);
       setText(role, standing);
       row.dataset.state = stateOf(standing);
-      bar.value = Math.max(0, Math.min(1, member.score));
-      setText(figure, `${member.score.toFixed(2)}${member.synthetic ? " (synthetic)" : ""}`);
-      setText(cpu, member.load ? percent(member.load.cpu_available) : "–");
-      setText(memory, member.load ? percent(member.load.memory_available) : "–");
+      const works = !BROKEN.has(standing);
+      bar.value = works ? Math.max(0, Math.min(1, member.score)) : 0;
+      setText(figure, works ? `${member.score.toFixed(2)}${member.synthetic ? " (synthetic)" : ""}` : "–");
+      setText(cpu, works && member.load ? percent(member.load.cpu_available) : "–");
+      setText(memory, works && member.load ? percent(member.load.memory_available) : "–");
       setText(running, `${member.running} of ${member.slots}`);
       setText(queued, whole.format(member.queued));
       setText(address, member.address);
@@ -1173,44 +1178,70 @@ function pageSource() {
   };
 }
 
-/** The kernel of a notebook, through its widget's messages. */
+/**
+ * The kernel of a notebook, through its widget's messages. While a cell runs, the kernel answers no ping, but its thread
+ * still sends news. If these stop too, it has died, or a computation keeps Python's lock; a view cannot tell which.
+ */
 function widgetSource(widget) {
   const asked = new Map();
   let heard = false;
   let next = 0;
+  let state = "connecting";
   return {
     start({ message, link }) {
+      let [pinged_at, told_at] = [Date.now(), 0];
+      const judge = () => {
+        const isOld = (at) => Date.now() - at > KERNEL_PATIENCE_MS;
+        if (state === "ended") return;
+        if (pinged_at !== null && isOld(pinged_at)) state = isOld(told_at) ? KERNEL_SILENT : KERNEL_BUSY;
+        else if (heard) state = "live";
+        link(state);
+      };
       const hear = (content) => {
+        told_at = Date.now();
+        if (content.type === "pong" || !heard) pinged_at = null;
         if (content.type === "news") {
           heard = true;
-          link("live");
           message(content.news);
         } else if (content.type === "ended") {
-          link("ended");
+          state = "ended";
+          link(state);
         } else if (content.type === "answer") {
           const waiting = asked.get(content.number);
           asked.delete(content.number);
           if (content.problem) waiting?.reject(new Error(content.problem));
           else waiting?.resolve(content.answer);
         }
+        judge();
       };
       // While a cell runs its kernel hears nothing, but what it tells by itself arrives.
       const hearEarly = () => {
         const early = widget.get("early");
         // A notebook that is opened again holds what was true long ago.
         const fresh = early && Math.abs(Date.now() / 1000 - early.told_at) < EARLY_S;
-        if (fresh && !heard) message(early);
+        if (!fresh || heard) return;
+        told_at = Date.now();
+        message(early);
       };
+      const pinging = setInterval(() => {
+        judge();
+        if (pinged_at !== null || state === "ended") return;
+        pinged_at = Date.now();
+        widget.send({ type: "ping" });
+      }, PING_MS);
       widget.on("change:early", hearEarly);
       hearEarly();
       widget.on("msg:custom", hear);
       widget.send({ type: "start" });
       return () => {
+        clearInterval(pinging);
         widget.off("change:early", hearEarly);
         widget.off("msg:custom", hear);
       };
     },
-    act(action, node) {
+    async act(action, node) {
+      // It would be done whenever the cell ends, to a cluster that has changed meanwhile.
+      if (state !== "live") throw new Error(`not done: ${state}`);
       return this.ask("act", { action, node });
     },
     ask(what, parameters) {
