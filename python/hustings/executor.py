@@ -19,6 +19,7 @@ from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 from . import _core
 from ._base.imports import asyncio
 from ._base.tracing import pinned
+from ._client import interrupts
 from ._client.binding import NamedCall, Send
 from ._client.current import current_cluster
 from ._client.map_results import check_map, chunks, unreturned
@@ -182,6 +183,7 @@ class Executor(concurrent.futures.Executor):
         try:
             yield
         except KeyboardInterrupt as interrupt:
+            interrupts.explain(interrupt, interrupts.MAP)
             with self._lock:
                 futures = [future for future in self._open if future._series is series]
                 self._sent -= {future for future in futures if future._task is None}

@@ -10,7 +10,7 @@ from concurrent.futures import ALL_COMPLETED, FIRST_COMPLETED, FIRST_EXCEPTION
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from ._base.durations import Duration
-from ._client import std_waiting
+from ._client import interrupts, std_waiting
 from ._client.bars import Bar as Bar, CallsBar, start_bar as start_bar
 from ._client.map_results import (
     MAX_CHUNK as MAX_CHUNK,
@@ -116,6 +116,7 @@ class Completions(Generic[R]):
         return future
 
     def _end(self, error: BaseException) -> None:
+        interrupts.explain(error)
         with self._lock:
             self._queue = None
             if isinstance(error, WaitTimeoutError):
@@ -159,12 +160,18 @@ def wait(
     completions = completions_of(pending)
     done: set[Future[R]] = set()
     enough = False
-    with CallsBar(progress, pending), contextlib.suppress(WaitTimeoutError):
-        # Those that are done as well are taken along.
-        while (future := completions.next(0.0 if enough else deadline.left())) is not None:
-            done.add(future)
-            enough |= return_when == FIRST_COMPLETED
-            enough |= return_when == FIRST_EXCEPTION and _has_failed(future)
+    with CallsBar(progress, pending):
+        try:
+            # Those that are done as well are taken along.
+            while (future := completions.next(0.0 if enough else deadline.left())) is not None:
+                done.add(future)
+                enough |= return_when == FIRST_COMPLETED
+                enough |= return_when == FIRST_EXCEPTION and _has_failed(future)
+        except WaitTimeoutError:
+            pass
+        except KeyboardInterrupt as interrupt:
+            interrupts.explain(interrupt)
+            raise
     return DoneAndNotDone(done, set(pending) - done)
 
 
@@ -196,7 +203,8 @@ def gather(
         try:
             for future in flat:
                 results.append(_outcome(future, deadline, return_exceptions))
-        except WaitTimeoutError:
+        except (WaitTimeoutError, KeyboardInterrupt) as error:
+            interrupts.explain(error)
             raise
         except Exception:
             if future.state == "rejected":

@@ -948,7 +948,7 @@ impl Call {
                 Submitted::Full(back) => task = *back,
             }
             py.detach(|| self.home.client.wait_room(runtime::SLICE));
-            py.check_signals()?;
+            runtime::check_interrupt(py)?;
         }
     }
 }

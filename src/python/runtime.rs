@@ -274,11 +274,20 @@ fn wait_until<T: Send>(
         if let Some(value) = py.detach(|| poll(now_left)) {
             return Ok(Some(value));
         }
-        py.check_signals()?;
+        check_interrupt(py)?;
 
         slice = if run_greenlets(py, left(GREENLET_SLICE))? { Duration::ZERO } else { SLICE };
     }
     Ok(poll(Duration::ZERO))
+}
+
+/// Checks for Ctrl-C in a wait for tasks. The exception then says how to cancel them.
+pub(super) fn check_interrupt(py: Python<'_>) -> PyResult<()> {
+    py.check_signals().inspect_err(|error| {
+        let module = py.import("hustings._client.interrupts");
+        // The interrupt matters more than a failure to explain it.
+        drop(module.and_then(|module| module.call_method1("explain", (error.value(py),))));
+    })
 }
 
 /// Lets other greenlets run for `time`. Returns false at once unless gevent has patched the standard library.

@@ -11,15 +11,16 @@ from ..errors import ConfigError
 
 _TEXT = re.compile(r"(?:^|\| )(?:Sequence\[str\]|str)(?: \||$)")
 _NUMBER = re.compile(r"\b(?:int|float|bool|Duration)\b")
-_ADDRESSES = ("listen", "advertise", "join", "addresses", "metrics", "http", "admit", "otlp")
+_ADDRESSES = ("listen", "advertise", "join", "addresses", "metrics", "http", "admit")
 
 
 class TextExpectedError(ConfigError, TypeError):
     """A number where text belongs. Earlier releases raised either of its bases."""
 
 
-def check_texts(function: Callable[..., Any], arguments: Mapping[str, Any]) -> None:
-    """Check the ``locals()`` of a call of ``function``, also the items of lists.
+def check_texts(function: Callable[..., Any], arguments: Mapping[str, Any], but: str = "") -> None:
+    """Check the ``locals()`` of a call of ``function``, also the items of lists. The argument
+    ``but`` has a check of its own, with better advice.
 
     It is no decorator, since a wrapper would change the line that warnings name.
     """
@@ -27,7 +28,7 @@ def check_texts(function: Callable[..., Any], arguments: Mapping[str, Any]) -> N
         given = arguments.get(name)
         items = given if isinstance(given, (list, tuple)) else [given]
         number: Any = next((x for x in items if x is not False and isinstance(x, Number)), None)
-        if number is None or not _TEXT.search(hint) or _NUMBER.search(hint):
+        if number is None or name == but or not _TEXT.search(hint) or _NUMBER.search(hint):
             continue
         if name.removesuffix("_clients") in _ADDRESSES:
             port = number if type(number) is int else 7400

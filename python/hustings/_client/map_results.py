@@ -14,6 +14,7 @@ from .._base.tracebacks import add_note
 from .._core import CompletionQueue, Future
 from .._inspect.names import INDEX_IN_CHUNK
 from ..errors import ConfigError, QueueFullError
+from . import interrupts
 from .bars import CallsBar
 from .insight.arguments import Arguments, show_call
 from .room import RoomInTask, pause_for
@@ -119,6 +120,7 @@ class Results(Generic[R]):
         futures = list(self._pending)
         self._pending.clear()
         if isinstance(error, KeyboardInterrupt):
+            interrupts.explain(error, interrupts.MAP)
             self._interrupt([*futures, *unreturned(error)])
         else:
             self._cancel(futures)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from .. import _core
-from . import parent
+from . import interrupts, parent
 
 R = TypeVar("R")
 
@@ -41,8 +41,12 @@ class StdFuture(concurrent.futures.Future[R]):
             _core.call_paused(functools.partial(self._wait_here, timeout))
 
     def _wait_here(self, timeout: float | None) -> None:
-        with self._condition:
-            self._condition.wait_for(self.done, timeout)
+        try:
+            with self._condition:
+                self._condition.wait_for(self.done, timeout)
+        except KeyboardInterrupt as interrupt:
+            interrupts.explain(interrupt)
+            raise
 
     def add_done_callback(self, fn: Callable[[concurrent.futures.Future[R]], object]) -> None:
         """Calls ``fn(future)`` when it is done.
@@ -100,4 +104,5 @@ class _PausingEvent(threading.Event):
     def wait(self, timeout: float | None = None) -> bool:
         if self.is_set() or timeout == 0:
             return self.is_set()
-        return _core.call_paused(functools.partial(super().wait, timeout))
+        with interrupts.explained():
+            return _core.call_paused(functools.partial(super().wait, timeout))

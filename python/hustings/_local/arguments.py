@@ -6,11 +6,13 @@ import math
 import os
 import warnings
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias, TypeVar
+from dataclasses import fields
+from typing import TYPE_CHECKING, ClassVar, TypeAlias, TypeVar
 
 from .. import _core
 from .._base.numbers import plain, whole
-from ..errors import ConfigError, HustingsWarning
+from ..errors import ConfigError, HustingsWarning, did_you_mean
+from .node_spec import NodeSpec
 
 Position: TypeAlias = "tuple[float, float] | tuple[float] | float"
 """Where a node stands: two coordinates, or one on a line."""
@@ -112,13 +114,39 @@ def check_voters(voters: object, most: int) -> int:
     return voters
 
 
-class FixedIdle:
-    """Refuses ``node.idle = ...``, which would have no effect."""
+_REMEDIES = {
+    "idle": "For a load that changes, give a source of hustings.loads as idle=, or a score_fn that "
+    "reads your variable",
+    "position": "To move a node, call cluster.move(node, position)",
+}
+_REMEDIES["load"] = _REMEDIES["score"] = _REMEDIES["idle"]
 
-    def __setattr__(self, name: str, value: object) -> None:
-        if name == "idle":
-            raise AttributeError(
-                "idle is fixed when a node is made. For a load that changes, give it a source of "
-                "hustings.loads as idle=, or a score_fn that reads your variable"
-            )
-        super().__setattr__(name, value)
+
+class FixedSettings:
+    """Refuses assignments such as ``node.slots = 4``, which would have no effect.
+
+    A class lists in ``_STATE`` the public attributes that hustings itself assigns. Methods may be
+    replaced, as tests do, and subclasses without ``_STATE`` may have attributes of their own.
+    """
+
+    _STATE: ClassVar[tuple[str, ...]]
+
+    if not TYPE_CHECKING:  # type checkers would accept any assignment
+
+        def __setattr__(self, name, value):
+            kind = type(self)
+            is_method = callable(value) and callable(getattr(kind, name, None))
+            is_own = name[0] == "_" or name in kind._STATE or "_STATE" not in vars(kind)
+            if name == "idle" or not (is_own or is_method):
+                raise AttributeError(_explain_assignment(name))
+            super().__setattr__(name, value)
+
+
+def _explain_assignment(name: str) -> str:
+    known = {*_REMEDIES, *(field.name for field in fields(NodeSpec))}
+    remedy = _REMEDIES.get(name) or (
+        "Give the setting to hs.Node(...) or Cluster.local(...), or in their config=, and start "
+        "the node anew"
+    )
+    near = "" if name in known else did_you_mean(name, known)
+    return f"{name} cannot be assigned: a node's settings are fixed when it is made. {remedy}{near}"

@@ -8,11 +8,12 @@ import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from types import MappingProxyType
 from typing import Any, TypeAlias
 
 from .. import _core
 from ..errors import BindError, DataDirLockedError, StoppedError
-from .arguments import FixedIdle
+from .arguments import FixedSettings
 from .child import ChildNode
 from .node_spec import ANY_PORT, NodeSpec, create_native, start_scoring
 
@@ -25,11 +26,16 @@ RELEASE_TIMEOUT_S = 2.0
 _RETRY_S = 0.01
 
 
-class LocalNode(FixedIdle):
+class LocalNode(FixedSettings):
     """One node on this machine, as the script that started it sees it."""
 
+    _STATE = ("spec", "core", "state", "pid", "founders", "on_links_reset", "on_entered")
+    isolated: bool
+    voter: bool
+
     def __init__(self, spec: NodeSpec, *, isolated: bool = False) -> None:
-        self.spec, self.isolated, self.voter = spec, isolated, spec.may_vote
+        self.spec = spec
+        vars(self).update(isolated=isolated, voter=spec.may_vote)
         self.founders: list[str] = []
         """The addresses of the voters that found its cluster."""
         self.pid, self._id = 0, ""
@@ -59,7 +65,7 @@ class LocalNode(FixedIdle):
     @property
     def options(self) -> Mapping[str, Any]:
         """The options that the node was started with."""
-        return vars(self.spec)
+        return MappingProxyType(vars(self.spec))
 
     @property
     def alive(self) -> bool:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from numbers import Number
 from typing import Protocol, TypeAlias, TypeVar
 
+from .._base.texts import TextExpectedError
 from ..errors import ConfigError, did_you_mean
 from ..history.members import Leader, Member
 
@@ -59,6 +61,8 @@ def _matches(node: AnyNode, among: Sequence[N]) -> list[N]:
 
 
 def _text_of(node: AnyNode) -> str:
+    if isinstance(node, Number):
+        raise TextExpectedError(f'node={node!r}: give a node, or its name as text, such as "n1"')
     return node if isinstance(node, str) else node.name
 
 

@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, Any
 from .. import _core
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
-from .._client import current, parent, retries, selection
+from .._base.texts import check_texts
+from .._client import current, interrupts, parent, retries, selection
 from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, warn_of_undeclared
 from .._client.stream import Stream
@@ -227,6 +228,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         - ``memory``: a task for which its process takes more bytes is a ``TaskMemoryError``.
         - ``external_store``: as for :class:`Node`.
         """
+        check_texts(Cluster.local, locals())
         refuse_import()
         if (found := parent.task.module_cluster()) is not None:
             return found
@@ -302,6 +304,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         Raises ``AuthError`` where no node lets this certificate in, ``NoQuorumError`` where none
         answers.
         """
+        check_texts(Cluster.connect, locals())
         refuse_import()
         check_key("client", client)
         addresses = parse_addresses(addresses)
@@ -403,6 +406,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             LaunchError: Hosts of voters cannot be used; it names each with its reason.
             WaitTimeoutError: Nodes did not join in time.
         """
+        check_texts(Cluster.ssh, locals(), but="setup")
         require_processes("Cluster.ssh", _CONNECT_INSTEAD)
         from .._launch import node_options, ssh_plan
 
@@ -482,6 +486,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             LaunchError: ``sbatch`` refuses the jobs, or they end at once.
             WaitTimeoutError: No job ran in time.
         """
+        check_texts(Cluster.slurm, locals(), but="setup")
         require_processes("Cluster.slurm", _CONNECT_INSTEAD)
         from .._launch import node_options, slurm_plan
 
@@ -520,6 +525,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             NoClusterError: There is none of this name.
             WaitTimeoutError: No node answered in time.
         """
+        check_texts(Cluster.attach, locals())
         require_processes("Cluster.attach", _CONNECT_INSTEAD)
         from .._launch import attachment
 
@@ -576,6 +582,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         Raises:
             LaunchError: Some files could not be copied. All others were.
         """
+        check_texts(Cluster.fetch, locals())
         if isinstance(self._deployment, LaunchedDeployment):
             return self._deployment.attachment.fetch(into)
         if not self._is_local:
@@ -726,6 +733,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``. A cluster
         that has ended with this object still lists its latest 5 000 tasks.
         """
+        check_texts(Cluster.tasks, locals())
         timeout, only = _seconds(timeout), selection.check_filter(name, key, client, limit_key)
         if self._shutdown.kept_tasks is not None:
             return self._shutdown.kept_tasks.tasks(state, limit, **only)
@@ -808,11 +816,13 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         Raises:
             ConfigError: The cluster knows no such function, or has nodes of an earlier release.
         """
+        check_texts(Cluster.pause_function, locals())
         self._check_open()
         self._client.pause(name, True, _seconds(timeout))
 
     def resume_function(self, name: str, timeout: Duration = 10.0) -> None:
         """End :meth:`pause_function`."""
+        check_texts(Cluster.resume_function, locals())
         self._check_open()
         self._client.pause(name, False, _seconds(timeout))
 
@@ -844,14 +854,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     def wait_idle(self, timeout: Duration = 30.0) -> None:
         """Blocks until the cluster holds no unfinished task. Raises ``WaitTimeoutError``."""
         deadline = Deadline(timeout)
-        while True:
-            counters = self.metrics()
-            unfinished = counters.get("pending", 0) + counters.get("assigned", 0)
-            if unfinished == 0 and self._client.pending() == 0:
-                return
-            if deadline.passed():
-                raise WaitTimeoutError(f"{unfinished} tasks are unfinished after {timeout} s")
-            time.sleep(_POLL_S)
+        with interrupts.explained():
+            while True:
+                counters = self.metrics()
+                unfinished = counters.get("pending", 0) + counters.get("assigned", 0)
+                if unfinished == 0 and self._client.pending() == 0:
+                    return
+                if deadline.passed():
+                    raise WaitTimeoutError(f"{unfinished} tasks are unfinished after {timeout} s")
+                time.sleep(_POLL_S)
 
     def watch(self, interval: float = 0.4, *, buttons: bool = True) -> Any:
         """The live view as a widget of a notebook: who would lead next, nodes where they stand,
@@ -916,6 +927,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ConfigError: A bad argument, a name in use, or an eighth voter.
             WaitTimeoutError: It was not admitted (or given its vote) in time; it keeps trying.
         """
+        check_texts(Cluster.add_node, locals())
         self._check_open()
         local = self._deployment
         if not isinstance(local, LocalDeployment):
@@ -1046,6 +1058,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     ) -> FailedTasks:
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
         ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
+        check_texts(Cluster.failed, locals())
         names = selection.check_filter(client=client, limit_key=limit_key)
         asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until, **names)
         rows, total, evicted = self._client.failed(asked, limit, True, _seconds(timeout))
@@ -1080,6 +1093,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             ConfigError: Neither tasks nor a filter was given.
             HustingsError: One of ``tasks`` cannot be run again; the others are.
         """
+        check_texts(Cluster.retry, locals())
         names = selection.check_filter(client=client, limit_key=limit_key)
         asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until, **names)
         told, evicted = retries.retry(
@@ -1120,7 +1134,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         return find(node, self._supervisor.nodes) or resolve_member(node, self.members())
 
     def _address_of(self, node: AnyNode) -> str:
-        return str((self._resolve(node) if isinstance(node, str) else node).address)
+        return str((node if hasattr(node, "address") else self._resolve(node)).address)
 
     # --- flushing and closing
 

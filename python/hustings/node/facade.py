@@ -19,6 +19,7 @@ from .. import _core, certs
 from .._base import logs
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
+from .._base.texts import check_texts
 from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
@@ -28,7 +29,7 @@ from .._client.schedules import warn_never_runs
 from .._local.arguments import (
     MAX_SLOTS as MAX_SLOTS,
     MAX_VOTERS as MAX_VOTERS,
-    FixedIdle,
+    FixedSettings,
     Position as Position,
     check_data_dir as check_data_dir,
     check_position as check_position,
@@ -130,7 +131,7 @@ def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) ->
     return source_of("idle", load).for_name(name)
 
 
-class Node(FixedIdle):
+class Node(FixedSettings):
     """A node of a cluster in this process; its elections, network and task queue run natively.
 
     Founding voters are all given the same list: ``Node("a", listen="10.0.0.1:7400", voters=3,
@@ -211,7 +212,11 @@ class Node(FixedIdle):
     A node that has stopped keeps its address, term, score, history, callbacks and functions, and
     :meth:`start` starts it again. A node that starts replaces this process's node of the same name
     and address, so a notebook's cell can run again.
+
+    Its settings are fixed: an assignment such as ``node.slots = 4`` raises ``AttributeError``.
     """
+
+    _STATE = ("task_count",)
 
     def __init__(
         self,
@@ -255,6 +260,7 @@ class Node(FixedIdle):
         ca: str | os.PathLike[str] | None = None,
         score_fn: ScoreFn | None = None,
     ) -> None:
+        check_texts(Node.__init__, locals(), but="otlp")
         self._inherited = {key: x for key, x in locals().items() if key in _INHERITED.split()}
         join = _addresses(join)
         founders = check_founders(join, voters)
@@ -321,6 +327,7 @@ class Node(FixedIdle):
         """Lets this node run ``fn`` (a callable, or ``"module:qualname"``) under ``name``. Tasks of
         that name go only to nodes that registered it. A function of a script or notebook is
         copied as it is now. The module in a text is imported, to find the options of its task."""
+        check_texts(Node.register, locals())
         if isinstance(fn, str):
             self._register(name, fn)
             return
@@ -761,6 +768,7 @@ class Node(FixedIdle):
     def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
         """Tasks as this node knows them, as ``Cluster.tasks`` has them: a follower may be behind,
         and a node that does not vote knows none. One that does not run has its latest 5 000."""
+        check_texts(Node.tasks, locals())
         if self.state in ENDED:
             return self._kept_tasks.tasks(state, limit)
         return self._node.tasks(state, limit)
@@ -784,11 +792,16 @@ class Node(FixedIdle):
     def __repr__(self) -> str:
         return f"Node({self.name!r}, {self.state}, {self.address or 'not listening'})"
 
+    @property
+    def _score_text(self) -> str:
+        if self.state != "running":
+            return "-"
+        return score_text(self.score, bool(self.load.get("synthetic")))
+
     def _repr_html_(self) -> str:
         rows = [("id", self.id), ("address", self.address or "-"), ("state", self.state)]
         if self.state == "running" or (self.state in ENDED and self.load):
-            score = score_text(self.score, self.load["synthetic"])
-            rows += [("role", self.role), ("term", str(self.term)), ("score", score)]
+            rows += [("role", self.role), ("term", str(self.term)), ("score", self._score_text)]
             rows += [("fault", str(fault)) for fault in self.snapshot().faults]
         return html_table(f"Node {self.name}", ("", ""), rows)
 

@@ -17,9 +17,11 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _core
 from .._base.durations import Duration
+from .._base.texts import check_texts
 from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
+from .._local.arguments import FixedSettings
 from .._local.faults import LinkFaults
 from .._local.nodes import LocalNode
 from .._local.resolver import AnyNode
@@ -35,7 +37,7 @@ from ..errors import (
 )
 from ..future import Deadline, Results
 from ..history.layout import Layout, all_members
-from ..history.members import Leader, Member, Snapshot, html_table, score_text
+from ..history.members import Leader, Member, Snapshot, html_table
 from ..history.tasks import TaskEvent
 from ..tasks import Task, task
 from .group_access import GroupAccess
@@ -55,13 +57,15 @@ started_alone: list[weakref.ref[Node]] = []
 """The nodes of ``Node.start``, oldest first."""
 
 
-class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
+class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
     """The nodes of ``Node.start_all``, by index or by name. They run tasks, break and are plotted
     as those of ``Cluster.local`` are.
 
     The end of its ``with`` waits for the tasks that were submitted through it, and stops the nodes.
     They can be inspected and plotted afterwards, and started again.
     """
+
+    _STATE = ()
 
     def __init__(self, nodes: Iterable[Node]) -> None:
         self._nodes = list(nodes)
@@ -259,6 +263,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
             ConfigError: A bad argument, or a name in use.
             WaitTimeoutError: It was not admitted in time, and is stopped.
         """
+        check_texts(NodeGroup.add_node, locals())
         deadline, taken = Deadline(timeout), {node.name for node in self._nodes}
         if name in taken:
             raise ConfigError(f"name={name!r}: a node of this group has that name")
@@ -387,7 +392,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"]):
 
     def _repr_html_(self) -> str:
         rows = [
-            (x.name, x.role, x.term, score_text(x.score, bool(x.load.get("synthetic"))), x.address)
+            (x.name, x.role, x.term, x._score_text, x.address)
             if x.state != "new" and x.failure is None
             else (x.name, x.state, "", "", x.address)
             for x in self._nodes

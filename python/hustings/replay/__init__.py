@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ..errors import ConfigError
 from .messages import EARLIER_US
 from .page import TITLE, write_page
 from .scenes import Scene, choose, film, spans_of
@@ -44,8 +45,14 @@ class Replay:
         return "\n".join(lines)
 
     def save(self, path: str | os.PathLike[str]) -> Path:
-        """Writes the page into a file, which any browser opens; returns its path."""
-        file = Path(path)
+        """Writes the page into a file, which any browser opens; returns its path. Raises
+        ``ConfigError`` for an ending other than ``.html``."""
+        file = Path(path).expanduser()
+        if file.suffix.lower() not in ("", ".html", ".htm"):
+            raise ConfigError(
+                f"path={str(path)!r}: a replay is a web page, so give a name that ends in .html; "
+                "replay.text has its sentences, and hs.viz draws pictures"
+            )
         file.write_text(self.html, encoding="utf-8")
         return file
 

@@ -384,7 +384,7 @@ def _wrap(ax: Axes, text: Text, room: float) -> None:
     letters = int(len(words) * room / length) + 2
     while letters > 4 and _size(ax, text)[along] > room:
         letters -= 1
-        lines = textwrap.wrap(words, letters, break_on_hyphens=False)
+        lines = textwrap.wrap(words, letters, break_on_hyphens=" " not in words)
         even = (textwrap.wrap(words, n, break_on_hyphens=False) for n in range(4, letters + 1))
         whole = (x for x in even if len(x) <= len(lines) and " ".join(x) == " ".join(lines))
         text.set_text("\n".join(next(whole, lines)))
