@@ -123,7 +123,8 @@ class Timeline:
         # The leader records 0 for a voter that it has not heard from.
         y = [floor + BAND * score / top if score > 0.0 else math.nan for _, score in points]
         look: style.Look = {"color": style.colour_of(lane.name), "zorder": 0.5}
-        self.ax.fill_between(x, floor, y, alpha=0.18, linewidth=0, step="post", **look)
+        band = [floor if math.isnan(at) else at for at in y]
+        self.ax.fill_between(x, floor, band, alpha=0.18, linewidth=0, step="post", **look)
         self.ax.step(x, y, where="post", linewidth=0.6, **look)
         if not has_scale:
             return
