@@ -53,7 +53,8 @@ class TaskRun(Repeatable):
     """From the first submission to the last outcome, as the client sees both; NaN where something
     never came out."""
     bound_s: float
-    """What no schedule can beat: ``max(work / speed of all, longest task / fastest worker)``."""
+    """What no schedule can beat: the work over the speed of all workers, or if that is greater, the
+    last end if each task got the fastest worker as it comes."""
     stays: Stays
     """From a task's submission to its outcome, without the tasks of the warm-up."""
     ideal: Stays

@@ -104,7 +104,7 @@ pub struct Figures {
     pub failed: usize,
     /// Time from the first submission to the last outcome, for the client; `None` if some task did not finish.
     pub makespan: Option<Duration>,
-    /// Lower bound of any schedule: `max(work / speed of all, longest / fastest)`.
+    /// Lower bound of any schedule; see `ideal.rs`.
     pub bound: Duration,
     pub stays: Stays,
     /// The same for one ideal queue.

@@ -3,13 +3,14 @@
 use super::workload::Job;
 use std::time::Duration;
 
-/// `max(work / speed of all slots, longest task / fastest slot)`.
+/// The greater of: the work over the speed of all slots, and the last end if each task got the fastest slot at once.
 pub(crate) fn lower_bound(jobs: &[Job], speeds: &[f64], slots: u32) -> Duration {
     let work: f64 = jobs.iter().map(Job::work).sum();
-    let longest = jobs.iter().map(|job| job.takes.as_secs_f64()).fold(0.0, f64::max);
     let fastest = speeds.iter().copied().fold(0.0, f64::max);
+    let end = |job: &Job| job.comes.as_secs_f64() + job.takes.as_secs_f64() / fastest;
+    let last_end = jobs.iter().map(end).fold(0.0, f64::max);
     let together = speeds.iter().sum::<f64>() * f64::from(slots);
-    Duration::from_secs_f64((work / together).max(longest / fastest))
+    Duration::from_secs_f64((work / together).max(last_end))
 }
 
 /// The time of each task after the warm-up if one queue, first in first out, feeds the fastest free slot. A wide task
@@ -51,6 +52,7 @@ mod tests {
         let ms = Duration::from_millis;
         assert_eq!(lower_bound(&[job(10, 0), job(10, 0), job(20, 0)], &[1.0, 1.0], 1), ms(20));
         assert_eq!(lower_bound(&[job(40, 0), job(10, 0)], &[1.0, 2.0], 2), ms(20));
+        assert_eq!(lower_bound(&[job(40, 0), job(500, 1_000)], &[1.0, 2.0], 2), ms(1_250));
     }
 
     #[test]

@@ -35,7 +35,7 @@ def test_drawn_times_follow_the_seed_and_not_the_setting():
     sweep = hs.TaskSimulation(2, workload=work).sweep(
         [1, 2], settings={"placement": ["p2c", "lpt"]}
     )
-    first, second, *others = (run.bound_s for run in sweep)
+    first, second, *others = (run.ideal for run in sweep)
     assert [first, second] == others
     assert first != second
     assert times(sweep[0].rerun(), "submitted") == pytest.approx(range(0, 60, 2))
