@@ -7,9 +7,11 @@ use super::records::{Dict, dict};
 use super::runtime::SLICE;
 use super::simulation::{add_rows, seconds};
 use super::task_history::verdict_dict;
+use hustings_core::MonotonicTime;
 use hustings_core::load::Position;
 use hustings_core::names::choose;
 use hustings_core::scheduler::custom::CustomPolicies;
+use hustings_node::clock::Clock;
 use hustings_sim::scheduler::workload::{Knowledge, Sizes, Workload};
 use hustings_sim::scheduler::{
     Churn, ClientFigures, Figures, Meter, Phase, SchedulerSpec, Stays, run_measured,
@@ -17,7 +19,7 @@ use hustings_sim::scheduler::{
 use pyo3::prelude::*;
 use pyo3::types::PyMapping;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use strum::VariantArray;
 
 /// Steps of the leader between two readings of the clock.
@@ -27,15 +29,16 @@ const STEPS_PER_LOOK: u32 = 256;
 struct Signals<'a> {
     failure: &'a Failure,
     steps: u32,
-    checked: Instant,
+    clock: Clock,
+    checked: MonotonicTime,
 }
 
 impl Meter for Signals<'_> {
     fn begin(&mut self, _: Phase) {
         self.steps = (self.steps + 1) % STEPS_PER_LOOK;
-        if self.steps == 0 && self.checked.elapsed() >= SLICE {
+        if self.steps == 0 && self.clock.now().since(self.checked) >= SLICE {
             self.failure.call(|py| py.check_signals());
-            self.checked = Instant::now();
+            self.checked = self.clock.now();
         }
     }
 }
@@ -54,9 +57,9 @@ pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> Py
     };
     let failure = &python.failure;
     let spec = SchedulerSpec { policies, interrupt: failure.interrupt.clone(), ..spec_from(spec)? };
-    let ran = py.detach(|| {
-        run_measured(&spec, &mut Signals { failure, steps: 0, checked: Instant::now() })
-    });
+    let clock = Clock::start();
+    let mut signals = Signals { failure, steps: 0, checked: clock.now(), clock };
+    let ran = py.detach(|| run_measured(&spec, &mut signals));
     failure.check(py)?;
     let ran = ran.map_err(raise)?;
     let dict = figures_dict(py, &ran.figures)?;

@@ -28,8 +28,8 @@ pub(crate) fn log(changes: &[Change]) {
                 debug!(target: TARGET, "duplicate ignored: task {existing} was accepted before");
             }
             Change::Repeated { task, node } | Change::LateCompletion { task, node, .. } => {
-                let node = name_of(*node);
-                debug!(target: TARGET, "duplicate ignored: {node} reported task {task} too late or twice");
+                let report = format!("{} reported task {task} too late or twice", name_of(*node));
+                debug!(target: TARGET, "duplicate ignored: {report}");
             }
             _ => {}
         }

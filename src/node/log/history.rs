@@ -218,6 +218,7 @@ impl fmt::Debug for History {
 /// Logs a record. Kinds that come in thousands have the level DEBUG.
 fn log(node: &str, record: &Record) {
     use RecordKind as K;
+    use tracing::debug;
     const TARGET: &str = "hustings::events";
 
     let Record { kind, term, subject, task, detail, .. } = record;
@@ -236,7 +237,7 @@ fn log(node: &str, record: &Record) {
         | K::TaskFailed
         | K::Reassigned
         | K::LateCompletion => {
-            tracing::debug!(target: TARGET, term, subject = name(), score, task, detail, "{node} {kind}");
+            debug!(target: TARGET, term, subject = name(), score, task, detail, "{node} {kind}");
         }
 
         K::StorageFailed => tracing::error!(target: TARGET, detail, "{node} {kind}"),
