@@ -20,7 +20,7 @@ class TextExpectedError(ConfigError, TypeError):
 
 def check_texts(function: Callable[..., Any], arguments: Mapping[str, Any], but: str = "") -> None:
     """Check the ``locals()`` of a call of ``function``, also the items of lists. The argument
-    ``but`` has a check of its own, with better advice.
+    ``but`` has a check of its own, or has always taken a number.
 
     It is no decorator, since a wrapper would change the line that warnings name.
     """

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, ClassVar, TypeAlias, TypeVar
 
 from .. import _core
 from .._base.numbers import plain, whole
-from ..errors import ConfigError, HustingsWarning, did_you_mean
+from ..errors import ConfigError, HustingsWarning
 from .node_spec import NodeSpec
 
 Position: TypeAlias = "tuple[float, float] | tuple[float] | float"
@@ -120,13 +120,19 @@ _REMEDIES = {
     "position": "To move a node, call cluster.move(node, position)",
 }
 _REMEDIES["load"] = _REMEDIES["score"] = _REMEDIES["idle"]
+_ARGUMENTS = (
+    "admit advertise_clients ca external_store http_open initargs initializer isolated join "
+    "listen_clients max_tasks_per_runner memory metrics_open placement voter voters"
+)
+"""The arguments of nodes that ``NodeSpec`` has under other names."""
+_RESEMBLANCE = 0.8
 
 
 class FixedSettings:
     """Refuses assignments such as ``node.slots = 4``, which would have no effect.
 
     A class lists in ``_STATE`` the public attributes that hustings itself assigns. Methods may be
-    replaced, as tests do, and subclasses without ``_STATE`` may have attributes of their own.
+    replaced, as tests do, and subclasses without ``_STATE`` may use any name but ``idle``.
     """
 
     _STATE: ClassVar[tuple[str, ...]]
@@ -138,15 +144,25 @@ class FixedSettings:
             is_method = callable(value) and callable(getattr(kind, name, None))
             is_own = name[0] == "_" or name in kind._STATE or "_STATE" not in vars(kind)
             if name == "idle" or not (is_own or is_method):
-                raise AttributeError(_explain_assignment(name))
+                _check_assignment(name)
             super().__setattr__(name, value)
 
 
-def _explain_assignment(name: str) -> str:
-    known = {*_REMEDIES, *(field.name for field in fields(NodeSpec))}
-    remedy = _REMEDIES.get(name) or (
-        "Give the setting to hs.Node(...) or Cluster.local(...), or in their config=, and start "
-        "the node anew"
-    )
-    near = "" if name in known else did_you_mean(name, known)
-    return f"{name} cannot be assigned: a node's settings are fixed when it is made. {remedy}{near}"
+def _check_assignment(name: str) -> None:
+    """Raise for a setting, and warn of a name that resembles one. Others are the user's own."""
+    import difflib  # not at the top, so that runners start quickly
+
+    parts = [str(setting["name"]).split(".") for setting in _core.knobs()]
+    known = {*_REMEDIES, *_ARGUMENTS.split(), *(field.name for field in fields(NodeSpec))}
+    known |= {x[0] for x in parts} | {x[-1] for x in parts if "_" in x[-1]}
+    if name in known:
+        remedy = _REMEDIES.get(name) or (
+            "Give the setting to hs.Node(...) or Cluster.local(...), or in their config=, and "
+            "start the node anew"
+        )
+        raise AttributeError(
+            f"{name} cannot be assigned: a node's settings are fixed when it is made. {remedy}"
+        )
+    if near := difflib.get_close_matches(name, sorted(known), 1, _RESEMBLANCE):
+        text = f"{name} has no effect on a node, and its setting {near[0]} cannot be assigned"
+        warnings.warn(text, HustingsWarning, stacklevel=3)

@@ -228,7 +228,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         - ``memory``: a task for which its process takes more bytes is a ``TaskMemoryError``.
         - ``external_store``: as for :class:`Node`.
         """
-        check_texts(Cluster.local, locals())
+        check_texts(Cluster.local, locals(), but="name")
         refuse_import()
         if (found := parent.task.module_cluster()) is not None:
             return found

@@ -13,20 +13,17 @@ import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from .._base.warning import warn
 from ..errors import ConfigError
 
 _FIRST_LINE = b"hustings journals 1\n"
-_OTHER_FORMATS = re.compile(
-    r"\.(csv|tsv|(nd)?jsonl?|parquet|xlsx|txt|html?|xml|ya?ml|pdf|png|pkl|pickle|zip|tar|xz|bz2|zst)"
-)
+_OTHER_FORMATS = re.compile(r"\.(csv|tsv|(nd)?jsonl?|parquet|xlsx|txt|html?|xml|ya?ml|pdf|png|zip)")
 
 
 def write(path: str | os.PathLike[str], calls: Iterable[bytes]) -> int:
     """Replace the file once all calls are written, and return their number."""
     if _OTHER_FORMATS.fullmatch(Path(path).suffix.lower()):
-        raise ConfigError(
-            f"path={os.fspath(path)!r}: no format of journals; give a name that ends in .gz"
-        )
+        warn(f"{os.fspath(path)} will be gzip, as all journals are; give a name that ends in .gz")
     partial, count = Path(f"{os.fspath(path)}.partial"), 0
     try:
         partial.touch(0o600)

@@ -48,11 +48,6 @@ const CANCEL_AFTER: Duration = Duration::from_millis(500);
 const LOAD_LIMIT: Duration = Duration::from_secs(600);
 /// Shorter loads are not recorded, since each task may have a function of its own.
 const RECORDED_LOAD: Duration = Duration::from_millis(10);
-
-/// Sets `started` to `now`. Returns true if the time between them is worth a record.
-fn restart_clock(started: &mut MonotonicTime, now: MonotonicTime) -> bool {
-    now.since(std::mem::replace(started, now)) >= RECORDED_LOAD
-}
 /// Longest time until a runner is ready; a cold disk can be slow.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Longest time until a runner is ready if it first imports an application.
@@ -602,4 +597,9 @@ impl PoolState {
         self.last_number += 1;
         self.last_number
     }
+}
+
+/// Sets `started` to `now`. Returns true if the time between them is worth a record.
+fn restart_clock(started: &mut MonotonicTime, now: MonotonicTime) -> bool {
+    now.since(std::mem::replace(started, now)) >= RECORDED_LOAD
 }

@@ -19,8 +19,10 @@ def test_no_setting_of_a_node_can_be_assigned(cluster: hs.Cluster) -> None:
         for name in [*SETTINGS, "heartbeat_s", "score", "isolated"]:
             with pytest.raises(AttributeError, match=rf"^{name} cannot be assigned.*\. \w+"):
                 setattr(node, name, 1)
-        with pytest.raises(AttributeError, match="did you mean 'slots'"):
+        with pytest.warns(hs.HustingsWarning, match="slost has no effect.* slots"):
             node.slost = 1
+        node.rack = 7
+        assert node.rack == 7
 
 
 def test_a_subclass_may_have_attributes_and_a_method_may_be_replaced() -> None:
@@ -37,7 +39,8 @@ def test_each_argument_that_takes_text_refuses_a_number(make: Any) -> None:
     hints = {name: x.annotation for name, x in inspect.signature(make).parameters.items()}
     texts = [name for name, hint in hints.items() if hint.startswith(("str", "Sequence[str]"))]
     assert len(texts) > 4
-    for name in (name for name in texts if name != "otlp"):  # see test_tracing.py
+    # See test_tracing.py; and a local cluster has always taken a number as its name.
+    for name in set(texts) - {"otlp" if make is hs.Node else "name"}:
         for number in (0, 1.5, [7]):
             with pytest.raises(TypeError, match=rf"^{name}=.*text.*not a number") as caught:
                 make(**{name: number})
@@ -56,11 +59,14 @@ def test_a_port_is_shown_as_an_address_and_a_node_as_a_name(cluster: hs.Cluster)
 @pytest.mark.parametrize("name", ["x.png", "x.PDF", "x.txt"])
 def test_an_ending_that_cannot_be_written_is_refused(name: str, tmp_path: Any, cluster) -> None:
     events = hs.EventLog(make_rows())
-    saves = events.save, events.replay().save, lambda x: hs.testing.save_journals(cluster, x)
-    for save, ending in zip(saves, ("csv", "html", "gz"), strict=True):
+    for save, ending in ((events.save, "csv"), (events.replay().save, "html")):
         with pytest.raises(hs.ConfigError, match=f"ends in .{ending}"):
             save(tmp_path / name)
     assert not list(tmp_path.iterdir())
+    # Earlier releases wrote and read journals under any name.
+    with pytest.warns(hs.HustingsWarning, match=r"ends in \.gz"):
+        hs.testing.save_journals(cluster, tmp_path / name)
+    assert (tmp_path / name).exists()
 
 
 def test_a_node_that_is_down_has_no_score_in_tables() -> None:
