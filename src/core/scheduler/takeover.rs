@@ -27,7 +27,7 @@ impl Scheduler {
         }
         let (now, state) = (step.now, step.state);
         self.log_clock.begin(now, state, clocks);
-        let voters = Voters::new(voters, now.after(self.config.limits.worker_lease));
+        let voters = Voters::new(voters, now.after(self.config.limits.worker_lease), state);
         *self =
             Scheduler { term, voters, leading: true, rebuilt_at: state.applied(), ..self.afresh() };
         self.load_records = LoadRecords::new(self.load_records.interval(), now);

@@ -13,11 +13,20 @@ pub(crate) struct Voters {
     ids: BTreeSet<NodeId>,
     /// Until then a voter that has not joined yet may still register functions, and allow a higher feature level.
     awaited_until: MonotonicTime,
+    /// All had joined an earlier leader, so the log has the names of their functions.
+    were_known: bool,
 }
 
 impl Voters {
-    pub(crate) fn new(ids: BTreeSet<NodeId>, awaited_until: MonotonicTime) -> Self {
-        Voters { ids, awaited_until }
+    pub(crate) fn new(
+        ids: BTreeSet<NodeId>,
+        awaited_until: MonotonicTime,
+        state: &ClusterState,
+    ) -> Self {
+        let has_joined = |id: &NodeId| {
+            state.members().contains_key(id) || state.departed().any(|gone| gone.id == id.0)
+        };
+        Voters { were_known: ids.iter().all(has_joined), ids, awaited_until }
     }
 
     pub(crate) fn set(&mut self, ids: BTreeSet<NodeId>) {
@@ -45,6 +54,16 @@ impl Voters {
             |id| workers.get(id).is_some_and(|worker| worker.open) || state.is_expelled(*id);
         (now < self.awaited_until && !self.ids.iter().all(is_here))
             || !workers.values().any(|worker| worker.open)
+    }
+
+    /// True while a voter may register its functions for the first time.
+    pub(crate) fn are_new(
+        &self,
+        now: MonotonicTime,
+        state: &ClusterState,
+        workers: &Workers,
+    ) -> bool {
+        !self.were_known && self.are_connecting(now, state, workers)
     }
 
     fn are_members(&self, state: &ClusterState) -> bool {

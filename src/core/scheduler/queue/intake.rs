@@ -231,8 +231,8 @@ impl Scheduler {
                 && state.meaning(known) == Some(hash)
         });
         let name = matches.next()?.to_owned();
-        let is_only = matches.all(|other| other == name)
-            && !self.voters.are_connecting(now, state, &self.workers);
+        let is_only =
+            matches.all(|other| other == name) && !self.voters.are_new(now, state, &self.workers);
         (is_only && short.hash == hash).then_some(FunctionRef { name, hash })
     }
 

@@ -262,3 +262,18 @@ fn functions_that_no_task_names_are_forgotten_after_a_while_or_where_there_are_m
     let copy = ClusterState::decode(&mut snapshot.as_slice()).unwrap();
     assert_eq!(copy, *bench.state());
 }
+
+#[test]
+fn a_short_name_waits_for_a_voter_that_never_joined_but_not_for_a_dead_one() {
+    let mut bench = Bench::new(2);
+    bench.register(1, &["shop.work"], false);
+    bench.tell(Event::SessionBroken { node: NodeId(2), refused: true });
+    bench.pass(10_000);
+    for (task, absent, is_accepted) in [(1, 2, true), (2, 9, false)] {
+        bench.tell(Event::VotersChanged { voters: BTreeSet::from([NodeId(1), NodeId(absent)]) });
+        bench.elect(NOON_MS);
+        assert!(!bench.state().members().contains_key(&NodeId(absent)));
+        bench.ask(task, "work");
+        assert_eq!(bench.state().knows(TaskId(task)), is_accepted);
+    }
+}
