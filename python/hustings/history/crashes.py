@@ -24,8 +24,10 @@ def read_crashes(
     stopping: set[str] = set()
     back_us: dict[str, int] = {}
     silent: set[str] = set()
+    unreported: dict[str, int] = {}
 
     def end(name: str, at_us: int) -> None:
+        unreported.pop(name, None)
         if (index := down.pop(name, None)) is not None:
             found[index] = replace(found[index][0], until_us=at_us), found[index][1]
 
@@ -42,7 +44,10 @@ def read_crashes(
             end(name, at_us)
         elif kind == "became_leader":
             # It does not know whom the last leader waited for, so it would not report their return.
-            for name in silent & down.keys():
+            unreported = dict.fromkeys(silent & down.keys(), row["term"])
+        elif kind in ("scored", "loaded") and (name := row["subject_name"]) in unreported:
+            # A new leader has a node's score only once it has heard that node.
+            if row["score"] and row["term"] >= unreported[name]:
                 end(name, at_us)
         elif what := _loss(row):
             name = row["subject_name"]
@@ -62,6 +67,11 @@ def read_crashes(
         until_us = min([*ends, loss.until_us or math.inf])
         if until_us > seen_us + SOON_US:
             found.append((replace(loss, until_us=int(until_us)) if ends else loss, seen_us))
+            continue
+        # A new leader counts a silence from its own election, but this one began before.
+        for index, (later, at_us) in enumerate(found):
+            if (later.what, later.node, later.at_us) == ("unreachable", loss.node, until_us):
+                found[index] = replace(later, at_us=min(loss.at_us, later.at_us)), at_us
     by_node: dict[str, list[Fault]] = defaultdict(list)
     for fault in injected:
         by_node["" if fault.listener or fault.what == "clock" else fault.node].append(fault)

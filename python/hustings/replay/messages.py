@@ -121,9 +121,16 @@ def _behind(row: Row, rows: Sequence[Row], voters: Sequence[str]) -> Iterator[Me
             stood = None  # Only the last poll found a majority.
         half = TYPICAL_US if stood is None else (int(stood["at_us"]) - at) // 2
         for voter in (v for v in voters if v not in (node, subject)):
-            yield message("poll", "", (node, voter), at, at + half)
-            if stood and _first(rows, "voted", stood["term"], node_name=voter, subject_name=node):
-                yield message("poll", "agree", (voter, node), at + half, at + 2 * half)
+            vote = stood and _first(
+                rows, "voted", stood["term"], node_name=voter, subject_name=node
+            )
+            # A voter agrees only once it suspects the leader too.
+            doubt, asked_us = _next(rows, "suspected", voter, at), at + half
+            if vote and doubt and doubt["at_us"] <= vote["at_us"]:
+                asked_us = max(asked_us, int(doubt["at_us"]))
+            yield message("poll", "", (node, voter), at, asked_us)
+            if vote:
+                yield message("poll", "agree", (voter, node), asked_us, at + 2 * half)
     elif kind == "voted" and subject != node:
         asked = _first(rows, "campaigned", term, node_name=subject)
         sent = at - TYPICAL_US if asked is None else min(int(asked["at_us"]), at - 1)

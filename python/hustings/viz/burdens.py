@@ -43,9 +43,12 @@ def load(obj: Any, ax: Axes | None = None) -> Axes:
     start = max(log[0]["at_us"], int(log._layout.began_s * 1e6))
     end = max((log[-1]["at_us"] - start) / 1e6, 1e-3)
     found: Series = {}
-    for row in log.filter("loaded"):
-        point = (max(0.0, (row["at_us"] - start) / 1e6), float(row["value"]))
-        found.setdefault(row["subject_name"], []).append(point)
+    for row in log.filter("loaded", "member_lost"):
+        at, name = max(0.0, (row["at_us"] - start) / 1e6), row["subject_name"]
+        if row["kind"] == "loaded":
+            found.setdefault(name, []).append((at, float(row["value"])))
+        elif name in found:
+            found[name].append((at, 0.0))  # its tasks go to other nodes
     for idle in {*log.nodes, *(fault.node for fault in log.faults())} - {"", *found}:
         found[idle] = [(0.0, 0.0), (end, 0.0)]
     story = story_of_faults(log, sorted(found, key=natural_order), start, end)

@@ -121,6 +121,21 @@ def collect(
     )
 
 
+def with_silences(exchange: Exchange, log: EventLog) -> Exchange:
+    """Mark the nodes that the others did not hear. Events cannot tell why they were silent."""
+    phases, window = dict(exchange.phases), exchange.window
+    for fault in log.faults():
+        since, until = max(fault.at_us, window.since_us), fault.until_us or window.until_us + 1
+        is_within = since < until and since <= window.until_us
+        if fault.what == "unreachable" and fault.node in phases and is_within:
+            own = phases[fault.node]
+            last = [phase for at, phase in own if at <= until][-1]
+            after = [(until, last)] if until <= window.until_us else []
+            earlier, later = [x for x in own if x[0] < since], [x for x in own if x[0] > until]
+            phases[fault.node] = [*earlier, (since, "unreachable"), *after, *later]
+    return replace(exchange, phases=phases)
+
+
 def _rows(log: EventLog, window: Window) -> list[Row]:
     rows = log.filter(since_us=window.since_us, until_us=window.until_us)
     return [{**row, "node_name": log.name_of(row["node"])} for row in rows]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,7 +14,7 @@ from ..history.events import EventLog
 from ..history.ordering import natural_order
 from . import style
 from .gaps import mark_gaps
-from .story import as_group, story_of_faults
+from .story import as_group, refuse_sweep, story_of_faults
 from .troubles import Troubles
 
 if TYPE_CHECKING:
@@ -26,6 +27,8 @@ LANE = 0.26
 SHORT, LONG = "#9CC3E0", "#0B3C5D"
 """Colours of the shortest and the longest attempt."""
 IDLE = "#F4F4F4"
+SAME_TIME_S = 1e-5
+"""Attempts that overlap by less follow each other."""
 MARKED: dict[str, style.Look] = {
     "stolen": {"facecolor": "#FFD9A0", "edgecolor": "#A85400", "hatch": "////"},
     "ran before": {"facecolor": "#FBE3DC", "edgecolor": style.RED, "hatch": "xxxx"},
@@ -36,7 +39,7 @@ MARKED: dict[str, style.Look] = {
 def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     """A bar for each attempt on the line of the node that ran it, the darker the longer it took;
     orange stripes mark tasks that were stolen, red crosses those that ran before. Faults and the
-    ends of failed attempts are marked.
+    ends of failed attempts are marked. Attempts that run at the same time divide their line.
 
     Args:
         obj: a cluster, nodes, a simulated run, or rows of a history of tasks: mappings with
@@ -117,10 +120,8 @@ def _draw(
     shades = LinearSegmentedColormap.from_list("durations", [SHORT, LONG])
     longest = max(attempt.until_s - attempt.since_s for attempt in attempts) or 1.0
     room = style.points_wide(ax) / max(len(attempts) / max(len(lanes), 1), 1.0)
-    by_lane: dict[int, list[Attempt]] = defaultdict(list)
-    for attempt in attempts:
-        by_lane[lanes[attempt.node]].append(attempt)
-    for (lane, found), mark in itertools.product(by_lane.items(), ("", *MARKED)):
+    rows = _rows_in_lanes(attempts, lanes)
+    for (extent, found), mark in itertools.product(rows.items(), ("", *MARKED)):
         if spans := [(x.since_s, x.until_s - x.since_s) for x in found if _mark(x, stolen) == mark]:
             look: style.Look = MARKED.get(mark) or {
                 "facecolor": [to_hex(shades((length / longest) ** 0.5)) for _, length in spans],
@@ -128,11 +129,33 @@ def _draw(
             }
             ax.broken_barh(
                 [(time.x(since - begin), time.x(length)) for since, length in spans],
-                (lane - 0.4, 0.8),
-                linewidth=0.6 if mark else min(0.4, room / 4),
+                extent,
+                linewidth=0.6 if mark else min(0.4, room / 4, 4 * extent[1]),
                 zorder=3 if mark else 2,
                 **look,
             )
+
+
+def _rows_in_lanes(
+    attempts: list[Attempt], lanes: dict[str, int]
+) -> dict[tuple[float, float], list[Attempt]]:
+    """Divide each lane so that no attempt covers another. The keys are bottom and height."""
+    rows: dict[str, list[list[Attempt]]] = defaultdict(list)
+    free_at: dict[str, list[tuple[float, int]]] = defaultdict(list)
+    for attempt in sorted(attempts, key=lambda x: x.since_s):
+        own, heap = rows[attempt.node], free_at[attempt.node]
+        if heap and heap[0][0] <= attempt.since_s + SAME_TIME_S:
+            _, row = heapq.heappop(heap)
+        else:
+            row = len(own)
+            own.append([])
+        own[row].append(attempt)
+        heapq.heappush(heap, (attempt.until_s, row))
+    return {
+        (lanes[node] + 0.4 - 0.8 * (row + 1) / len(own), 0.8 / len(own)): found
+        for node, own in rows.items()
+        for row, found in enumerate(own)
+    }
 
 
 def _mark(attempt: Attempt, stolen: set[str]) -> str:
@@ -220,6 +243,7 @@ def _losses(log: EventLog) -> dict[str, list[int]]:
 
 
 def _rows_of(obj: Any) -> Sequence[Mapping[str, Any]]:
+    refuse_sweep(obj)
     if isinstance(obj, EventLog):
         raise TypeError(
             "events have no attempts of tasks: give the cluster, nodes or simulated run"

@@ -13,7 +13,7 @@ from ..history.gaps import Gap
 from ..history.ordering import natural_order
 from . import style
 from .gaps import mark_gaps
-from .story import as_group, log_of
+from .story import as_group, log_of, refuse_sweep
 from .troubles import DOWN
 
 if TYPE_CHECKING:
@@ -81,6 +81,7 @@ def steals(obj: Any, ax: Axes | None = None) -> Axes:
         TypeError: ``obj`` has no positions.
         ValueError: there is no node, or there are too many.
     """
+    refuse_sweep(obj)
     log = _log(obj := as_group(obj))
     places = _places(obj, log)
     ax = _axes(ax, places)

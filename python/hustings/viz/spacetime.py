@@ -10,10 +10,10 @@ from .._base.numbers import number
 from ..errors import ConfigError, did_you_mean
 from ..history.events import EventLog, Steal
 from ..replay import Replay
-from ..simulation import Run, SimulationResult, Sweep, TaskRun, TaskSweep
+from ..simulation import Run
 from ..simulation.recorded import CALLS, Message
 from . import style, windows
-from .exchange import STEAL, Exchange, collect, inferred_messages, us
+from .exchange import STEAL, Exchange, collect, inferred_messages, us, with_silences
 from .rows import Label, Moment, Rows
 from .story import log_of
 from .windows import Window
@@ -42,6 +42,7 @@ _LANES: dict[str, style.Look] = {
     "candidate": {"color": "#B4B8BD", "linewidth": 4.5},
     "leader": {"color": style.INK, "linewidth": 4.5},
     "frozen": {"color": "#5AA9D6", "linewidth": 4.5, "linestyle": (0, (0.3, 0.4))},
+    "unreachable": {"color": "#5AA9D6", "linewidth": 4.5, "linestyle": (0, (0.3, 0.4))},
     "dead": {"color": style.FAINT, "linewidth": 1.2, "linestyle": (0, (1, 3))},
 }
 _MARKS: dict[str, style.Look] = {
@@ -112,7 +113,10 @@ def messages(
         else:
             window = windows.around_election(log, term)
         sent = [] if run is None else _recorded(run, window)
-    exchange = collect(log, window, inferred_messages(log, window) if run is None else sent, drawn)
+    if run is None:
+        exchange = with_silences(collect(log, window, inferred_messages(log, window), drawn), log)
+    else:
+        exchange = collect(log, window, sent, drawn)
     axes = _Diagram(exchange, ax).draw(origin_us, is_inferred=run is None)
     if ax is None:
         style.pyplot().gcf().set_figwidth(max(WIDTH, 0.8 * len(exchange.names)))
@@ -120,9 +124,6 @@ def messages(
 
 
 def _log_of(obj: Any) -> EventLog:
-    is_row = isinstance(obj, (SimulationResult, TaskRun)) and not getattr(obj, "events", None)
-    if is_row or isinstance(obj, (Sweep, TaskSweep)):
-        raise TypeError(f"this {type(obj).__name__} has no events: give row.rerun() for one run")
     log = log_of(obj)
     if not len(log):
         raise ValueError("there are no events yet: nothing to draw")

@@ -65,10 +65,17 @@ class Story:
         return [fault for fault in self.faults if fault.what in words]
 
 
+def refuse_sweep(obj: Any) -> None:
+    """Raise ``TypeError`` for a sweep or one of its runs, which keep no events."""
+    if hasattr(obj, "by_setting") or (hasattr(obj, "rerun") and not getattr(obj, "events", None)):
+        raise TypeError(f"this {type(obj).__name__} has no events: give row.rerun() for one run")
+
+
 def log_of(obj: Any) -> EventLog:
     """The events of a cluster, of nodes or a simulated run, of rows, of a data frame of them."""
     if isinstance(obj, EventLog):
         return obj
+    refuse_sweep(obj)
     events = getattr(obj, "events", None)
     if isinstance(events, EventLog):
         return events

@@ -28,10 +28,13 @@ def test_a_crash_is_over_when_its_node_announces_a_stop():
     assert spans(events) == [("crashed", "w", 1, 2)]
 
 
-def test_a_silent_member_is_unreachable_until_it_is_heard_or_another_one_leads():
+def test_a_silent_member_is_unreachable_until_it_is_heard_by_this_leader_or_the_next():
     silent = ("a", "member_silent", "w", 0, "")
     events = log(silent, ("a", "peer_up", "w", 0, ""), silent, *B_WINS)
-    assert spans(events) == [("unreachable", "w", 1, 2), ("unreachable", "w", 3, 5)]
+    assert [x.until_us for x in events.faults()] == [2_000_000, None]
+    rows = list(log(silent, *B_WINS, *[("b", "loaded", "w", 6, "")] * 2))
+    rows[-2:] = [{**rows[-2], "score": 0.0}, {**rows[-1], "score": 0.5}]
+    assert spans(hs.EventLog(rows)) == [("unreachable", "w", 1, 5)]
 
 
 A_IS_SILENT = ("b", "suspected", "a", 5, "silence"), *B_WINS
@@ -44,6 +47,12 @@ def test_a_leader_that_was_replaced_for_its_silence_is_unreachable_until_it_is_b
     events = log(*A_IS_SILENT, ("a", "scored", "a", 5, ""), back)
     assert spans(events) == [("unreachable", "a", 1, 5)]
     assert [x.until_us for x in log(*A_IS_SILENT).faults()] == [None]
+
+
+def test_the_silence_of_a_leader_begins_before_its_successor_misses_it():
+    rows = list(log(*A_IS_SILENT, ("b", "member_lost", "a", 0, "lease_expired")))
+    rows[-1] = {**rows[-1], "value": 1.0}
+    assert [(x.what, x.at_us) for x in hs.EventLog(rows).faults()] == [("unreachable", 1_000_000)]
 
 
 def test_the_silence_of_a_leader_is_not_reported_twice():

@@ -8,7 +8,10 @@ import matplotlib
 import pytest
 
 import hustings as hs
+from hustings.viz.exchange import inferred_messages
+from hustings.viz.windows import around_election
 from legibility import check_legible
+from rows import Rows
 
 matplotlib.use("Agg")
 IDLE = [0.9, 0.7, 0.5, 0.3, 0.1]
@@ -173,3 +176,42 @@ def test_a_wrong_choice_is_named(split, options, problem):
 def test_too_many_messages_are_refused():
     with pytest.raises(ValueError, match="give a shorter time"):
         hs.viz.messages(simulate(), since_s=0, append=True)
+
+
+def silent_leader():
+    rows = Rows()
+    rows.add(0.0, "n1", "became_leader", "n1", term=1)
+    rows.table(0.1, "n1", 1, "n1", "n2", "n3")
+    rows.add(1.000, "n2", "suspected", "n1", term=1, value=0.12, cause="silence")
+    rows.add(1.001, "n2", "polled", "n1", term=1)
+    rows.add(1.008, "n3", "suspected", "n1", term=1, value=0.12, cause="silence")
+    rows.add(1.009, "n2", "campaigned", "n2", term=2)
+    rows.add(1.010, "n3", "voted", "n2", term=2)
+    rows.add(1.011, "n2", "became_leader", "n2", term=2)
+    return hs.EventLog(rows)
+
+
+def test_a_silent_leader_of_real_nodes_is_marked_and_a_poll_waits_for_suspicion():
+    log = silent_leader()
+    legend = hs.viz.messages(log, term=2).get_legend()
+    assert "unreachable" in [text.get_text() for text in legend.get_texts()]
+    sent = inferred_messages(log, around_election(log, 2))
+    (agreed,) = (x for x in sent if (x.call, x.answer) == ("Poll", "granted"))
+    assert round(agreed.sent_s * 1e6) == log.filter("suspected", node="n3")[0]["at_us"]
+
+
+@pytest.mark.parametrize("plot", ["steals", "load", "tasks", "messages"])
+def test_a_run_of_a_sweep_is_not_drawn_as_if_nothing_happened(plot):
+    (row,) = hs.TaskSimulation(2, workload=hs.Workload(tasks=10)).sweep([1])
+    with pytest.raises(TypeError, match=r"row\.rerun\(\)"):
+        getattr(hs.viz, plot)(row)
+
+
+def test_the_load_of_a_lost_node_ends_when_its_tasks_are_taken():
+    rows = Rows()
+    rows.add(0, "n1", "loaded", "n2", value=9.0)
+    rows.add(2, "n1", "member_lost", "n2", value=1.0, cause="lease_expired", name="n2")
+    rows.add(8, "n1", "loaded", "n2", value=0.0)
+    (area,) = (x for x in hs.viz.load(rows).collections if x.get_label() == "n2")
+    corners = area.get_paths()[0].vertices
+    assert max(x for x, y in corners if y > corners[:, 1].min()) == 2

@@ -48,6 +48,14 @@ def test_every_picture_is_legible(draw: Any, columns: int) -> None:
     check_legible(draw(run).figure)
 
 
+def test_attempts_at_the_same_time_do_not_cover_each_other() -> None:
+    work = hs.Workload(durations_s=[1.0] * 8)
+    ax = hs.viz.tasks(hs.TaskSimulation(1, slots=4, workload=work).run())
+    boxes = [path.get_extents() for collection in ax.collections for path in collection.get_paths()]
+    assert [round(box.height, 3) for box in boxes] == [0.2] * 8
+    assert not any(a.padded(-1e-3).overlaps(b) for a in boxes for b in boxes if a is not b)
+
+
 def test_a_gantt_chart_has_a_bar_for_each_attempt() -> None:
     run = imagined(4, 2)
     ax = hs.viz.tasks(run)
