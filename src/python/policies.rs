@@ -19,7 +19,7 @@ pub(super) struct Failure {
 
 impl Failure {
     /// Calls Python, unless an earlier call has failed.
-    pub(super) fn call<T>(&self, call: impl FnOnce(Python<'_>) -> PyResult<T>) -> Option<T> {
+    fn call<T>(&self, call: impl FnOnce(Python<'_>) -> PyResult<T>) -> Option<T> {
         self.interrupt.check().ok()?;
         let fail = |error| {
             self.error.get_or_init(|| error);
@@ -45,6 +45,14 @@ pub(super) struct Policies {
 impl Policies {
     pub(super) fn new(adapter: Py<PyAny>) -> Self {
         Policies { adapter, failure: Failure::default(), made: Mutex::default() }
+    }
+
+    /// Lets Python end the run: by a signal, or because its sweep has ended.
+    pub(super) fn check_stop(&self) {
+        self.failure.call(|py| {
+            py.check_signals()?;
+            self.adapter.call_method0(py, "check_stop").map(drop)
+        });
     }
 
     fn worker<'py>(&self, py: Python<'py>, view: &WorkerView<'_>) -> PyResult<Bound<'py, PyAny>> {

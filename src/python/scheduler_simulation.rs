@@ -2,7 +2,7 @@
 
 use super::config::config_from;
 use super::errors::raise;
-use super::policies::{Failure, Policies};
+use super::policies::Policies;
 use super::records::{Dict, dict};
 use super::runtime::SLICE;
 use super::simulation::{add_rows, seconds};
@@ -27,7 +27,7 @@ const STEPS_PER_LOOK: u32 = 256;
 
 /// Lets Python handle its signals during a run.
 struct Signals<'a> {
-    failure: &'a Failure,
+    python: &'a Policies,
     steps: u32,
     clock: Clock,
     checked: MonotonicTime,
@@ -37,7 +37,7 @@ impl Meter for Signals<'_> {
     fn begin(&mut self, _: Phase) {
         self.steps = (self.steps + 1) % STEPS_PER_LOOK;
         if self.steps == 0 && self.clock.now().since(self.checked) >= SLICE {
-            self.failure.call(|py| py.check_signals());
+            self.python.check_stop();
             self.checked = self.clock.now();
         }
     }
@@ -58,7 +58,7 @@ pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> Py
     let failure = &python.failure;
     let spec = SchedulerSpec { policies, interrupt: failure.interrupt.clone(), ..spec_from(spec)? };
     let clock = Clock::start();
-    let mut signals = Signals { failure, steps: 0, checked: clock.now(), clock };
+    let mut signals = Signals { python: &python, steps: 0, checked: clock.now(), clock };
     let ran = py.detach(|| run_measured(&spec, &mut signals));
     failure.check(py)?;
     let ran = ran.map_err(raise)?;

@@ -18,6 +18,7 @@ from ..config import Config
 from ..errors import ConfigError, HustingsWarning, did_you_mean
 from ..history.events import EventLog
 from ..loads import LoadsArgument, choose_load, constant, resolve
+from .repeating import Recipe
 from .results import (
     LeaderChange,
     Outcome as Outcome,
@@ -29,7 +30,7 @@ from .results import (
     call_native,
 )
 from .sweeps import Sweep
-from .variants import check_seeds, expand
+from .variants import FixedArguments, check_seeds, expand
 
 MAX_NODES = 9
 """Nodes of one simulation; all of them vote."""
@@ -76,7 +77,7 @@ _ACTIONS: dict[str, tuple[int, int]] = {
 """Every action of a script and how many arguments it takes; the words are those of ``Cluster``."""
 
 
-class Simulation:
+class Simulation(FixedArguments):
     """A simulated cluster, ready to run.
 
     It runs the very code that real nodes run for their elections (measuring, ranking, suspicion,
@@ -175,7 +176,8 @@ class Simulation:
         if config.faults is not None and failures != config.faults:
             unused.append(ineffective.Rule("failures= replaces it", "faults"))
         config._warn_unused(*unused, has_score_fn=check_score_fn(score_fn) is not None)
-        self.nodes = nodes
+        self.nodes: int
+        vars(self).update(nodes=nodes)
         self.seed = _seed(seed)
         names = [f"n{i + 1}" for i in range(nodes)]
         workers = whole("workers", workers, 0, MAX_WORKERS)
@@ -187,7 +189,6 @@ class Simulation:
         self._spec: dict[str, Any] = {
             "positions": dict(zip(everybody, places, strict=True)),
             "nodes": nodes,
-            "seed": self.seed,
             "seconds": 0.0,
             "loads": given,
             "score_fn": score_fn,
@@ -253,11 +254,10 @@ class Simulation:
             spec["failures"] = spec["failures"] and {**spec["failures"], "seed": None}
             results = call_native(_core.run_sweep, spec, chosen, threads)
             _warn_of_skipped(results)
+            recipe = Recipe(partial(_rerun, spec, labels))
             for seed, result in zip(chosen, results, strict=True):
                 outcome = SimulationResult(**_outcome(seed, simulation.nodes, result), **labels)
-                outcomes.append(
-                    outcome._repeated_by(partial(_rerun, {**spec, "seed": seed}, labels))
-                )
+                outcomes.append(outcome._repeated_by(recipe))
         return Sweep(outcomes)
 
     def _spec_for(self, seconds: float) -> dict[str, Any]:
@@ -266,7 +266,7 @@ class Simulation:
         if steps and min(at for at, *_ in steps) > seconds:
             text = f"script has no effect: its first step comes after seconds={seconds:g}"
             warnings.warn(text, HustingsWarning, stacklevel=3)
-        return {**self._spec, "seconds": seconds}
+        return {**self._spec, "seconds": seconds, "seed": _seed(self.seed)}
 
     def __repr__(self) -> str:
         return f"Simulation({self.nodes} nodes, seed={self.seed})"
@@ -281,10 +281,11 @@ def _as_run(spec: Mapping[str, Any], result: Mapping[str, Any], labels: dict[str
         positions=dict(spec["positions"]),
         reach=(float(spec["config"]["assign_reach"]), float(spec["config"]["steal.reach"])),
         _spec=spec,
-    )._repeated_by(partial(_rerun, spec, labels))
+    )._repeated_by(Recipe(partial(_rerun, spec, labels)))
 
 
-def _rerun(spec: Mapping[str, Any], labels: dict[str, Any]) -> Run:
+def _rerun(spec: Mapping[str, Any], labels: dict[str, Any], seed: int) -> Run:
+    spec = {**spec, "seed": seed}
     return _as_run(spec, call_native(_core.run_simulation, spec), labels)
 
 

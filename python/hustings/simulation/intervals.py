@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import statistics
-from collections.abc import Callable, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -46,10 +47,14 @@ class Interval:
 
 
 def intervals(
-    settings: Mapping[str, Iterable[Any]], figure: Figure, confidence: float
+    settings: Mapping[str, Sequence[Any]], figure: Figure, confidence: float
 ) -> dict[str, Interval]:
     """Return the interval of ``figure`` for the runs of each setting."""
     confidence = number("confidence", confidence, 0.5, 0.9999)
+    for runs in settings.values():
+        seeds = Counter(run.seed for run in runs if hasattr(run, "seed"))
+        if repeated := [seed for seed, count in seeds.items() if count > 1]:
+            raise ConfigError(f"seed {repeated[0]} occurs twice; an interval needs different seeds")
     return {
         label: _interval([_measure(run, figure) for run in runs], confidence)
         for label, runs in settings.items()

@@ -6,13 +6,14 @@ from __future__ import annotations
 import inspect
 import random
 import reprlib
+import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
 from .._base.numbers import plain
 from .._base.tracebacks import add_note
-from ..errors import ConfigError
+from ..errors import ConfigError, StoppedError
 from .workloads import MAX_TASKS
 
 
@@ -75,11 +76,23 @@ def check_policy(argument: str, policy: Any) -> None:
 class Adapter:
     """Calls the policies of one run for ``src/python/policies.rs``."""
 
-    def __init__(self, placement_fn: PlacementFn | None, steal_fn: StealFn | None, seed: int):
-        self.placement_fn, self.steal_fn, self._seed = placement_fn, steal_fn, seed
+    def __init__(
+        self,
+        placement_fn: PlacementFn | None,
+        steal_fn: StealFn | None,
+        seed: int,
+        stop: threading.Event | None,
+    ) -> None:
+        self.placement_fn, self.steal_fn = placement_fn, steal_fn
+        self._seed, self._stop = seed, stop
         self._rngs = {argument: random.Random(f"{argument} {seed}") for argument in _PARAMETERS}
         # It runs for each worker that has changed, and needs no Python frame.
         self.worker = partial(tuple.__new__, SimulatedWorker)
+
+    def check_stop(self) -> None:
+        """End a run whose sweep has ended. Ctrl-C reaches only the main thread."""
+        if self._stop is not None and self._stop.is_set():
+            raise StoppedError("the sweep has ended")
 
     def place(
         self, fields: tuple[int, int, float], workers: list[SimulatedWorker], may_wait: bool

@@ -156,7 +156,7 @@ class SimulationResult(Repeatable):
         Raises:
             HustingsError: It came out differently, because a ``score_fn`` has a state of its own.
         """
-        return cast(Run, self._repeat("trace"))
+        return cast(Run, self._repeat(self.seed, "trace"))
 
     def __repr__(self) -> str:
         broken = f", {len(self.violations)} BROKEN PROMISES" if self.violations else ""

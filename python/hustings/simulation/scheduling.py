@@ -4,13 +4,14 @@ workers in virtual time."""
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
 from .. import _core
-from .._base import ineffective
+from .._base import ineffective, warning
 from .._base.numbers import number, pair, plain, whole
 from ..config import Config
 from ..errors import ConfigError
@@ -18,15 +19,16 @@ from ..history.events import EventLog
 from ..node import Position, check_position, cores
 from .clusters import check_way
 from .policies import Adapter, PlacementFn, StealFn, check_policy
+from .repeating import Recipe
 from .task_results import ClientRun, Stays, TaskRun, TaskSweep
-from .variants import Variant, check_seeds, expand
+from .variants import FixedArguments, Variant, check_seeds, expand
 from .workloads import Workload
 
 MAX_WORKERS = 20_000
 """Workers of one run."""
 
 
-class TaskSimulation:
+class TaskSimulation(FixedArguments):
     """Tasks on simulated workers, ready to run.
 
     It runs the core's own leader (placing, stealing, leases, fencing), its replicated state and its
@@ -51,8 +53,9 @@ class TaskSimulation:
         cpu_available: What every worker says of its CPU, its own tasks not counted, in [0, 1].
         churn: ``(mtbf_s, mttr_s)``: mean seconds until a worker dies, and until it is back; the
             leader's is spared. ``None``: none dies.
-        leader_dies_at_s: When leaders die, in seconds after work began; another one begins 20 ms
-            later.
+        leader_dies_at_s: When leaders die, in seconds after work began. Only the role ends, and
+            its worker goes on. 20 ms later the worker with the next number leads, so
+            ``assign_reach`` then counts from there.
         placement_fn: Replaces ``config.placement``: a function of ``(task, workers, rng)`` that
             returns one of the ``workers``. With ``None`` the task, and all behind it, wait at the
             leader until some worker changes. ``task`` is a :class:`SimulatedTask`, ``workers`` a
@@ -126,10 +129,11 @@ class TaskSimulation:
         ]
         if positions is not None and len(places) != count:
             raise ConfigError(f"positions: {len(places)} for {count} workers; give one each")
-        self.workers = count
-        self.workload = workload
+        self.workers: int
+        self.workload: Workload | Sequence[Workload]
+        self.config: Config
+        vars(self).update(workers=count, workload=workload, config=config)
         self._workloads, self._policies = workloads, (placement_fn, steal_fn)
-        self.config = config
         self.seed = whole("seed", seed, 0, 2**64 - 1)
         self._spec: dict[str, Any] = {
             "workers": count,
@@ -137,7 +141,6 @@ class TaskSimulation:
             "speeds": given,
             "positions": places,
             "config": config.resolved(),
-            "seed": self.seed,
             "latency_s": check_way(latency_s),
             "commit_s": check_way(commit_s, "commit_s"),
             "cpu_available": number("cpu_available", cpu_available, 0.0, 1.0),
@@ -149,7 +152,8 @@ class TaskSimulation:
 
     def run(self) -> TaskRun:
         """Runs it until every task has its outcome. Blocks until then, or until Ctrl-C."""
-        return self._run(self.seed, rows=True)
+        seed = whole("seed", self.seed, 0, 2**64 - 1)
+        return _warn_of_failures([self._run_with_rows({}, seed)])[0]
 
     def sweep(
         self,
@@ -164,9 +168,10 @@ class TaskSimulation:
         Args:
             seeds: A seed gives the same tasks in every setting with the same workload.
             threads: By default as many as there are cores, or one if a policy is a Python function.
-            settings: Variants by their labels: a ``Config``, or a map of this class's arguments and
-                settings, ``{"default": {}, "mine": {"steal_fn": mine}}``. Or lists of values by the
-                name of an argument, a setting or a part of the workload,
+            settings: Variants by their labels: a map that changes some of this class's arguments
+                and settings, ``{"default": {}, "mine": {"steal_fn": mine}}``, or a ``Config``,
+                which replaces all settings. Or lists of values by the name of an argument, a
+                setting or a part of the workload,
                 ``{"placement": ["random", "p2c"], "workload.rho": [0.5, 0.9]}``. All combinations
                 run.
         """
@@ -178,20 +183,31 @@ class TaskSimulation:
             ]
         if threads is None:
             threads = 1 if any(any(made._policies) for made, _ in variants) else cores()
-        calls = [
-            partial(made._run, seed, rows=False, setting=label, values=values)
-            for made, (label, values, _) in variants
-            for seed in chosen
-        ]
+        calls: list[Callable[[], TaskRun]] = []
+        stop = threading.Event()
+        for made, (label, values, _) in variants:
+            labels = {"setting": label, "values": values}
+            recipe = Recipe(partial(made._run_with_rows, labels))
+            calls += [partial(made._run, seed, labels, recipe, stop) for seed in chosen]
         if whole("threads", threads, 1, 256) == 1:
-            return TaskSweep(call() for call in calls)
+            return _warn_of_failures(call() for call in calls)
         with ThreadPoolExecutor(threads) as pool:
-            return TaskSweep(pool.map(lambda call: call(), calls))
+            try:
+                return _warn_of_failures(pool.map(lambda call: call(), calls))
+            finally:
+                stop.set()
 
-    def _run(self, seed: int, *, rows: bool, **labels: Any) -> TaskRun:
+    def _run_with_rows(self, labels: dict[str, Any], seed: int) -> TaskRun:
+        return self._run(seed, labels, Recipe(partial(self._run_with_rows, labels)), None)
+
+    def _run(
+        self, seed: int, labels: dict[str, Any], recipe: Recipe, sweep_stop: threading.Event | None
+    ) -> TaskRun:
+        """A run of a sweep has no rows, and ends early when ``sweep_stop`` is set."""
         first, *others = (one._draw(seed, client) for client, one in enumerate(self._workloads))
-        drawn = {"workload": first, "others": others, "policies": Adapter(*self._policies, seed)}
-        result = _core.run_shop({**self._spec, **drawn, "seed": seed, "rows": rows})
+        adapter = Adapter(*self._policies, seed, sweep_stop)
+        drawn = {"workload": first, "others": others, "policies": adapter}
+        result = _core.run_shop({**self._spec, **drawn, "seed": seed, "rows": sweep_stop is None})
         checked = result.pop("checked")
         flaws = ("lost", "double", "invented", "contradicting")
         names = [f"w{i + 1}" for i in range(self.workers)]
@@ -218,10 +234,21 @@ class TaskSimulation:
             ),
             **result,
             **labels,
-        )._repeated_by(partial(self._run, seed, rows=True, **labels))
+        )._repeated_by(recipe)
 
     def __repr__(self) -> str:
         return f"TaskSimulation({self.workers} workers, {self.workload}, seed={self.seed})"
+
+
+def _warn_of_failures(runs: Iterable[TaskRun]) -> TaskSweep:
+    sweep = TaskSweep(runs)
+    if count := sum(run.failed + run.tasks - run.finished for run in sweep):
+        warning.warn(
+            f"{count} of {sum(run.tasks for run in sweep)} simulated tasks have failed or not "
+            "finished, so the times are too low; see `failed` and `finished` of each run. A task "
+            "fails when limits.crash_budget workers have died under it"
+        )
+    return sweep
 
 
 def _listed(name: str, values: Iterable[float]) -> list[float]:

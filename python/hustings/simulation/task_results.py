@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, SupportsIndex, cast, overload
 
 from ..history.events import EventLog
 from ..history.layout import Layout
 from ..history.members import html_table
+from ..history.tables import optional_module
 from .intervals import Figure, Interval, intervals
 from .repeating import Repeatable
+
+if TYPE_CHECKING:
+    import pandas  # type: ignore[import-untyped,unused-ignore]
 
 
 @dataclass(frozen=True)
@@ -48,7 +52,8 @@ class TaskRun(Repeatable):
     finished: int
     """How many have an outcome."""
     failed: int
-    """How many of these have none but a failure."""
+    """How many of these have failed, because too many workers died under them. The makespan and the
+    stays count them until their failure."""
     makespan_s: float
     """From the first submission to the last outcome, as the client sees both; NaN where something
     never came out."""
@@ -75,7 +80,7 @@ class TaskRun(Repeatable):
     idle_s: float
     """Their sum."""
     busy_s: float
-    """All attempts together, in seconds of slots."""
+    """All attempts that ran to their end, in seconds of slots."""
     entries: int
     """Entries of the log."""
     late: int
@@ -126,13 +131,14 @@ class TaskRun(Repeatable):
         Raises:
             HustingsError: It came out differently, because a policy has a state of its own.
         """
-        return cast(TaskRun, self._repeat("stays", "steals", "calls", "entries"))
+        return cast(TaskRun, self._repeat(self.seed, "stays", "steals", "calls", "entries"))
 
     def __repr__(self) -> str:
         setting = f"{self.setting!r}, " if self.setting else ""
+        failed = f", {self.failed} FAILED" if self.failed else ""
         return (
             f"TaskRun({setting}seed={self.seed}, {self.finished} of {self.tasks} tasks on "
-            f"{len(self.positions)} workers, makespan {self.makespan_s:.3f} s = "
+            f"{len(self.positions)} workers{failed}, makespan {self.makespan_s:.3f} s = "
             f"{self.over_bound:.3f} x the bound {self.bound_s:.3f} s, {self.steals} steals)"
         )
 
@@ -154,7 +160,17 @@ class TaskRun(Repeatable):
 
 
 class TaskSweep(list[TaskRun]):
-    """The list of the runs of a sweep: all seeds of the first setting, then those of the next."""
+    """The list of the runs of a sweep: all seeds of the first setting, then those of the next.
+    ``sweep[label]`` has the runs of one setting."""
+
+    @overload
+    def __getitem__(self, index: SupportsIndex) -> TaskRun: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[TaskRun]: ...
+    @overload
+    def __getitem__(self, index: str) -> TaskSweep: ...
+    def __getitem__(self, index: Any) -> Any:
+        return self.by_setting()[index] if isinstance(index, str) else super().__getitem__(index)
 
     def by_setting(self) -> dict[str, TaskSweep]:
         """The runs of each setting, by its label."""
@@ -173,6 +189,12 @@ class TaskSweep(list[TaskRun]):
         """
         return intervals(self.by_setting(), figure, confidence)
 
+    def to_pandas(self) -> pandas.DataFrame:
+        """One row for each run: ``setting``, the values from lists, and the run's numbers, such as
+        ``seed`` and ``stays.mean``. Needs pandas."""
+        rows = [{"setting": run.setting, **run.values, **dict(_numbers(run))} for run in self]
+        return optional_module("pandas", "to_pandas").DataFrame(rows)
+
     def _repr_html_(self) -> str:
         figures = ("makespan_s", "stays.mean", "stays.p99", "steals_per_task")
         columns = [self.intervals(figure) for figure in figures]
@@ -183,3 +205,11 @@ class TaskSweep(list[TaskRun]):
         return html_table(
             "Means with 95 % confidence intervals", ("setting", "runs", *figures), rows
         )
+
+
+def _numbers(figures: TaskRun | Stays, prefix: str = "") -> Iterator[tuple[str, float]]:
+    for name, value in vars(figures).items():
+        if isinstance(value, Stays):
+            yield from _numbers(value, f"{name}.")
+        elif isinstance(value, (int, float)):
+            yield prefix + name, value

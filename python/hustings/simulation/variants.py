@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable, Mapping
 from dataclasses import fields, replace
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._base.numbers import plain, whole
 from ..config import Config, ScoreWeights, _knob_names
@@ -19,6 +19,23 @@ _EXAMPLES = {
     False: '{"default": {}, "mine": {"steal_fn": mine}} or {"workload.rho": [0.5, 0.9]}',
 }
 """By whether the simulation has elections."""
+_WORKLOAD = [field.name for field in fields(Workload)]
+
+
+class FixedArguments:
+    """Refuses assignments such as ``simulation.workers = 2``, which would have no effect."""
+
+    _arguments: dict[str, Any]
+
+    if not TYPE_CHECKING:  # type checkers would accept any assignment
+
+        def __setattr__(self, name, value):
+            if name in vars(self).get("_arguments", ()):
+                raise AttributeError(
+                    f"{name} cannot be assigned: make a new {type(self).__name__}, or compare "
+                    f'values with sweep(seeds, settings={{"{name}": [...]}})'
+                )
+            super().__setattr__(name, value)
 
 
 class Variant(NamedTuple):
@@ -107,7 +124,9 @@ def _apply(base: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any
         arguments["workload"] = _changed(arguments["workload"], part, settings.pop(name))
     for name in settings:
         if name not in (known := [*base, *_knob_names(), "profile"]):
-            raise ConfigError(f"{name!r} is no setting{did_you_mean(str(name), known)}")
+            is_part = "workload" in base and name in _WORKLOAD
+            hint = f"; did you mean 'workload.{name}'?" if is_part else ""
+            raise ConfigError(f"{name!r} is no setting{hint or did_you_mean(str(name), known)}")
     if settings:
         arguments["config"] = (arguments["config"] or Config())._with(settings)
     return arguments
@@ -117,8 +136,7 @@ def _changed(workload: Any, name: str, value: object) -> Any:
     """Return the workload, or that of each client, with another value."""
     if isinstance(workload, (list, tuple)):
         return [_changed(one, name, value) for one in workload]
-    known = [field.name for field in fields(Workload)]
-    if name not in known:
-        raise ConfigError(f"a Workload has no {name!r}{did_you_mean(name, known)}")
+    if name not in _WORKLOAD:
+        raise ConfigError(f"a Workload has no {name!r}{did_you_mean(name, _WORKLOAD)}")
     change: dict[str, Any] = {name: value}
     return replace(workload or Workload(), **change)

@@ -162,6 +162,11 @@ def _seconds(name: str, given: object) -> _Seconds:
         raise ConfigError(
             f"workload.{name}={given!r}: give a list of seconds, or a function of rng"
         )
+    if getattr(getattr(given, "dtype", None), "kind", "") in ("m", "M"):
+        raise ConfigError(
+            f"workload.{name} has the type {getattr(given, 'dtype', '')}: give seconds as numbers, "
+            "such as column.dt.total_seconds(), and arrivals as seconds after the first"
+        )
     return _Seconds(
         x
         if type(x) is float and 0 <= x <= MAX_TIME_S

@@ -28,12 +28,20 @@ pub(super) struct Machine {
     wakes: Option<MonotonicTime>,
     /// True while a request to join is planned.
     joins: bool,
+    /// Its last recorded load was 0.
+    pub(super) was_idle: bool,
 }
 
 impl Machine {
     pub(super) fn new(machine: usize, spec: &SchedulerSpec, position: Position) -> Self {
         let member = Member { position, ..member(machine, 'w', spec.slots) };
-        Machine { name: member.name.as_str().into(), member, wakes: None, joins: false }
+        Machine {
+            name: member.name.as_str().into(),
+            member,
+            wakes: None,
+            joins: false,
+            was_idle: false,
+        }
     }
 }
 

@@ -37,6 +37,7 @@ use hustings_core::engine::EngineOptions;
 use hustings_core::error::Result;
 use hustings_core::ids::Term;
 use hustings_core::messages::Event;
+use hustings_core::record::{Record, RecordKind};
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::Report;
 use hustings_core::testing::{Delivery, Notice, TestCluster, TestNode};
@@ -243,7 +244,11 @@ impl<'a> SchedulerSim<'a> {
                     self.agenda.add(now, Action::Ended { machine, task, token, report });
                 }
                 Notice::ToClient { message, .. } => self.on_answer(message),
+                Notice::Record { record, .. } if self.is_still_idle(&record) => {}
                 Notice::Record { node, record } if self.spec.detail => {
+                    if record.kind == RecordKind::Loaded {
+                        self.machines[machine_of(record.subject)].was_idle = record.value == 0.0;
+                    }
                     let (at_us, name) = (
                         now.since(START).as_micros() as u64,
                         &self.machines[machine_of(node)].name,
@@ -258,6 +263,13 @@ impl<'a> SchedulerSim<'a> {
         }
         self.look_at(machine);
         self.set_alarm(machine);
+    }
+
+    /// True for the load of a machine that has not had a task since its last sample. A trace may be idle for days.
+    fn is_still_idle(&self, record: &Record) -> bool {
+        record.kind == RecordKind::Loaded
+            && record.value == 0.0
+            && self.machines[machine_of(record.subject)].was_idle
     }
 
     /// Runs work of the leader.

@@ -51,6 +51,7 @@ def test_a_sweep_of_tasks_is_a_list_of_all_settings_and_seeds():
     )
     found = sweep.intervals("makespan_s")
     assert found["fast, workload.tasks=30"].high < found["plain, workload.tasks=30"].low
+    assert [run.seed for run in sweep["fast, workload.tasks=10"]] == [0, 1, 2]
     assert "±" in sweep._repr_html_()
     worst = max(sweep, key=lambda run: run.makespan_s)
     again = worst.rerun()
@@ -65,6 +66,8 @@ def test_a_sweep_of_tasks_is_a_list_of_all_settings_and_seeds():
         (lambda made: made.sweep([1], settings={"workload.roh": [1]}), "did you mean 'rho'"),
         (lambda made: made.sweep([1], settings={"a": {"stealfn": 1}}), "did you mean 'steal_fn'"),
         (lambda made: made.sweep([1], settings={"speeds": [1, 2]}), r"speeds=1: .*\[1\]"),
+        (lambda made: made.sweep([1], settings={"rho": [1]}), "did you mean 'workload.rho'"),
+        (lambda made: made.sweep([1, 1]).intervals("steals"), "seed 1 occurs twice"),
         (lambda made: made.sweep([1]).intervals("stays"), "gives a Stays"),
         (lambda made: made.sweep([1]).intervals("stays.p98"), "did you mean 'p99'"),
         (lambda made: made.sweep([1]).intervals("steals", 95), "confidence=95"),
@@ -114,3 +117,28 @@ def test_a_result_stays_plain_data_with_a_lambda_in_its_simulation():
     assert json.loads(json.dumps(dataclasses.asdict(row)))["seed"] == 1
     assert pickle.loads(pickle.dumps(row)) == row
     assert row.rerun().trace == row.trace
+
+
+@pytest.mark.slow
+def test_a_sweep_of_tasks_becomes_a_data_frame():
+    sweep = hs.TaskSimulation(workload=SMALL).sweep([4], settings={"workers": [1, 2]})
+    frame = sweep.to_pandas()[["workers", "seed", "stays.mean"]]
+    assert frame.to_numpy().tolist() == [[n, 4, run.stays.mean] for n, run in enumerate(sweep, 1)]
+
+
+def test_of_a_simulation_only_the_seed_can_be_assigned():
+    tasks, elections = hs.TaskSimulation(2, workload=SMALL), hs.Simulation(3)
+    for simulation, names in ((tasks, "workers steal_fn config"), (elections, "nodes loss")):
+        for name in names.split():
+            with pytest.raises(AttributeError, match=f"^{name} cannot be assigned"):
+                setattr(simulation, name, 2)
+    tasks.seed = elections.seed = 5
+    assert tasks.run().stays == tasks.sweep([5])[0].stays
+    assert elections.run(seconds=1).trace == elections.sweep([5], seconds=1)[0].trace
+
+
+def test_failed_tasks_do_not_pass_for_fast_ones():
+    work = hs.Workload(durations_s=[20.0] * 8)
+    with pytest.warns(hs.HustingsWarning, match="of 8 simulated tasks have failed"):
+        (run,) = hs.TaskSimulation(4, workload=work, churn=(1, 0.1)).sweep([1])
+    assert f"{run.failed} FAILED" in repr(run)

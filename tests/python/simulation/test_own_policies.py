@@ -164,8 +164,35 @@ def test_a_policy_with_a_state_does_not_repeat_and_says_so():
     (run,) = hs.TaskSimulation(3, workload=hs.Workload(tasks=20), placement_fn=in_turn).sweep([1])
     with pytest.raises(hs.HustingsError, match="only on its arguments"):
         run.rerun()
-    with pytest.raises(hs.HustingsError, match="pickle cannot save"):
-        pickle.loads(pickle.dumps(run)).rerun()
+
+
+def test_a_saved_sweep_keeps_its_figures_and_if_possible_its_policy():
+    def saved(policy):
+        simulation = hs.TaskSimulation(3, workload=hs.Workload(tasks=20), placement_fn=policy)
+        return pickle.loads(pickle.dumps(simulation.sweep([1])))[0]
+
+    run, lock = saved(lambda task, workers, rng: rng.choice(workers)), threading.Lock()
+    assert run.rerun().stays == run.stays
+    other = saved(lambda task, workers, rng: lock and rng.choice(workers))
+    assert other.stays == run.stays
+    with pytest.raises(hs.HustingsError, match="could not be saved"):
+        other.rerun()
+
+
+def test_the_error_of_one_run_ends_the_other_runs_of_its_sweep():
+    def fails(task, workers, rng):
+        assert has_begun.wait(60)
+        raise KeyError
+
+    def signals(task, workers, rng):
+        has_begun.set()
+        return workers[0]
+
+    has_begun = threading.Event()
+    # Uninterrupted, the second run would take many minutes.
+    simulation = hs.TaskSimulation(200, workload=hs.Workload(arrivals_s=[0, 1e7]))
+    with pytest.raises(KeyError):
+        simulation.sweep([1], threads=2, settings={"placement_fn": [fails, signals]})
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,14 @@ def test_rho_sets_the_arrivals_of_own_durations():
     assert run.busy_s / (4 * run.makespan_s) == pytest.approx(0.5, abs=0.06)
 
 
+def test_idle_time_adds_no_events():
+    def events(gap_s):
+        work = hs.Workload(arrivals_s=[0, gap_s], durations_s=[1, 1])
+        return len(hs.TaskSimulation(4, workload=work).run().events)
+
+    assert events(300) == events(3)
+
+
 def test_a_changed_copy_keeps_its_times():
     work = dataclasses.replace(hs.Workload(durations_s=[1, 2]), rho=0.5)
     assert (work.tasks, work.durations_s) == (2, (1.0, 2.0))
@@ -64,6 +72,7 @@ def test_a_changed_copy_keeps_its_times():
         ({"durations_s": [1], "mean_s": 2}, "either durations_s"),
         ({"arrivals_s": [1], "rho": 0.5}, "either arrivals_s"),
         ({"arrivals_s": [0.3, 0.1]}, "not the gaps"),
+        ({"durations_s": np.array([5], "timedelta64[ns]")}, "total_seconds"),
         ({"arrivals_s": [1.7e9]}, r"arrivals_s\[0\]"),
         ({"tasks": 5, "warm_up_tasks": 5}, "warm_up_tasks=5"),
     ],
