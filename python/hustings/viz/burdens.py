@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING, Any
 
-from . import style
+from . import fitting, style
 from .gaps import mark_gaps
 from .story import Story, log_of, natural_order, story_of_faults
 from .troubles import Troubles
@@ -90,7 +90,7 @@ def _end_at_losses(series: Series, story: Story) -> None:
 
 def _draw_lanes(ax: Axes, time: style.TimeAxis, series: Series, story: Story) -> list[Any]:
     most = max([1.0, *(value for points in series.values() for _, value in points)])
-    lane_points = style.points_high(ax) / max(len(series), 1)
+    lane_points = fitting.points_high(ax) / max(len(series), 1)
     for name, points in series.items():
         y, colour = story.lanes[name].y, style.colour_of(name)
         xs = [time.x(at) for at, _ in points]
@@ -105,7 +105,7 @@ def _draw_lanes(ax: Axes, time: style.TimeAxis, series: Series, story: Story) ->
     ax.set_yticks([story.lanes[name].y for name in series], list(map(style.literal, series)))
     ax.set_ylim(-0.5, len(series) - 0.1)
     ax.set_ylabel("tasks queued and running", fontsize=style.TEXT)
-    return Troubles(story, ax, time.x, style.points_wide(ax), min(20.0, 2 * lane_points)).draw()
+    return Troubles(story, ax, time.x, fitting.points_wide(ax), min(20.0, 2 * lane_points)).draw()
 
 
 def _draw_shades(ax: Axes, time: style.TimeAxis, series: Series, end: float) -> None:
@@ -129,8 +129,8 @@ def _draw_shades(ax: Axes, time: style.TimeAxis, series: Series, end: float) -> 
     ax.set_yticks(range(0, len(names), every), names[::every])
     ax.grid(visible=False)
     bar = ax.figure.colorbar(image, cax=ax.inset_axes((1.015, 0.0, 0.02, 1.0)))
-    bar.set_label("tasks queued and running", fontsize=style.small_size(ax) + 1, color=style.INK)
-    bar.ax.tick_params(labelsize=style.small_size(ax), colors=style.INK)
+    bar.set_label("tasks queued and running", fontsize=fitting.small_size(ax) + 1, color=style.INK)
+    bar.ax.tick_params(labelsize=fitting.small_size(ax), colors=style.INK)
     bar.outline.set_visible(False)
 
 

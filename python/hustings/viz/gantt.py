@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ..history.attempts import task_rows
 from ..history.events import EventLog
 from ..history.ordering import natural_order
-from . import style
+from . import fitting, style
 from .gaps import mark_gaps
 from .story import as_group, refuse_sweep, story_of_faults
 from .troubles import Troubles
@@ -84,7 +84,9 @@ def tasks(obj: Any, ax: Axes | None = None) -> Axes:
     style.title(ax, f"Who ran what: {last}")
     start_us = min(int(row["at_us"]) for row in rows) + round(begin * 1e6)
     story = story_of_faults(log, names, start_us, end - begin)
-    faults = Troubles(story, ax, time.x, style.points_wide(ax), 20.0).draw() if story.faults else []
+    faults = (
+        Troubles(story, ax, time.x, fitting.points_wide(ax), 20.0).draw() if story.faults else []
+    )
     if failed := [row for row in rows if row["kind"] == "ended" and row.get("failed")]:
         xs = [time.x(story.at(row["at_us"])) for row in failed]
         look: style.Look = {"color": "white", "markeredgecolor": style.RED, "zorder": 4}
@@ -119,7 +121,7 @@ def _draw(
 
     shades = LinearSegmentedColormap.from_list("durations", [SHORT, LONG])
     longest = max(attempt.until_s - attempt.since_s for attempt in attempts) or 1.0
-    room = style.points_wide(ax) / max(len(attempts) / max(len(lanes), 1), 1.0)
+    room = fitting.points_wide(ax) / max(len(attempts) / max(len(lanes), 1), 1.0)
     rows = _rows_in_lanes(attempts, lanes)
     for (extent, found), mark in itertools.product(rows.items(), ("", *MARKED)):
         if spans := [(x.since_s, x.until_s - x.since_s) for x in found if _mark(x, stolen) == mark]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ..history.events import EventLog
 from ..history.gaps import Gap
 from ..history.ordering import natural_order
-from . import style
+from . import fitting, style
 from .gaps import mark_gaps
 from .story import as_group, log_of, refuse_sweep
 from .troubles import DOWN
@@ -265,7 +265,7 @@ def _draw_balance(
 
 
 def _balance_legend(ax: Axes, more: list[Any]) -> None:
-    dot: style.Look = {"linestyle": "", "markersize": style.small_size(ax)}
+    dot: style.Look = {"linestyle": "", "markersize": fitting.small_size(ax)}
     handles = [
         style.line("gave more than it took", color=style.COLOURS[5], marker="o", **dot),
         style.line("took more than it gave", color=GAINED, marker="s", **dot),
@@ -299,11 +299,11 @@ def _ring_and_names(
             (0, 0.62 * points),
             textcoords="offset points",
             ha="center",
-            fontsize=style.small_size(ax),
+            fontsize=fitting.small_size(ax),
             color=style.RED,
             zorder=zorder,
         )
-    size = max(5.0, min(style.small_size(ax), points / 3.4))
+    size = max(5.0, min(fitting.small_size(ax), points / 3.4))
     if points < 3 * size:
         words = list(places)  # without their numbers
     # A name may be wider than its node, but must not reach the next one.
@@ -326,7 +326,7 @@ def _node_points(ax: Axes, places: Mapping[str, Place]) -> float:
 def _draw_arrow(ax: Axes, victim: Place, thief: Place, share: float, radius: float) -> None:
     from matplotlib.patches import FancyArrowPatch
 
-    scale = 0.7 if style.is_narrow(ax) else 1.0
+    scale = 0.7 if fitting.is_narrow(ax) else 1.0
     arrow = FancyArrowPatch(
         victim,
         thief,

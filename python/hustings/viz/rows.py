@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import style
+from . import fitting, style
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -111,7 +111,7 @@ class Rows:
         margin = MARGIN / self._pitch
         ax.set_xlim(-margin, self._span + margin)
         # Labels do not shrink with the axes, so low axes need more room above the first one.
-        shrunk = max(1.0, self.height / style.points_high(ax))
+        shrunk = max(1.0, self.height / fitting.points_high(ax))
         ax.set_ylim(self.height, (1.0 - shrunk) * LINE)
         ranked = sorted(self._placed, key=lambda placed: placed.label.rank)
         texts = [(self._write(ax, placed), placed.label) for placed in ranked]

@@ -9,7 +9,7 @@ from itertools import groupby, pairwise
 from typing import TYPE_CHECKING, Any
 
 from ..history.faults import OUTAGES
-from . import style
+from . import fitting, style
 from .gaps import mark_gaps
 from .story import Lane, Story, tell_story
 
@@ -81,7 +81,7 @@ def _columns(points: list[tuple[float, float]], end: float) -> list[tuple[float,
 
 def _line_height(ax: Axes) -> float:
     """Of a line of text, as a part of the scores' height."""
-    return 1.5 * style.small_size(ax) / style.points_high(ax)
+    return 1.5 * fitting.small_size(ax) / fitting.points_high(ax)
 
 
 def _draw_line(ax: Axes, time: style.TimeAxis, lane: Lane, number: int, end: float) -> Any:
@@ -105,7 +105,7 @@ def _mark_losses(ax: Axes, time: style.TimeAxis, story: Story) -> list[Any]:
         lost = {story.at(x.at_us) for x in story.faults_of(*OUTAGES) if x.node == name}
         steps = pairwise(lane.scores)
         ends += [(time.x(at), last) for (_, last), (at, _) in steps if last and at in lost]
-    if not ends or 10 * len(ends) > style.points_wide(ax):
+    if not ends or 10 * len(ends) > fitting.points_wide(ax):
         return []
     look: style.Look = {"color": style.RED, "markeredgecolor": "white", "markersize": 8}
     return ax.plot(*zip(*ends, strict=True), "X", label="goes down", zorder=6, **look)
@@ -165,11 +165,11 @@ def _draw_ranks(
             zorder=2,
         )
         for at, end, name in spans:
-            if (end - at) / story.end * style.points_wide(ax) > 5:
+            if (end - at) / story.end * fitting.points_wide(ax) > 5:
                 marked[name].append((time.x((at + end) / 2), -gap - (rank + 0.5) * row))
     for name, places in marked.items():
         look: style.Look = {"marker": style.curve(names.index(name))["marker"], "linewidths": 0}
-        size = 9 if style.is_narrow(ax) else 20
+        size = 9 if fitting.is_narrow(ax) else 20
         xs, ys = zip(*places, strict=True)
         ax.scatter(xs, ys, s=size, c=style.ink_on(name), zorder=2.2, **look)
     words = "ranks: the best, the second, ..."
@@ -200,7 +200,7 @@ def _longest_held(held: list[tuple[float, str]], end: float) -> list[tuple[float
 def _draw_moves(ax: Axes, time: style.TimeAxis, story: Story, top: float) -> None:
     """A line for each change of leader: solid for a handover, dotted where one was lost."""
     moves = [e for e in story.elections if e.previous is not None]
-    room = style.points_wide(ax) / max(len(moves), 1)
+    room = fitting.points_wide(ax) / max(len(moves), 1)
     placed = -0.01 * story.end
     for election in moves:
         planned = election.cause == "handover"
@@ -214,7 +214,7 @@ def _draw_moves(ax: Axes, time: style.TimeAxis, story: Story, top: float) -> Non
             zorder=2.5,
         )
         words = f"{election.previous}→{election.leader}"
-        wide = 1.25 * style.text_points(words, style.SMALL) / style.points_wide(ax) * story.end
+        wide = 1.25 * style.text_points(words, style.SMALL) / fitting.points_wide(ax) * story.end
         if at - wide / 2 > placed and at + wide / 2 < story.end:
             ax.text(
                 time.x(at),

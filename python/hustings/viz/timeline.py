@@ -6,7 +6,7 @@ import itertools
 import math
 from typing import TYPE_CHECKING, Any
 
-from . import style
+from . import fitting, style
 from .closeup import MOST_LANES, draw_change, dress_lanes
 from .gaps import mark_gaps
 from .story import Lane, Story, change_to_enlarge, tell_story
@@ -75,8 +75,8 @@ class Timeline:
         self.ax = ax
         self.time = style.TimeAxis(story.end)
         self.x = self.time.x
-        self.points = max(style.points_wide(ax), 50.0)
-        self.lane_points = max(4.0, style.points_high(ax) / max(len(story.lanes), 1))
+        self.points = max(fitting.points_wide(ax), 50.0)
+        self.lane_points = max(4.0, fitting.points_high(ax) / max(len(story.lanes), 1))
         self.bar = max(BAR, min(0.6, 8.0 / self.lane_points))
 
     def draw(self) -> None:

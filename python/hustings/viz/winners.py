@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..history.ordering import natural_order
 from ..simulation.sweeps import Sweep
-from . import style
+from . import fitting, style
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -63,8 +63,8 @@ def winners(obj: Any, ax: Axes | None = None, *, cause: str | None = None) -> Ax
 
 def _label_share(ax: Axes, name: str, share: float, x: float, y: float) -> None:
     """Write a node's name and share on its part of a bar, as far as they fit."""
-    size = style.small_size(ax) + (not style.is_narrow(ax))
-    wide = share * style.points_wide(ax) - 3
+    size = fitting.small_size(ax) + (not fitting.is_narrow(ax))
+    wide = share * fitting.points_wide(ax) - 3
     high = 0.8 * ax.bbox.height / ax.figure.dpi * 72 / ax.viewLim.height
     for lines in ([name, f"{share:.0%}"], [f"{name} {share:.0%}"], [name]):
         if style.text_points(max(lines, key=len), 1.2 * size) < wide and size * len(lines) < high:
