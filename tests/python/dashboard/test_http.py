@@ -292,8 +292,13 @@ def test_a_long_head_is_refused_and_a_silent_connection_ends(node: hs.Node) -> N
 def test_the_page_and_python_say_the_same(node: hs.Node, client: hs.Cluster) -> None:
     future = client.submit("square", 5)
     future.result(timeout=30)
-    told = first_message(node)
-    expected = client._client.status()
+
+    def with_the_same_clients() -> tuple[Any, Any] | None:
+        told, expected = first_message(node), client._client.status()
+        return (told, expected) if told["status"]["clients"] == expected["clients"] else None
+
+    # The page's status may be from before the task has ended.
+    told, expected = eventually(with_the_same_clients)
     assert told["status"].pop("verdict").keys() == {"problems", "knows_tasks"}
     assert shape(told["status"]) == shape(expected)
     rows = {row["kind"]: row for row in told["rows"]}
