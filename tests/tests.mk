@@ -17,7 +17,8 @@ choose = $(if $(IS_SHORT),$(1),$(if $(filter slow,$(TESTS)),$(2)))
 SLOW_IN_VIRTUAL_TIME := in_every_order instructions:: simulated_ simulation:: storage::power:: storage::rot:: \
 	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts \
 	with_deaths_and_new_leaders_every_task limits_hold_under_deaths tasks_with_terms_have_one_outcome \
-	a_liar_gets_the_leadership a_freeze_at_any_phase no_decoder_panics two_lists_are_never_held
+	a_liar_gets_the_leadership a_freeze_at_any_phase no_decoder_panics two_lists_are_never_held \
+	clients_get_equal_time_whatever ten_times_the_clients_make
 SLOW_IN_REAL_TIME := storage::bounds:: storage::suite:: passes_the_librarys_own_suite a_leader_whose_task_loop_is_stuck \
 	at_expiry_a_worker_ends a_black_hole_is_noticed_by_keep_alive
 # The count of instructions fails without valgrind. Outside of CI it is left out then, with a message.

@@ -90,6 +90,7 @@ def test_placement_is_only_offered_workers_in_reach():
     assert set(started_on(run.run())) == {"w4"}
 
 
+@pytest.mark.slow
 def test_a_policy_that_uses_one_of_many_workers_still_finishes():
     work, config = hs.Workload(tasks=150, mean_s=5, sizes="constant"), hs.Config(steal=NO_STEALS)
     run = hs.TaskSimulation(150, workload=work, config=config, placement_fn=to_the_first).run()

@@ -21,6 +21,7 @@ def split():
     return hs.scenes.split_vote().run
 
 
+@pytest.mark.slow
 def test_the_votes_of_a_split_vote_are_those_of_its_events(split):
     calls = [m for m in split.messages_between(1) if (m.call, m.term) == ("RequestVote", 2)]
     dead = split.changes[0].leader
@@ -79,6 +80,7 @@ def test_messages_across_a_partition_are_lost_and_a_frozen_node_sends_none():
     assert [m.sent_s for m in sent] == sorted(m.sent_s for m in sent)
 
 
+@pytest.mark.slow
 def test_every_kind_of_message_has_a_call_and_workers_have_a_state():
     options = {"tasks_per_s": 30, "workers": 1, "config": hs.Config(placement="random")}
     run = simulate((1, "kill", "leader"), (1.5, "handover"), **options)
@@ -105,6 +107,7 @@ def test_a_time_outside_the_run_is_refused(split, at_s):
         split.messages_between(at_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idle", [IDLE, hs.loads.noise()])
 def test_a_restarted_node_begins_with_an_uptime_of_zero(idle):
     config = hs.Config(score=hs.ScoreWeights(cpu=0, memory=0, uptime=1, jitter=0))
@@ -115,6 +118,7 @@ def test_a_restarted_node_begins_with_an_uptime_of_zero(idle):
     assert list(scores.values()) == pytest.approx([1 - math.exp(-2)] * 4, abs=0.001)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 13, 70])
 def test_a_replay_misses_a_heartbeat_only_after_the_crash(seed):
     scene = hs.scenes.split_vote(seed)

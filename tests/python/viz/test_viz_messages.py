@@ -76,6 +76,7 @@ def test_a_split_vote_is_explained(split, term):
 
 
 @pytest.mark.parametrize("height", [2.4, 5])
+@pytest.mark.slow
 def test_it_is_legible_in_a_column(split, stealing, height):
     from matplotlib import pyplot
 
@@ -103,6 +104,7 @@ def test_a_window_has_the_messages_of_the_table(split):
     assert arrows(ax) == [(m.call, m.sender, m.receiver, *filter(None, [m.answer])) for m in table]
 
 
+@pytest.mark.slow
 def test_a_steal_takes_four_messages(stealing):
     leader = stealing.changes[0].leader
     steal = next(x for x in stealing.events.steals() if leader not in (x.victim, x.thief))
