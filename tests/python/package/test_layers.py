@@ -22,7 +22,7 @@ LAYERS = [
     "options config loads certs bench_tasks",
     "history",
     "_client.insight",
-    "replay viz.style history.events",  # EventLog.replay() makes a replay of itself
+    "replay viz.style viz.fitting history.events",  # EventLog.replay() makes a replay of itself
     "_client future tasks",
     "executor",
     "_local",
