@@ -1,4 +1,4 @@
-"""Tells whoever interrupts a wait that its tasks go on, and how to cancel them."""
+"""Adds to the interrupt of a wait that the tasks continue, and how to cancel them."""
 
 from __future__ import annotations
 

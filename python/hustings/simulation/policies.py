@@ -18,14 +18,14 @@ from .workloads import MAX_TASKS
 
 
 class SimulatedWorker(NamedTuple):
-    """What the leader knows of a worker, for a ``placement_fn`` or a ``steal_fn``."""
+    """The leader's view of a worker, for a ``placement_fn`` or a ``steal_fn``."""
 
     name: str
     slots: int
     tasks: int
     """Its tasks: those that run, those that wait, and those on their way to it."""
     waiting: int
-    """Those that wait in its queue, and so could be stolen."""
+    """The tasks that wait in its queue, and so could be stolen."""
     backlog_s: float
     """How long the leader expects it to be busy with its tasks."""
     speed: float
@@ -34,7 +34,7 @@ class SimulatedWorker(NamedTuple):
 
 
 class SimulatedTask(NamedTuple):
-    """What the leader knows of a task, for a ``placement_fn``."""
+    """The leader's view of a task, for a ``placement_fn``."""
 
     number: int
     """From 1, in the order in which its client submits."""

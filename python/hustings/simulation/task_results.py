@@ -58,8 +58,8 @@ class TaskRun(Repeatable):
     """From the first submission to the last outcome, as the client sees both; NaN where something
     never came out."""
     bound_s: float
-    """What no schedule can beat: the work over the speed of all workers, or if that is greater, the
-    last end if each task got the fastest worker as it comes."""
+    """The lower bound of the makespan: the work over the speed of all workers, or if that is
+    greater, the last end if each task got the fastest worker as it comes."""
     stays: Stays
     """From a task's submission to its outcome, without the tasks of the warm-up."""
     ideal: Stays
@@ -72,7 +72,7 @@ class TaskRun(Repeatable):
     calls: int
     """How often an idle worker asked for work."""
     refused: Mapping[str, int]
-    """What came of it when it got none, by reason."""
+    """The requests and tasks that were refused, by reason."""
     idle: Stays
     """Spells in which a worker was idle although there was work within its reach."""
     idle_spells: int
@@ -88,8 +88,8 @@ class TaskRun(Repeatable):
     deaths: int
     """Workers that died."""
     flaws: int
-    """What the checker of histories found: lost, double, invented or contradicting tasks; and one
-    more if there is ``unfairness``."""
+    """The number of lost, double, invented or contradicting tasks, plus one if there is
+    ``unfairness``."""
     began_s: float
     """When work began, in seconds of the rows."""
     positions: Mapping[str, tuple[float, float]] = field(repr=False)
@@ -98,9 +98,9 @@ class TaskRun(Repeatable):
     reach: tuple[float, float] = field(default=(math.inf, math.inf), repr=False)
     """How far the leader may assign, and how far thieves may steal."""
     events: EventLog = field(default_factory=lambda: EventLog([]), repr=False)
-    """What the leaders wrote down."""
+    """The events that the leaders recorded."""
     task_rows: Sequence[Mapping[str, Any]] = field(default=(), repr=False)
-    """What the client and the workers saw of tasks, as a checker of histories wants it."""
+    """The task events of clients and workers, as input for the history checker."""
     clients: Sequence[ClientRun] = field(default=(), repr=False)
     """One for each workload."""
     wide_waits: Stays = field(default=Stays(0.0, 0.0, 0.0, 0.0), repr=False)
