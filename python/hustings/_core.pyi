@@ -356,6 +356,8 @@ class Node:
         reference: str | None = None,
         pickled: bytes | None = None,
         own: str = "{}",
+        signature: str = "",
+        code_version: int = 0,
     ) -> None:
         """Lets this node run a function under a name. ``own``: its options as fields of
         ``TaskSpec``, as JSON, for tasks with ``own_options``.
@@ -529,6 +531,7 @@ class SharedPart:
     def size(self) -> int:
         """Its bytes."""
 
+_WorkflowStatus = tuple[bytes, int, int, str, bool, int, bool, int, int, bool]
 _Encoded = tuple[str, bytes]
 """A codec and a value in it."""
 _Written = tuple[tuple[bytes, int, str, int], str, _Encoded | None, int | None]
@@ -546,6 +549,8 @@ class JournalEntry:
         """Empty for a step that is known by its number."""
     @property
     def number(self) -> int: ...
+    @property
+    def code_versions(self) -> list[int]: ...
     @property
     def name(self) -> str:
         """That of its function or signal."""
@@ -669,11 +674,14 @@ class Client:
         number is the version of the digests of its children; see ``_serialization.calls``."""
     def workflow(
         self, task_id: bytes, token: int, change: object
-    ) -> tuple[str, list[JournalEntry], tuple[bytes, int, int, str, bool, int, bool, int] | None]:
+    ) -> tuple[str, list[JournalEntry], _WorkflowStatus | None]:
         """Like ``journal``, with a ``Change`` of ``_runner.workflow.log``. Also returns the fields
         of ``WorkflowStatus``."""
-    def signal(self, task_id: bytes, signal: tuple[bytes, str, _Encoded], timeout: float) -> bool:
-        """Sends a signal: its id, its name and its value. False if the task has ended."""
+    def signal(
+        self, task_id: bytes, signal: tuple[bytes, bool, str, _Encoded], timeout: float
+    ) -> bool:
+        """Sends a signal: its id, whether the user chose that, its name and its value. False if the
+        task has ended."""
     def reopen(self, addresses: Sequence[str]) -> Client:
         """A client with the same options, which connects in the background, also after a fork."""
     def ignore_cancels(self, ignores: bool) -> None:
@@ -858,10 +866,13 @@ class ItemReader:
 
 @final
 class InlineCluster:
-    """The native half of ``hustings.testing``: ``functions`` are names and references."""
+    """The native half of ``hustings.testing``: ``functions`` has references and signatures."""
 
     def __new__(
-        cls, functions: dict[str, str], allow_pickle: bool, settings: dict[str, float] = ...
+        cls,
+        functions: dict[str, tuple[str, str]],
+        allow_pickle: bool,
+        settings: dict[str, float] = ...,
     ) -> InlineCluster: ...
     def client(self) -> Client:
         """What submits to it."""
@@ -901,6 +912,7 @@ class Future(Generic[_R]):
     @property
     def _id(self) -> str: ...
     def _is_settled(self) -> bool: ...
+    def _has_fitted(self) -> bool: ...
     def _is_done(self) -> bool: ...
     def _on_done(self, fn: Callable[[Future[Any]], object], /) -> None: ...
     @property
@@ -1019,6 +1031,10 @@ class CompletionQueue:
 class StoredTask:
     @property
     def large_bytes(self) -> int: ...
+    @property
+    def signatures(self) -> list[str]: ...
+    @property
+    def unread_signals(self) -> int: ...
     def call(self) -> tuple[Any, Attempt]: ...
     def source(self) -> tuple[str | None, bytes | None]: ...
     def journal(self) -> tuple[bytes, bool, list[JournalEntry], int]: ...

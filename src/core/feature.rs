@@ -80,6 +80,8 @@ pub enum Feature {
     Clients,
     /// The number that an attempt sees omits assignments that never began.
     UnstartedAttempts,
+    /// Signals record their code and keep their ids, and a step keeps its identity through retries and resumes.
+    Deploys,
 }
 
 impl Feature {
@@ -104,7 +106,7 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
-            Clients | UnstartedAttempts => 19,
+            Clients | UnstartedAttempts | Deploys => 19,
         }
     }
 

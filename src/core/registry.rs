@@ -20,6 +20,16 @@ pub struct Registry {
     schedules: Vec<Arc<Schedule>>,
     declared_ms: u64,
     modules: BTreeSet<String>,
+    project: Project,
+}
+
+/// What tells the code of one deploy from that of another.
+#[derive(Clone, Debug, Default)]
+pub struct Project {
+    /// A digest of its modules; 0: unknown.
+    pub code_version: u64,
+    /// The parameters of each function, as text that only clients interpret.
+    pub signatures: BTreeMap<String, String>,
 }
 
 /// What a node must know to run a task.
@@ -55,6 +65,14 @@ impl Registry {
     /// Adds the modules of the functions. A schedule that its module does not declare is dropped.
     pub fn with_modules(self, modules: BTreeSet<String>) -> Self {
         Registry { modules, ..self }
+    }
+
+    pub fn with_project(self, project: Project) -> Self {
+        Registry { project, ..self }
+    }
+
+    pub fn project(&self) -> &Project {
+        &self.project
     }
 
     pub fn modules(&self) -> &BTreeSet<String> {

@@ -21,6 +21,7 @@ use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::messages::Event;
 use hustings_core::proto;
 use hustings_core::record::{Record, RecordKind};
+use hustings_core::registry::Project;
 use hustings_core::scheduler::explain::demand::Demand;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
@@ -290,13 +291,14 @@ impl Node {
         self.parts().pool.renew();
     }
 
-    /// Registers a function together with its own task options.
+    /// Registers a function together with its own task options, and what it adds to the project.
     pub fn register_with(
         &self,
         name: String,
         source: FunctionSource,
-        options: Declaration,
+        (options, project): (Declaration, Project),
     ) -> Result<()> {
+        self.parts().functions.update_project(project);
         self.parts().functions.set_options(name.clone(), options);
         self.register(name, source)
     }

@@ -5,7 +5,7 @@ use crate::platform::time_zones::TIME_ZONES;
 use hustings_core::config::Limits;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::FunctionHash;
-use hustings_core::registry::Registry;
+use hustings_core::registry::{Project, Registry};
 use hustings_core::scheduler::extensions::calendar::Plan;
 use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
 use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
@@ -21,6 +21,7 @@ pub struct OwnFunctions {
     /// When this node's code was loaded, in milliseconds since 1970.
     since_ms: Mutex<u64>,
     options: Mutex<BTreeMap<String, Declaration>>,
+    project: Mutex<Project>,
     allow_pickle: bool,
 }
 
@@ -73,6 +74,7 @@ impl OwnFunctions {
     pub(crate) fn keep_only(&self, functions: &[String], schedules: &[String], now_ms: u64) {
         lock(&self.by_name).retain(|name, _| functions.contains(name));
         lock(&self.options).retain(|name, _| functions.contains(name));
+        lock(&self.project).signatures.retain(|name, _| functions.contains(name));
         lock(&self.schedules).retain_mut(|schedule| {
             Arc::make_mut(schedule).declared_ms = now_ms;
             schedules.contains(&schedule.name)
@@ -87,6 +89,17 @@ impl OwnFunctions {
             true => drop(options.remove(&name)),
             false => drop(options.insert(name, own)),
         }
+    }
+
+    /// Adds signatures, and replaces the version of the code.
+    pub(crate) fn update_project(&self, update: Project) {
+        let mut project = lock(&self.project);
+        project.code_version = update.code_version;
+        project.signatures.extend(update.signatures);
+    }
+
+    pub(crate) fn code_version(&self) -> u64 {
+        lock(&self.project).code_version
     }
 
     /// The registered function, if its name matches and the task asks for this version or for any.
@@ -109,5 +122,6 @@ impl OwnFunctions {
             .with_modules(own.values().filter_map(module).collect())
             .declaring(schedules, *lock(&self.since_ms))
             .with_options(options)
+            .with_project(lock(&self.project).clone())
     }
 }

@@ -41,6 +41,7 @@ pub struct Shutdown {
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub values: Arc<Values>,
     pub spans: Option<Arc<SpanQueue>>,
+    pub has_data_directory: bool,
 }
 
 impl Shutdown {
@@ -77,6 +78,13 @@ impl Shutdown {
         }
         self.send_spans().await;
         finished
+    }
+
+    /// True if the node stops, and its cluster outlasts that. A workflow then begins no further step here.
+    pub(crate) fn leaves_work_to_others(&self) -> bool {
+        self.lifecycle.refusing.load(Ordering::Acquire)
+            && (self.has_data_directory
+                || self.consensus.as_ref().is_none_or(|it| it.voters().len() > 1))
     }
 
     /// Takes work again after a drain. Returns false if the node is leaving for good.

@@ -292,6 +292,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
             lifecycle: lifecycle.clone(),
             values: values.clone(),
             spans: spans.clone(),
+            has_data_directory: view.storage.is_some(),
         }),
         served: listeners.served(),
         stores,
@@ -341,6 +342,7 @@ fn services(
     let client = Client {
         config: config.clone(),
         allow_pickle,
+        functions: parts.functions.clone(),
         consensus: view.consensus.clone(),
         driver: driver.clone(),
         leader: leader.clone(),

@@ -34,6 +34,7 @@ pub(super) enum Answer<'py> {
         classes: Vec<String>,
         retry_in_ms: Option<u64>,
         is_final: bool,
+        is_refusal: bool,
     },
     Suspended {
         step_error: (String, String),
@@ -113,12 +114,14 @@ impl Answer<'_> {
                 classes,
                 retry_in_ms,
                 is_final,
+                is_refusal,
             } => take(RunResult::Failure {
                 type_name: cut(&type_name.to_string_lossy(), MAX_TYPE_NAME),
                 message: cut(&message.to_string_lossy(), MAX_MESSAGE),
                 traceback: cut(&traceback.to_string_lossy(), MAX_TRACEBACK),
                 pickled: Some(pickled.as_bytes()).filter(|x| x.len() <= MAX_PICKLED).unwrap_or(&[]),
                 loaded,
+                is_refusal: *is_refusal,
                 retry: match retry_in_ms {
                     _ if *is_final => Retry::Never,
                     Some(ms) => Retry::In(*ms),
@@ -151,6 +154,7 @@ pub(super) fn failure<'a>(
         pickled: &[],
         loaded,
         retry,
+        is_refusal: false,
     }
 }
 

@@ -111,6 +111,9 @@ impl<'py> Attempt<'py> {
             info.setattr(intern!(py, "keyed_modules"), PyBytes::new(py, &call.modules))?;
             info.setattr(intern!(py, "keyed_files"), &call.files)?;
         }
+        if spec.parent.as_ref().is_some_and(|parent| parent.is_workflow) {
+            info.setattr(intern!(py, "is_child_of_workflow"), true)?;
+        }
         if let Some(lineage) = &spec.lineage {
             let (first, journal) = (lineage.first.to_string(), lineage.journal.to_string());
             info.setattr(intern!(py, "first_id"), first)?;

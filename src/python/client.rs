@@ -385,12 +385,12 @@ impl Client {
         workflow::ask(py, self.own()?, (parse_id(task_id)?, token), change)
     }
 
-    /// Sends a signal: its id, its name and its value. Returns False if the task has ended.
+    /// Sends a signal: its id, whether the user chose that, its name and its value. Returns False if the task has ended.
     fn signal(
         &self,
         py: Python<'_>,
         task_id: &[u8],
-        signal: (Bytes, String, journal::Encoded<'_>),
+        signal: (Bytes, bool, String, journal::Encoded<'_>),
         timeout: Timeout,
     ) -> PyResult<bool> {
         journal::signal(py, self.own()?, parse_id(task_id)?, signal, timeout.0)

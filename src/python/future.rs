@@ -427,6 +427,12 @@ impl Future {
         self.handle.settled().is_some()
     }
 
+    /// True for the result of a workflow's child that fitted the return annotation of its function.
+    fn _has_fitted(&self) -> bool {
+        matches!(self.handle.settled(), Some(Settled::Outcome { outcome: Outcome::Value(value), .. })
+            if value.marks.has(hustings_core::task::Marks::FITTED))
+    }
+
     /// The last progress that the task reported, or `None`.
     #[getter]
     fn progress<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {

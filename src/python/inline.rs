@@ -205,11 +205,11 @@ type Begun<'py> = (
 
 #[pymethods]
 impl InlineCluster {
-    /// `functions` maps names to import paths.
+    /// `functions` maps names to import paths and signatures.
     #[new]
     #[pyo3(signature = (functions, allow_pickle, settings=BTreeMap::new()))]
     fn new(
-        functions: BTreeMap<String, String>,
+        functions: BTreeMap<String, (String, String)>,
         allow_pickle: bool,
         settings: BTreeMap<String, f64>,
     ) -> PyResult<Self> {

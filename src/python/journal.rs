@@ -90,6 +90,11 @@ impl JournalEntry {
         self.entry.is_cleaning_up
     }
 
+    #[getter]
+    fn code_versions(&self) -> Vec<u64> {
+        self.entry.code_versions.clone()
+    }
+
     /// The time that is left of an open sleep or wait.
     #[getter]
     fn left_ms(&self) -> Option<u64> {
@@ -179,11 +184,12 @@ pub(super) fn signal(
     py: Python<'_>,
     home: &Arc<Home>,
     task: TaskId,
-    (signal_id, name, value): (Bytes, String, Encoded<'_>),
+    (signal_id, has_own_id, name, value): (Bytes, bool, String, Encoded<'_>),
     timeout: Duration,
 ) -> PyResult<bool> {
     let (value, upload) = payload(py, home, value)?;
-    let signal = pb::Signal { signal_id, name, value: Some(value), at_ms: 0 };
+    let signal =
+        pb::Signal { signal_id, has_own_id, name, value: Some(value), ..Default::default() };
     loop {
         if let Some(upload) = &upload {
             home.backend.put_blob(upload.clone(), Purpose::Argument)?;

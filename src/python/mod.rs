@@ -114,6 +114,7 @@ mod _core {
             Feature::ExplicitFields,
             Feature::Bundles,
             Feature::Workflows,
+            Feature::Deploys,
         ];
         let levels = features.map(|feature| (format!("{feature:?}"), feature.level()));
         module.add("FEATURE_LEVELS", std::collections::BTreeMap::from(levels))?;

@@ -11,6 +11,7 @@ use super::task_list::TaskList;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::proto::TaskSpec;
+use hustings_core::registry::Project;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::requests::NodeRequests;
 use hustings_core::state::schedules::Schedule;
@@ -39,7 +40,7 @@ pub(super) struct Node {
     /// Taken by `bind`.
     options: Mutex<Option<NodeOptions>>,
     /// Functions registered before `bind`.
-    early: Mutex<Vec<(String, FunctionSource, Declaration)>>,
+    early: Mutex<Vec<(String, FunctionSource, (Declaration, Project))>>,
     early_schedules: Mutex<Vec<Schedule>>,
     own_score: Option<Arc<OwnScore>>,
     running: OnceLock<Arc<Running>>,
@@ -91,17 +92,20 @@ impl Node {
     }
 
     /// Registers a function under a name. `own` are its own options: fields of `TaskSpec` in `proto/`, as JSON.
-    #[pyo3(signature = (name, reference=None, pickled=None, own="{}"))]
+    #[pyo3(signature = (name, reference=None, pickled=None, own="{}", signature="", code_version=0))]
     fn register(
         &self,
         name: String,
         reference: Option<String>,
         pickled: Option<&[u8]>,
         own: &str,
+        signature: &str,
+        code_version: u64,
     ) -> PyResult<()> {
         let invalid = |problem: String| errors::config("own", problem);
         let own: TaskSpec = serde_json::from_str(own).map_err(|e| invalid(e.to_string()))?;
-        let own = Declaration::new(own).map_err(invalid)?;
+        let signatures = [(name.clone(), signature.to_owned())].into();
+        let own = (Declaration::new(own).map_err(invalid)?, Project { code_version, signatures });
         check_fork(self.generation, "node")?;
         let source = function_source(reference, pickled)?;
         match self.running.get() {

@@ -63,7 +63,7 @@ pub(super) fn decode(
     let own_error = |error| Ok(Decoded::Raised(raise(error).into_value(py).into_any()));
     let story = match settled {
         Settled::Outcome { outcome: Outcome::Value(value), .. } => {
-            if value.marks != Marks::NONE {
+            if value.marks.has_doubts() {
                 warn_of(py, task, value.marks)?;
             }
             if let Some(reads) = &value.reads {

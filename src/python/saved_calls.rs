@@ -67,10 +67,10 @@ impl SavedCalls {
     fn complete(&self, saved: &mut pb::SavedCall) -> PyResult<&'static str> {
         let call = saved.call.get_or_insert_default();
         let spec = TaskSpec::from_proto(call.task.clone().unwrap_or_default()).map_err(invalid)?;
-        if !call.has_arguments {
-            return Ok("it has keep_arguments=False");
-        } else if spec.bundle.is_some() {
+        if spec.bundle.is_some() {
             return Ok("its code travels with it");
+        } else if !call.has_arguments {
+            return Ok("it has keep_arguments=False");
         } else if call.run.is_empty() {
             call.entries.clear();
             if spec.blobs().map(|blob| blob.size).sum::<u64>() > MAX_BOUND_BYTES {
@@ -88,12 +88,12 @@ impl SavedCalls {
         }
         for entry in &mut call.entries {
             entry.value.iter_mut().try_for_each(|value| self.download(value, spec.id))?;
-            let child = TaskId::from_bytes(&entry.child);
-            let Some(child) = child.filter(|_| entry.state() != EntryState::Child) else {
-                continue;
-            };
+            let Some(child) = TaskId::from_bytes(&entry.child) else { continue };
             let found = self.describe(entry.child.clone(), 0)?;
             let Some(mut result) = found.outcome.and_then(|it| it.result) else {
+                if entry.state() == EntryState::Child {
+                    continue;
+                }
                 return Ok("the outcome of its child is not kept");
             };
             if let outcome::Result::Value(value) = &mut result {
@@ -126,17 +126,15 @@ impl SavedCalls {
             };
             let (id, is_task) = (id_of(&call), call.schedule.is_empty());
             let mut saved = pb::SavedCall { call: Some(call), ..Default::default() };
-            match self.complete(&mut saved) {
-                Ok(gap) => saved.gap = gap.to_owned(),
-                // It has ended since its page was read, and its large values are gone.
-                Err(_)
-                    if is_task
-                        && self.describe(id, 0)?.outcome.is_none_or(|it| it.result.is_some()) =>
-                {
-                    continue;
-                }
-                Err(error) => return Err(error),
+            let gap = self.complete(&mut saved);
+            // It has ended since its page was read, and its journal and its large values are gone.
+            if !matches!(gap, Ok(""))
+                && is_task
+                && self.describe(id, 0)?.outcome.is_none_or(|it| it.result.is_some())
+            {
+                continue;
             }
+            saved.gap = gap?.to_owned();
             return Ok(Some(saved.encode_to_vec()));
         }
     }

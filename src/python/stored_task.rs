@@ -60,6 +60,17 @@ impl StoredTask {
         (spec.id.to_string(), &spec.function.name, &self.stored.schedule, &self.saved.gap, is_sent)
     }
 
+    /// The signatures that nodes had registered for its function.
+    #[getter]
+    fn signatures(&self) -> Vec<String> {
+        self.stored.signatures.clone()
+    }
+
+    #[getter]
+    fn unread_signals(&self) -> u32 {
+        self.stored.signal_count
+    }
+
     /// The future of a child of a saved call. No cluster is asked for it.
     fn future(&self, task_id: &[u8]) -> PyResult<Future> {
         let (client, children) = (&self.home.client, &self.saved.children);

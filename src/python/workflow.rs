@@ -11,8 +11,9 @@ use hustings_core::task::id_bytes;
 use pyo3::prelude::*;
 use std::sync::Arc;
 
-/// The fields of `WorkflowStatus` in `proto/`, and `stable_digests` of its response. The retries are JSON.
-type Status = (Bytes, u32, u64, String, bool, u64, bool, u32);
+/// The fields of `WorkflowStatus` in `proto/`, with `stable_digests`, `code_version` and `is_stopping` of its response.
+/// The retries are JSON.
+type Status = (Bytes, u32, u64, String, bool, u64, bool, u32, u64, bool);
 pub(super) type Answer = (&'static str, Vec<JournalEntry>, Option<Status>);
 
 /// The fields of `WorkflowChange` in `proto/`, and `suspends` of its request.
@@ -79,6 +80,8 @@ pub(super) fn ask(
             status.cleanup_grace_ms,
             last.stable_digests,
             status.run_level,
+            last.code_version,
+            last.is_stopping,
         )
     });
     Ok((standing, entries, status))

@@ -10,7 +10,7 @@ use hustings_core::messages::{
     Assignment, Effect, Ended, Event, FromClient, NodeStatus, Progress, ToClient, ToLeader,
     ToWorker,
 };
-use hustings_core::registry::Registry;
+use hustings_core::registry::{Project, Registry};
 use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explain::explanation::{Explanation, explain};
 use hustings_core::state::ClusterState;
@@ -45,6 +45,7 @@ pub struct InlineCluster {
     allow_pickle: bool,
     registered: BTreeMap<FunctionHash, Arc<Function>>,
     by_name: BTreeMap<String, FunctionHash>,
+    project: Project,
     waiting: VecDeque<Assignment>,
     running: Vec<TaskId>,
     blobs: BTreeMap<BlobId, Bytes>,
@@ -53,17 +54,18 @@ pub struct InlineCluster {
 }
 
 impl InlineCluster {
-    /// `functions` maps names to import paths; `wall_ms` is the start time.
+    /// `functions` maps names to import paths and signatures; `wall_ms` is the start time.
     pub fn new(
-        functions: BTreeMap<String, String>,
+        functions: BTreeMap<String, (String, String)>,
         (mut config, allow_pickle): (Config, bool),
         wall_ms: u64,
     ) -> Self {
         (config.limits.worker_lease, config.limits.id_memory) = (LONG, LONG);
         let limits = config.limits.clone();
+        let signatures = functions.iter().map(|(name, it)| (name.clone(), it.1.clone())).collect();
         let functions = functions.into_iter();
         let functions: Vec<_> = functions
-            .map(|(name, at)| Arc::new(Function::new(name, FunctionSource::Reference(at))))
+            .map(|(name, (at, _))| Arc::new(Function::new(name, FunctionSource::Reference(at))))
             .collect();
         let by_name: BTreeMap<_, _> = functions.iter().map(|f| (f.name.clone(), f.hash)).collect();
         let (level, options) = (limits.feature_level, EngineOptions::new(Arc::new(config)));
@@ -74,6 +76,7 @@ impl InlineCluster {
             allow_pickle,
             registered: functions.into_iter().map(|f| (f.hash, f)).collect(),
             by_name,
+            project: Project { code_version: 0, signatures },
             waiting: VecDeque::new(),
             running: Vec::new(),
             blobs: BTreeMap::new(),
@@ -261,6 +264,7 @@ impl InlineCluster {
 
     fn connect_worker(&mut self) {
         let registry = Registry::new(self.by_name.clone(), self.allow_pickle);
+        let registry = registry.with_project(self.project.clone());
         self.report(ToLeader::Registry(Arc::new(registry)));
         let live = self.cluster.state().live().iter();
         let held = live.filter_map(|(task, live)| Some((*task, live.holder?.token))).collect();

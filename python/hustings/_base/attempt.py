@@ -52,6 +52,7 @@ class Assignment:
     bundle: tuple[str, Any] | None = None  # name and content; only in a thread
     keyed_modules: bytes | None = None  # set for a cached call
     keyed_files: str = ""  # the versions of its `depends_on`, as JSON
+    is_child_of_workflow: bool = False
     is_loading: bool = False  # the node has not started its timeout yet
     # The fields of `Lineage` in proto/.
     first_id: str | None = None
@@ -117,9 +118,9 @@ class Attempt(Assignment):
     # Set by its host.
     host: Host = field(init=False)
     started_at: float = 0.0
-    function: object = None  # its annotations describe a result with the codec "safe"
+    function: object = None
     packages: Mapping[str, tuple[str, str]] | None = None  # those of a remote script
-    unbuilt: Exception | None = None  # why the arguments of a workflow do not fit
+    unbuilt: Exception | None = None  # why its arguments cannot be built
 
     # Set while it runs.
     knows_cancel: bool = False

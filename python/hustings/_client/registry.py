@@ -16,6 +16,7 @@ from types import ModuleType
 from typing import Any
 
 from .. import _core
+from .._inspect import project
 from .._inspect.modules import place_of
 from .._inspect.names import find
 from .._serialization.codec import encode_call
@@ -108,10 +109,13 @@ def register(node: _core.Node, name: str, source: str | bytes, task: Any = None)
         with contextlib.suppress(Exception, SystemExit):
             task = find(source)
     own = task._options.to_json(b"", task._hints()) if _is_a(task, Task) else "{}"
+    signature = project.parameters_of(task)
     if isinstance(source, str):
-        node.register(name, reference=source, own=own)
+        version = project.code_version(source.partition(":")[0])
+        node.register(name, reference=source, own=own, signature=signature, code_version=version)
     else:
-        node.register(name, pickled=source, own=own)
+        version = project.code_version(str(getattr(task, "__module__", "")))
+        node.register(name, pickled=source, own=own, signature=signature, code_version=version)
 
 
 def imported_tasks() -> dict[str, str]:

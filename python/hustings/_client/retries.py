@@ -35,8 +35,6 @@ def retry(
     """Return the result for each task, and how many were evicted before."""
     if not asked:
         raise ConfigError("retry: give tasks, name=, key=, client=, limit_key=, node= or since=")
-    if force and not resume:
-        raise ConfigError("retry: force is only for a resume; give both")
     evicted = client.failed(dict(asked), 1, False, timeout)[2]
     rows = client.retry(dict(asked), timeout, resume, force, current_options)
     return [Retried(*row) for row in rows], evicted

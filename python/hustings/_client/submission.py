@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.tracing import current
+from .._inspect.digests.hashing import hash_of, utf8
 from .._serialization.calls import Series, are_passive, digest_of
 from .._serialization.codec import encode_value
 from .._serialization.parts import Ref
@@ -478,12 +479,13 @@ class BaseCluster:
         name: str,
         value: Any = None,
         *,
+        signal_id: str | None = None,
         timeout: Duration = 60.0,
     ) -> None:
         """Send a value to a task's ``ctx.wait_for(name)``, and return once a majority has it.
 
         The signal is kept until the task waits for it. A task that sends one does so once for all
-        of its attempts.
+        of its attempts. A repetition with the same name and ``signal_id`` is ignored.
 
         Raises:
             TaskNotFoundError: The task is not known, or has ended.
@@ -492,6 +494,7 @@ class BaseCluster:
         if not isinstance(name, str):
             raise TypeError(f"signal: name={name!r}: give text")
         check_key("signal: name", name)
+        own_id = None if signal_id is None else _signal_id_bytes(name, signal_id)
         # A cluster without a leader is no error of a task.
         seconds = MAX_S if self._is_nested else as_seconds("timeout", timeout)
         if isinstance(task, _core.Future):
@@ -500,8 +503,9 @@ class BaseCluster:
         codec = "pickle" if self._allow_pickle else "safe"
         encoded = codec, encode_value(codec, value, f"the value of signal {name!r}")
 
-        def send(signal_id: bytes) -> bool:
-            return self._client.signal(identity, (signal_id, name, encoded), seconds)
+        def send(made_id: bytes) -> bool:
+            sent = own_id or made_id, own_id is not None, name, encoded
+            return self._client.signal(identity, sent, seconds)
 
         if self._is_nested:
             asked = task._asked_id if isinstance(task, _core.Future) else identity.hex()
@@ -587,11 +591,13 @@ class BaseCluster:
         name: str,
         value: Any = None,
         *,
+        signal_id: str | None = None,
         timeout: Duration = 60.0,
     ) -> None:
         """Like :meth:`signal`, but never blocks the event loop."""
         deadline = Deadline(timeout)
-        await self._request(lambda: self.signal(task, name, value, timeout=deadline.left() or 0))
+        send = functools.partial(self.signal, task, name, value, signal_id=signal_id)
+        await self._request(lambda: send(timeout=deadline.left() or 0))
 
     async def cancel_async(
         self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False
@@ -795,3 +801,11 @@ _tasks: Prepared[Task[..., Any]] = Prepared()
 @functools.lru_cache(maxsize=MAX_CACHED)
 def _named(name: str) -> NamedCall:
     return NamedCall(name)
+
+
+def _signal_id_bytes(name: str, signal_id: object) -> bytes:
+    if not isinstance(signal_id, str):
+        raise TypeError(f"signal_id={signal_id!r}: give text")
+    if not signal_id:
+        raise ConfigError("signal_id='': give an id, or leave it out")
+    return hash_of("signal", [utf8(name), utf8(signal_id)])

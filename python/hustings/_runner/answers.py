@@ -29,6 +29,8 @@ class Raised(NamedTuple):
     """The time until the retry that it asks for."""
     is_final: bool
     """No other attempt can help."""
+    is_refusal: bool = False
+    """This code does not take the arguments, so the function has not run."""
 
 
 class Suspended(NamedTuple):

@@ -49,7 +49,7 @@ def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) 
 
 
 def describe_parent(
-    attempt: Attempt, key: bytes | None, *, has_own_id: bool, **fields: bool
+    attempt: Attempt, key: bytes | None, *, has_own_id: bool, **fields: int
 ) -> dict[str, Any]:
     """Like ``describe_child``, given the key of the call in the journal."""
     parent = {

@@ -44,37 +44,33 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
         fn = fn.enter(attempt.shared)
     if type(payload) is not bytes and attempt.host.owns_process:
         reuse_large_blocks()
-    codec, is_typed = attempt.codec, False
+    attempt.function, codec, is_typed = fn, attempt.codec, False
     if codec == "pickle":
         require_pickle("arguments")
-        args, kwargs = load(payload, attempt.shared)
-    elif codec == "safe":
-        attempt.function = fn
-        (args, kwargs), is_typed = typed.loads(payload)
-    else:
-        args, kwargs = attempts.decode_json_arguments(codec, payload)
-    if inputs := attempt.inputs:
-        values = []
-        for at, name, kind, body in inputs:
-            value, has_types = (
-                typed.loads(body) if kind == "safe" else (decode_value(kind, body), False)
-            )
-            values.append((at, name, value))
-            is_typed |= has_types
-        args, kwargs = future_arguments.put_values((tuple(args), kwargs), values)
-    if kwargs and _EXECUTOR_INITIALIZER in kwargs:
-        from .preparation import prepare_for
-
-        initializer = kwargs.pop(_EXECUTOR_INITIALIZER)
-        if prepares:
-            prepare_for(initializer)
     try:
-        args, kwargs = typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
+        if codec == "pickle":
+            args, kwargs = load(payload, attempt.shared)
+        elif codec == "safe":
+            (args, kwargs), is_typed = typed.loads(payload)
+        else:
+            args, kwargs = attempts.decode_json_arguments(codec, payload)
+        if attempt.inputs:
+            args, kwargs, has_types = _with_inputs(args, kwargs, attempt)
+            is_typed |= has_types
+        initializer = kwargs.pop(_EXECUTOR_INITIALIZER, None) if kwargs else None
+        if is_typed and initializer is None:
+            args, kwargs = typed.build_arguments(fn, args, kwargs)
     except Exception as error:
+        attempt.unbuilt = error
         if not attempt.is_workflow and type(getattr(fn, WORKFLOW_MARK, None)) is not str:
             raise
-        attempt.unbuilt = error  # a workflow that has begun waits for fitting code
-        args, kwargs = (), {}
+        args, kwargs, initializer = (), {}, None  # a workflow that has begun waits for fitting code
+    if initializer is not None:
+        from .preparation import prepare_for
+
+        if prepares:
+            prepare_for(initializer)
+        args, kwargs = typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
     if attempt.keyed_modules is not None and prepares:
         from . import recording
 
@@ -82,6 +78,20 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
     if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
         fn = _as_workflow(fn, payload, attempt)
     return fn, args, kwargs
+
+
+def _with_inputs(
+    args: Any, kwargs: dict[str, Any], attempt: Attempt
+) -> tuple[Any, dict[str, Any], bool]:
+    """Put in the values of other tasks. Also return whether they have parts that must be built."""
+    values, is_typed = [], False
+    for at, name, kind, body in attempt.inputs:
+        value, has_types = (
+            typed.loads(body) if kind == "safe" else (decode_value(kind, body), False)
+        )
+        values.append((at, name, value))
+        is_typed |= has_types
+    return (*future_arguments.put_values((tuple(args), kwargs), values), is_typed)
 
 
 def decode_arguments(fn: Any, payload: Any, attempt: Attempt) -> tuple[Any, dict[str, Any]]:
@@ -138,14 +148,19 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
     if gpus.is_watching:
         thread.warnings += tuple(gpus.warnings_after(attempt))
     edited = edits.newly_imported() if edits.since and attempt.codec == "pickle" else {}
-    verification = thread.verification
+    verification, returned = thread.verification, value
     if attempt.packages is not None or edited or thread.warnings or verification is not None:
         from . import differences
 
         value = differences.with_warnings(value, attempt, edited)
     if attempt.timeout_s or attempt.keyed_modules is not None or attempt.marks:
         marks = marks_of(attempt, has_other_state=verification is not None and verification.differs)
-    return _answer_of(attempt, value, marks, reads)
+    answer = _answer_of(attempt, value, marks, reads)
+    if attempt.is_child_of_workflow and type(answer) is Returned:
+        from .other_code import complete_result
+
+        return complete_result(answer, attempt, returned)
+    return answer
 
 
 def _as_workflow(fn: Any, payload: Any, attempt: Attempt) -> Any:

@@ -28,7 +28,12 @@ MAX_TRACEBACK_BYTES = 64 << 10
 def of_attempt(attempt: Attempt, error: BaseException, *, is_final: bool = False) -> Raised:
     """Return the answer of an attempt that has raised."""
     loading.explain(error, attempt.packages)
-    return describe(error, is_final=is_final, is_child=attempt.depth > 0)
+    answer = describe(error, is_final=is_final, is_child=attempt.depth > 0)
+    if not (attempt.is_child_of_workflow or attempt.unbuilt or type(error) is TypeError):
+        return answer
+    from .other_code import complete_failure
+
+    return complete_failure(answer, attempt, error)
 
 
 def describe(exc: BaseException, *, is_final: bool = False, is_child: bool = False) -> Raised:

@@ -9,6 +9,7 @@ from .._serialization.caching import loaded
 from .._serialization.portable import reloaded_sources
 
 TIMED_OUT, OTHER_CODE, BY_POSITION, CHANGED_ARGUMENT = 1, 2, 4, 8
+FITTED = 16
 _log = logging.getLogger("hustings")
 _logged: set[str] = set()
 

@@ -344,6 +344,8 @@ def _rebuild_raised(failure: dict[str, Any], message: str) -> BaseException:
         raised = known(message)
     if raised is None:
         raised = RemoteTaskError(type_name, message, text)
+        if exceptions.is_marked_as_named(body):
+            vars(raised)["_had_name"] = True
     if text:
         node = failure.get("node")
         where = f"on node {node}, task {failure.get('task_id')}\n" if node else ""

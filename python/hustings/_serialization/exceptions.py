@@ -108,6 +108,9 @@ _LINKED = "__linked__"
 releases that do not know the table can read the rest."""
 FIELDS = "__fields__"
 """The same for what only a parent workflow reads; see ``plain_errors``."""
+_NAMED = "__named__"
+_NAMED_END = b"\xa9__named__\xc3"
+"""That attribute with the value ``True``, in msgpack."""
 _TABLE_BYTES, _NUMBER_BYTES = 100, 5
 """Most bytes that an empty table takes, and each number in it."""
 
@@ -121,6 +124,22 @@ def as_data(error: Exception) -> bytes:
         rows[0][:4] = "", "", [], {}
         attributes[_LINKED] = rows
     return DATA + _core.safe_dumps([args, attributes], "", MAX_DATA)
+
+
+def mark_as_named(body: bytes) -> bytes:
+    """Note in an encoded exception that the project has its class under its name.
+
+    Readers skip the note: in data it is the last attribute, and pickle ignores trailing bytes.
+    """
+    if not body.startswith(DATA):
+        return body and body + _NAMED_END
+    args, attributes = _core.safe_loads(body[len(DATA) :])
+    return DATA + _core.safe_dumps([args, attributes | {_NAMED: True}], "", 4 * MAX_DATA)
+
+
+def is_marked_as_named(body: bytes) -> bool:
+    """Return True for the result of ``mark_as_named``."""
+    return body.endswith(_NAMED_END)
 
 
 def from_data(type_name: str, body: bytes) -> Exception | None:

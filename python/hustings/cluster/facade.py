@@ -1085,7 +1085,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         ``tasks``, or all that fit the filters and were not run again before. Returns the futures of
         the new ones. A task begins with its first step, or with ``resume`` at the one that failed.
 
-        ``force`` resumes a workflow also if its handlers made calls after the failure.
+        ``force`` also runs a child whose failure its workflow has handled, and resumes a workflow
+        also if its handlers made calls after the failure.
         ``current_options`` takes the options that the function declares now. Finished steps that
         run again, and options that differ, are logged.
 

@@ -14,14 +14,11 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from .._base.durations import Duration, as_seconds
+from .._base.durations import Duration
 from .._client.submission import BaseCluster
-from ..errors import ConfigError
 from . import checking, journal_files
 from .inline_cluster import MAX_SKIP_S as MAX_SKIP_S, InlineCluster
 from .report import CheckReport, Finding
-
-_REQUEST_TIMEOUT_S = 60.0
 
 
 def inline(
@@ -54,7 +51,8 @@ def check(
     """Say what the code of this process would do to unfinished work, as ``hustings check`` does.
 
     Workflows are replayed up to their last recorded call, so their code outside of steps runs. The
-    arguments of other tasks and of schedules are bound to the new signatures.
+    arguments of other tasks and of schedules are bound to the new signatures, which are compared
+    with those that the nodes have registered.
 
     Args:
         source: A cluster, or a file of :func:`save_journals`.
@@ -66,23 +64,15 @@ def check(
     Raises:
         ConfigError: A module cannot be imported, or the file cannot be read.
     """
-    if not (timeout := as_seconds("replay_timeout", replay_timeout)) > 0:
-        raise ConfigError(f"replay_timeout={replay_timeout!r}: give more than 0")
-    if isinstance(source, BaseCluster):
-        calls = source._client.saved_calls(_REQUEST_TIMEOUT_S)
-        allow_pickle |= source._allow_pickle
-    else:
-        calls = journal_files.read(source)
-    skip = [skip] if isinstance(skip, str) else skip
     return checking.check(
-        calls, tasks, allow_pickle=allow_pickle, timeout=min(timeout, MAX_SKIP_S), skip=skip
+        source, tasks, skip=skip, allow_pickle=allow_pickle, replay_timeout=replay_timeout
     )
 
 
 def save_journals(cluster: BaseCluster, path: str | os.PathLike[str]) -> int:
     """Write the unfinished tasks and the schedules of a cluster, also of an inline one, to a file
     for :func:`check`. Return their number. The file has their arguments and stored results."""
-    return journal_files.write(path, cluster._client.saved_calls(_REQUEST_TIMEOUT_S))
+    return journal_files.write(path, cluster._client.saved_calls(checking.REQUEST_TIMEOUT_S))
 
 
 __all__ = ["CheckReport", "Finding", "InlineCluster", "check", "inline", "save_journals"]

@@ -6,17 +6,23 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import os
 import time
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
 from .. import _core
 from .._base import around
 from .._base.attempt import Attempt
+from .._base.durations import Duration, as_seconds
 from .._client.registry import check_modules, import_tasks
+from .._client.selection import MAX_LISTED
+from .._client.submission import BaseCluster
 from .._inspect.modules import place_of
-from .._inspect.names import find, unwrap
+from .._inspect.names import WORKFLOW_MARK, find, unwrap
+from .._inspect.project import parameters_of, target_of
 from .._inspect.signatures import signature_of
 from .._runner import execution
 from .._runner.inline import InlineHost
@@ -28,11 +34,17 @@ from .._runner.workflow.api import Workflow
 from .._runner.workflow.log import EndOfJournal, StoredLog
 from .._runner.workflow.step_timeout import call_within
 from .._serialization import typed
-from .inline_cluster import InlineCluster
+from ..errors import ConfigError
+from . import journal_files
+from .inline_cluster import MAX_SKIP_S, InlineCluster
+from .parameters import find_moved
 from .report import CheckReport, Effect
 
+REQUEST_TIMEOUT_S = 60.0
 _CALLS_PER_CLUSTER = 256
 """An inline cluster holds the futures of all children, so it is replaced."""
+_OWN_CODE = "its code travels with it"
+"""As in ``src/python/saved_calls.rs``."""
 Verdict = tuple[Effect, str] | None
 
 
@@ -52,6 +64,7 @@ class _Check:
         self._functions = import_tasks(check_modules(tasks))
         self._allow_pickle, self._timeout = allow_pickle, timeout
         self.values, self.report = Values(), CheckReport()
+        self._parameters_of = functools.cache(parameters_of)
 
     def add(self, cluster: InlineCluster, saved: bytes, skip: Sequence[str]) -> None:
         stored = cluster._client.load_call(saved)
@@ -59,12 +72,12 @@ class _Check:
         verdict: Verdict
         if any(fnmatchcase(name, pattern) for pattern in skip):
             verdict = "unchecked", "it is skipped"
-        elif name not in self._functions and is_sent:
-            verdict = "unchecked", "its code travels with it"
+        elif (name not in self._functions and is_sent) or gap == _OWN_CODE:
+            verdict = "unchecked", _OWN_CODE
         elif name not in self._functions:
             verdict = "wait", "this code lacks the function; if other nodes run it, use --skip"
         elif gap:
-            verdict = "unchecked", gap
+            verdict = "unknown", f"{gap}; check it yourself, and use --skip"
         else:
             verdict = self._judge(cluster, stored, unwrap(find(self._functions[name])))
         if verdict is not None:
@@ -77,12 +90,14 @@ class _Check:
             return "unknown", "it is pickled; give --allow-pickle (allow_pickle=True)"
         host = attempt.host = _Replaying(cluster, lambda: fn)
         host.values, host.fakes, attempt.started_at = self.values, None, time.time()
+        bind = functools.partial(self._bind, stored.signatures, fn, payload, attempt)
+        self.report.not_known["a signal that its task has not read"] += stored.unread_signals
         if not stored.journal()[0]:
             self.report.bound += 1
-            reason = host.call_as(attempt, _bind, fn, payload, attempt)
-            return ("fail", reason) if reason else None
+            return host.call_as(attempt, bind)
         self.report.replayed += 1
-        replay = functools.partial(_replay, fn, payload, attempt, StoredLog(stored, stored))
+        self.report.not_known["the code of a workflow after its last recorded call"] += 1
+        replay = functools.partial(_replay, fn, payload, attempt, StoredLog(stored, stored), bind)
         context, late = variables.for_attempt(scope.Scope(False)), _TimeIsUp()
         began, verdict = time.monotonic(), None
         with contextlib.suppress(_TimeIsUp):
@@ -93,23 +108,37 @@ class _Check:
             return verdict
         return "unknown", f"its replay takes more than {self._timeout:g} s{place_of(late)}"
 
+    def _bind(self, signatures: list[str], fn: Any, payload: Any, attempt: Attempt) -> Verdict:
+        """Compare the arguments with the function, and with the ``signatures`` of the nodes."""
+        try:
+            args, kwargs = execution.decode_arguments(fn, payload, attempt)
+            if attempt.unbuilt is not None:
+                raise attempt.unbuilt
+            target = target_of(fn)
+            signature_of(target, follow_wrapped=False).bind(*args, **kwargs)
+            signature_of(target).bind_partial(*args, **kwargs)  # a decorator may add arguments
+        except Exception as error:
+            return "fail", f"its arguments do not fit: {error}"
+        if args and not signatures:
+            self.report.not_known["the order of parameters that no node has registered"] += 1
+        for former in signatures:
+            if moved := find_moved(former, self._parameters_of(fn), len(args), kwargs):
+                return "misbind", moved
+        # A decorator may convert them.
+        reason = not hasattr(target, "__wrapped__") and typed.unbuilt_argument(target, args, kwargs)
+        return ("fail", reason) if reason else None
 
-def _bind(fn: Any, payload: Any, attempt: Attempt) -> str:
-    """Return why the function cannot take the arguments, if it cannot."""
-    try:
-        args, kwargs = execution.decode_arguments(fn, payload, attempt)
-        if attempt.unbuilt is not None:
-            raise attempt.unbuilt
-        target = getattr(fn, "_hustings_target", fn)
-        signature_of(target, follow_wrapped=False).bind(*args, **kwargs)
-        signature_of(target).bind_partial(*args, **kwargs)  # a decorator may add arguments
-    except Exception as error:
-        return f"its arguments do not fit: {error}"
-    # A decorator may convert them.
-    return "" if hasattr(target, "__wrapped__") else typed.unbuilt_argument(target, args, kwargs)
+    def count_failed(self, functions: Iterable[str], skip: Sequence[str]) -> None:
+        """``functions``: that of each failed task that was not run again."""
+        for name, count in Counter(functions).items():
+            fn = unwrap(find(self._functions[name])) if name in self._functions else None
+            if hasattr(fn, WORKFLOW_MARK) and not any(fnmatchcase(name, x) for x in skip):
+                self.report.not_known[f"a failed run of {name}, if it is resumed"] += count
 
 
-def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
+def _replay(
+    fn: Any, payload: Any, attempt: Attempt, log: StoredLog, bind: Callable[[], Verdict]
+) -> Verdict:
     arguments = functools.partial(execution.decode_arguments, fn, payload, attempt)
     try:
         first = arguments()
@@ -132,8 +161,12 @@ def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
     workflow.close_unawaited()
     if run.difference:
         return "pause", run.difference
-    if reason := _bind(fn, payload, attempt):
-        return "fail", reason
+    if verdict := bind():
+        return verdict
+    for child in run.stored_children:
+        is_unread = log.state(child.place.key) == "child" and child._is_settled()
+        if is_unread and (misfit := child.find_misfit()):
+            return "pause", misfit
     # After a recorded failure or a cancellation, the old code would end in the same way.
     is_expected = (
         raised is None or run.failures.has_seen(raised) or execution.is_cancellation(raised)
@@ -150,20 +183,36 @@ def _replay(fn: Any, payload: Any, attempt: Attempt, log: StoredLog) -> Verdict:
 
 
 def check(
-    calls: Iterable[bytes],
+    source: BaseCluster | str | os.PathLike[str],
     tasks: Sequence[str],
     *,
-    allow_pickle: bool,
-    timeout: float,
     skip: Sequence[str],
+    allow_pickle: bool,
+    replay_timeout: Duration,
+    save: str | None = None,
 ) -> CheckReport:
-    """See ``hustings.testing.check``."""
-    state, rest = _Check(tasks, allow_pickle, timeout), iter(calls)
+    """See ``hustings.testing.check``. ``save``: a file for the calls of a cluster."""
+    if not (timeout := as_seconds("replay_timeout", replay_timeout)) > 0:
+        raise ConfigError(f"replay_timeout={replay_timeout!r}: give more than 0")
+    rest: Iterator[bytes]
+    if isinstance(source, BaseCluster):
+        rest = iter(source._client.saved_calls(REQUEST_TIMEOUT_S))
+        allow_pickle |= source._allow_pickle
+    else:
+        rest = journal_files.read(source)
+    if save:
+        journal_files.write(save, rest)
+        rest = journal_files.read(save)
+    skip = [skip] if isinstance(skip, str) else skip
+    state = _Check(tasks, allow_pickle, min(timeout, MAX_SKIP_S))
+    if isinstance(source, BaseCluster) and not isinstance(source, InlineCluster):
+        rows = source._client.failed({}, MAX_LISTED, False, REQUEST_TIMEOUT_S)[0]
+        state.count_failed((x["function"] for x in rows if not x["retried_as"]), skip)
     with event_loop.set_aside(), contextlib.closing(state.values):
         for first in rest:
-            with _Empty(allow_pickle) as cluster:
+            with _Empty(allow_pickle) as empty:
                 for saved in itertools.chain([first], itertools.islice(rest, _CALLS_PER_CLUSTER)):
-                    state.add(cluster, saved, skip)
+                    state.add(empty, saved, skip)
     return state.report
 
 

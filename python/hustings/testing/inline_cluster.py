@@ -22,6 +22,7 @@ from .._client.registry import check_modules, import_tasks, imported_tasks
 from .._client.stream import Stream
 from .._client.submission import BaseCluster
 from .._inspect.names import find
+from .._inspect.project import parameters_of
 from .._runner import coroutine, loading
 from .._runner.answers import Answer
 from .._runner.inline import InlineHost
@@ -69,7 +70,8 @@ class InlineCluster(BaseCluster):
     ) -> None:
         self.name = f"inline-{id(self):x}"
         self._allow_pickle = allow_pickle
-        self._native = _core.InlineCluster(functions, allow_pickle)
+        described = {name: (at, parameters_of(find(at))) for name, at in functions.items()}
+        self._native = _core.InlineCluster(described, allow_pickle)
         self._client = self._native.client()
         self._name_client(self._client, client)
         self._native.drive_by(self)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -11,8 +12,12 @@ from .._inspect.names import in_one_line
 MAX_GROUPS = 100
 """Further findings are grouped only by their effect and function."""
 MAX_EXAMPLES = 20
-Effect = Literal["pause", "fail", "wait", "unknown", "unchecked"]
-_HEADINGS = {"unknown": "cannot be judged", "unchecked": "not checked"}
+Effect = Literal["pause", "fail", "misbind", "wait", "unknown", "unchecked"]
+_HEADINGS = {
+    "misbind": "would get wrong arguments",
+    "unknown": "cannot be judged",
+    "unchecked": "not checked",
+}
 _VALUES = re.compile(r"\(.*?\)(?=, (?:and the code|with another|of )| (?:has|is|cannot) |$)|\d+")
 
 
@@ -21,8 +26,9 @@ class Finding:
     """Calls of one function that the new code affects in the same way."""
 
     effect: Effect
-    """They would ``pause``, ``fail``, or ``wait`` for a missing function. ``unknown``: the check
-    has timed out, or needs pickle. ``unchecked``: no check is possible, which is no problem."""
+    """They would ``pause``, ``fail``, or ``wait`` for a missing function. ``misbind``: arguments
+    would reach other parameters. ``unknown``: they could not be checked. ``unchecked``: they are
+    skipped or bring their own code, which is no problem."""
     function: str
     reason: str
     """The reason for the first call of the group."""
@@ -39,6 +45,8 @@ class CheckReport:
     """The number of workflows that have begun."""
     bound: int = 0
     """The number of other tasks and of schedules."""
+    not_known: Counter[str] = field(default_factory=Counter)
+    """What no check can judge, such as failed runs, with its number. It is no problem."""
     _groups: dict[tuple[str, ...], Finding] = field(default_factory=dict)
 
     @property
@@ -63,6 +71,7 @@ class CheckReport:
             heading = _HEADINGS.get(x.effect, f"would {x.effect}")
             lines += [f"{heading}: {x.count} x {x.function}", f"    {x.reason}"]
             lines.append(f"    {', '.join(x.examples[:3])}{', ...' * (x.count > 3)}")
+        lines += [f"not known: {count} x {what}" for what, count in (+self.not_known).items()]
         problems = sum(x.count for x in self.findings if x.effect != "unchecked")
         lines.append(
             f"workflows replayed: {self.replayed}; other calls bound: {self.bound}; "

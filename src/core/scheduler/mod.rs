@@ -49,7 +49,7 @@ use assign::{Durations, Kind, Pools, Reach, Reservations};
 use custom::CustomPolicies;
 use explain::Diagnoses;
 use extensions::{Extensions, Schedules, TimeZones};
-use nodes::{FailingNodes, Leases, LoadRecords, Voters, WorkerOutbox, Workers};
+use nodes::{FailingNodes, Leases, LoadRecords, Refusals, Voters, WorkerOutbox, Workers};
 use proposals::Proposals;
 use queue::{Cancellations, ClientFunctions, Deadlines, Followers, PendingTasks, Scan, TimeLimits};
 use rules::FittedLimits;
@@ -95,6 +95,7 @@ pub struct Scheduler {
     to_workers: WorkerOutbox,
     leases: Leases,
     failing_nodes: FailingNodes,
+    refusals: Refusals,
     /// For tasks on nodes that will stop, the last moment at which they may start there.
     last_starts: Deadlines,
     load_records: LoadRecords,

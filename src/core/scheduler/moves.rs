@@ -91,7 +91,8 @@ impl Scheduler {
                 .next_back()
                 .map(|step| step.node)
                 .filter(|_| live.story.skipped == 0)
-                .filter(has_other);
+                .filter(has_other)
+                .or_else(|| self.refusals.of(live.spec.id).map(|refused| refused.node));
             let turn = if cost.avoids.is_some() || cost.in_order { Turn::First } else { turn };
             let number = turn.number(live, self.scan.accepted);
             self.pending.push(live, number, cost);
@@ -262,6 +263,7 @@ impl Scheduler {
         self.pending.limited.note_ended(task);
         self.deadlines.forget(task);
         self.last_starts.forget(task);
+        self.refusals.forget(task);
         self.steals.end(task, None);
         self.cancellations.end(task, matches!(finished.outcome, Outcome::Cancelled), step.out);
         self.extensions.schedules.on_finished(task);

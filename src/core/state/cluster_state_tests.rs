@@ -31,9 +31,7 @@ pub(crate) fn failure() -> Report {
     Report::Failure(Failure {
         type_name: "ValueError".into(),
         message: "no".into(),
-        traceback: String::new(),
-        pickled: Bytes::new(),
-        retry: Default::default(),
+        ..Failure::default()
     })
 }
 

@@ -265,7 +265,7 @@ pub enum ReleaseCause {
         /// True if the node had reported the attempt as running. This costs crash budget.
         started: bool,
     },
-    /// The node could not load the function. Costs no budget.
+    /// The node could not load the function, or its code has refused the arguments. Costs no budget.
     NotLoaded,
     /// An operator ends the attempt, which may be running. Costs no budget.
     Requeued,

@@ -4,6 +4,7 @@ use super::active::{ActiveTask, FailedOn, Holder};
 use super::command::{Command, ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSpec};
 use super::failures::FailedTask;
 use super::history::{Step, StepKind};
+use super::journal::Journal;
 use super::{ClusterState, output};
 use crate::feature::Feature;
 use crate::ids::{FencingToken, NodeId, TaskId};
@@ -418,7 +419,8 @@ impl ClusterState {
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
         let terms = (self.clock_ms, is_listing, self.supports(Feature::Clients));
-        self.retention.keep(finished.clone(), live, terms, &mut self.blobs);
+        let signal_ids = self.journal_of(&spec).map(Journal::kept_signal_ids).unwrap_or_default();
+        self.retention.keep(finished.clone(), (live, signal_ids), terms, &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
         } else if self.failures.lacks_inputs()

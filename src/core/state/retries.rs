@@ -19,7 +19,7 @@ pub struct RetryRequest {
     pub session: SessionId,
     /// Continue the journals instead of beginning with the first step.
     pub resume: bool,
-    /// Resume also if handlers made calls after the failure.
+    /// Run also a child whose failure was handled, and resume also if handlers made calls after the failure.
     pub force: bool,
     /// The caller named the tasks. They run again even if an earlier retry has finished.
     pub is_named: bool,
@@ -45,8 +45,8 @@ const COMPENSATED: &str = "it cannot resume: it, its parent or its child made ca
 const NOT_IN_HANDLERS: &str = "it cannot resume, also not by force: it, its parent or its child made calls after the \
                                failure that were not in the handlers of that one failure, or failed below feature \
                                level 16; without resume it begins with its first step";
-const HANDLED: &str = "its workflow has seen this failure and has continued, perhaps with another call in its place; \
-                       add --force (force=True) to run it all the same";
+const HANDLED: &str = "its workflow has seen this failure and has continued, perhaps with a refund or with another \
+                       call in its place; add --force (force=True) to run it all the same";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
 
 impl RetryRequest {
@@ -123,9 +123,7 @@ impl ClusterState {
             Some(from) if resume && self.is_compensated(&from.spec, request.force) => {
                 Plan::Refused(COMPENSATED)
             }
-            Some(_) if request.resume && !request.force && self.is_handled(failed) => {
-                Plan::Refused(HANDLED)
-            }
+            Some(_) if !request.force && self.is_below_handled(failed) => Plan::Refused(HANDLED),
             Some(from) => Plan::Submit(Arc::new(self.retry_of(from, !resume, request))),
         })
     }
@@ -137,6 +135,17 @@ impl ClusterState {
         };
         let journal = self.journals.get(parent.journal);
         !journal.zip(parent.key).is_some_and(|(journal, key)| journal.repeats(key))
+    }
+
+    /// True if a workflow has handled the failure of this task or of a failed task above it, also if it has then failed.
+    fn is_below_handled(&self, failed: &FailedTask) -> bool {
+        let above = |task: &&FailedTask| self.failures.get(task.spec.parent.as_ref()?.task);
+        let has_compensated = |task: &FailedTask| {
+            let journal = task.spec.parent.as_ref().and_then(|it| self.journals.get(it.journal));
+            journal.is_some_and(|journal| journal.has_compensated(false))
+        };
+        let line = std::iter::successors(Some(failed), above);
+        line.take(failed.spec.depth() as usize).any(|it| self.is_handled(it) || has_compensated(it))
     }
 
     /// The names of the finished steps and children that a planned retry runs again, in their order.
@@ -224,9 +233,9 @@ impl ClusterState {
             parent: parent.map(|parent| Box::new(Parent { key, survives: true, ..*parent })),
             given_id: Some(Box::new(given_id)),
             limit: spec.limit.as_ref().map(|limit| self.failures.newest_limit(limit)),
-            lineage: self
-                .has_journals()
-                .then(|| Box::new(self.successor(spec, id, (restarts, request.force)))),
+            lineage: self.has_journals().then(|| {
+                Box::new(self.successor(spec, id, (restarts, request.force && !restarts)))
+            }),
             ..spec.clone()
         }
     }

@@ -179,7 +179,9 @@ record! {
 }
 
 record! {
-    Parent = pb::Parent { task_id as task, survives, is_by_value, has_stable_key }
+    Parent = pb::Parent {
+        task_id as task, survives, is_by_value, has_stable_key, is_workflow, step_failures
+    }
     write(it) {
         depth: it.depth,
         journal: Some(it.journal).filter(|id| *id != it.task).write(),

@@ -17,10 +17,12 @@ pub struct Failure {
     pub pickled: Bytes,
     /// Whether and when another attempt may follow.
     pub retry: Retry,
+    /// The code of its node could not bind or build the arguments. Never written to the log.
+    pub is_refusal: bool,
 }
 
 record! {
-    Failure = pb::Failure { type_name, message, traceback, pickled }
+    Failure = pb::Failure { type_name, message, traceback, pickled, is_refusal }
     write(it) {
         no_retry: it.retry == Retry::Never,
         suspended: it.retry == Retry::Suspended,
@@ -43,8 +45,8 @@ impl Failure {
 
     /// An error of the cluster that no retry can help with. `class` is one of `hustings.errors`.
     pub fn final_error(class: &str, message: String) -> Self {
-        let (type_name, traceback) = (format!("hustings.errors.{class}"), String::new());
-        Failure { type_name, message, traceback, pickled: Bytes::new(), retry: Retry::Never }
+        let type_name = format!("hustings.errors.{class}");
+        Failure { type_name, message, retry: Retry::Never, ..Failure::default() }
     }
 
     /// Class and message, with the last place of the traceback that is in no library.

@@ -56,7 +56,7 @@ impl Reads {
     }
 }
 
-/// Reasons to doubt a result. Its reader is warned, and it is not cached.
+/// Facts about a result. All but [`Marks::FITTED`] are reasons to doubt it: its reader is warned, and it is not cached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks(pub u8);
 
@@ -70,6 +70,13 @@ impl Marks {
     pub const BY_POSITION: Marks = Marks(4);
     /// A step of a workflow changed one of its arguments, which a replay does not do.
     pub const CHANGED_ARGUMENT: Marks = Marks(8);
+
+    /// The result of a workflow's child fitted the return annotation of its function.
+    pub const FITTED: Marks = Marks(16);
+
+    pub fn has_doubts(self) -> bool {
+        self.0 & !Marks::FITTED.0 != 0
+    }
 
     pub fn has(self, mark: Marks) -> bool {
         self.0 & mark.0 != 0

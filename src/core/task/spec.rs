@@ -167,6 +167,15 @@ pub struct Parent {
     pub is_by_value: bool,
     /// `key` is made from a stable digest.
     pub has_stable_key: bool,
+    pub is_workflow: bool,
+    /// The failures of the step that submits the child. A failed child runs again once this number has grown.
+    pub step_failures: u32,
+}
+
+impl Parent {
+    pub(super) fn needs_deploys(&self) -> bool {
+        self.is_workflow || self.step_failures > 0
+    }
 }
 
 /// The function whose calls a chunk of a `map` runs. Other names stay as they are.
@@ -329,6 +338,12 @@ impl TaskSpec {
         if !Feature::CacheRecords.exists_at(level) && self.has_key_parts() {
             let call = Arc::make_mut(self).cache.iter_mut();
             call.for_each(|call| (call.parts, call.files) = Default::default());
+        }
+        if !Feature::Deploys.exists_at(level)
+            && self.parent.as_deref().is_some_and(Parent::needs_deploys)
+        {
+            let parent = Arc::make_mut(self).parent.iter_mut();
+            parent.for_each(|it| (it.is_workflow, it.step_failures) = (false, 0));
         }
         if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
             Arc::make_mut(self).explicit = ExplicitFields::default();

@@ -86,6 +86,7 @@ impl TaskSpec {
         need(lineage.is_some_and(|it| it.is_forced), ForcedResumes, "");
         need(self.has_key_parts(), CacheRecords, "");
         need(self.in_order, Clients, "");
+        need(parent.is_some_and(|it| it.needs_deploys()), Deploys, "");
     }
 }
 

@@ -33,6 +33,8 @@ pub enum Request {
     ChangeJournal(TaskId, Box<JournalChange>, Sender<()>),
     /// The reason why a node may not join, if there is one.
     CheckNewcomer(Member, Sender<Option<Error>>),
+    /// See [`hustings_core::scheduler::Scheduler::code_versions`].
+    CodeVersions(TaskId, Sender<Option<Box<[u64]>>>),
     Describe(Box<pb::DescribeRequest>, Sender<pb::DescribeResponse>),
     Explain(TaskId, Sender<Explanation>),
     Figures(Sender<Figures>),
@@ -113,6 +115,11 @@ impl TaskLoop {
             }
             Request::CheckNewcomer(member, answer) => {
                 reply(answer, scheduler.refuse_newcomer(&host.state(), &member));
+            }
+            Request::CodeVersions(task, answer) => {
+                let spec = host.state().live().get(&task).map(|live| live.spec.clone());
+                let none = Some(Box::default());
+                reply(answer, spec.map_or(none, |spec| scheduler.code_versions(now, &spec)));
             }
             Request::Describe(request, answer) => {
                 reply(answer, views::describe(&host.state(), (scheduler, now), &request));

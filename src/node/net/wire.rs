@@ -5,7 +5,7 @@ use bytes::Bytes;
 use hustings_core::error::Error;
 use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use hustings_core::messages::{NodeStatus, Progress, Refusal};
-use hustings_core::registry::Registry;
+use hustings_core::registry::{Project, Registry};
 use hustings_core::state::command::Member;
 use hustings_core::state::needs;
 pub(crate) use hustings_core::state::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
@@ -52,10 +52,13 @@ pub fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
 }
 
 pub(crate) fn registry_out(registry: &Registry) -> pb::Registry {
-    let functions = (registry.functions().iter()).map(|(name, hash)| {
-        registry.own_options(name).to_proto(name.clone(), id_bytes(hash.to_bytes()))
+    let Project { code_version, signatures } = registry.project();
+    let functions = (registry.functions().iter()).map(|(name, hash)| pb::Registered {
+        signature: signatures.get(name).cloned().unwrap_or_default(),
+        ..registry.own_options(name).to_proto(name.clone(), id_bytes(hash.to_bytes()))
     });
     pb::Registry {
+        code_version: *code_version,
         functions: functions.collect(),
         allow_pickle: registry.allows_pickle(),
         schedules: registry.schedules().iter().map(|schedule| schedule.to_proto()).collect(),
@@ -71,6 +74,9 @@ pub(crate) fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
     });
     let mut options: BTreeMap<_, _> = options.collect::<Result<_, Status>>()?;
     options.retain(|_, own| *own != Declaration::default());
+    let signed = registry.functions.iter().filter(|function| !function.signature.is_empty());
+    let signatures = signed.map(|it| (it.name.clone(), it.signature.clone())).collect();
+    let project = Project { code_version: registry.code_version, signatures };
     let functions = registry.functions.into_iter().map(|function| {
         check_name("registry.name", &function.name).map_err(Status::invalid_argument)?;
         let hash = FunctionHash::from_bytes(&function.hash)
@@ -84,7 +90,7 @@ pub(crate) fn registry_in(registry: pb::Registry) -> Result<Registry, Status> {
     });
     let schedules = schedules.collect::<Result<_, Status>>()?;
     let functions = functions.collect::<Result<_, Status>>()?;
-    let known = Registry::new(functions, registry.allow_pickle);
+    let known = Registry::new(functions, registry.allow_pickle).with_project(project);
     let known = known.with_modules(registry.modules.into_iter().collect());
     Ok(known.declaring(schedules, registry.declared_ms).with_options(options))
 }

@@ -274,6 +274,8 @@ pub enum RunResult<'a> {
         loaded: bool,
         /// Whether the task is tried again.
         retry: Retry,
+        /// The arguments could not be bound or built.
+        is_refusal: bool,
     },
 }
 

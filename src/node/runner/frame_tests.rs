@@ -55,6 +55,7 @@ fn samples() -> Vec<Frame<'static>> {
                 traceback: "Traceback ...",
                 pickled: &[1, 2, 3],
                 retry: Retry::In(60_000),
+                is_refusal: false,
             },
         },
     ]

@@ -213,13 +213,22 @@ pub fn report(result: &RunResult<'_>) -> Report {
         RunResult::Value { codec, body } => {
             Report::Value(Payload::inline(codec, Bytes::copy_from_slice(body)))
         }
-        RunResult::Failure { type_name, message, traceback, pickled, loaded, retry } => {
+        RunResult::Failure {
+            type_name,
+            message,
+            traceback,
+            pickled,
+            loaded,
+            retry,
+            is_refusal,
+        } => {
             let failure = Failure {
                 type_name: type_name.to_owned(),
                 message: message.to_owned(),
                 traceback: traceback.to_owned(),
                 pickled: Bytes::copy_from_slice(pickled),
                 retry,
+                is_refusal,
             };
             if loaded { Report::Failure(failure) } else { Report::NotLoaded(failure) }
         }

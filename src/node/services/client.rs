@@ -23,6 +23,7 @@ use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::client_service_server::ClientService;
 use crate::raft::Consensus;
 use crate::raft::planned::REQUEST_TIMEOUT;
+use crate::registry::OwnFunctions;
 use crate::runner::Pool;
 use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
@@ -69,6 +70,7 @@ macro_rules! on_leader {
 pub struct Client {
     pub config: Arc<Config>,
     pub allow_pickle: bool,
+    pub(crate) functions: Arc<OwnFunctions>,
     pub consensus: Option<Arc<Consensus>>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
@@ -495,10 +497,17 @@ impl ClientService for Client {
     }
 
     async fn steps(&self, request: Request<pb::StepsRequest>) -> Reply<pb::StepsResponse> {
-        let (from, request) = on_leader!(self.steps(request), forwarder.route_frequent);
-        let consensus = leading(&self.consensus)?;
-        let answer = journal::serve(consensus, &self.driver, &self.config.limits, request).await?;
-        self.answer(from, answer).await
+        let on_leader = async {
+            let (from, request) = on_leader!(self.steps(request), forwarder.route_frequent);
+            let (consensus, limits) = (leading(&self.consensus)?, &self.config.limits);
+            self.answer(from, journal::serve(consensus, &self.driver, limits, request).await?).await
+        };
+        // The node of the attempt gets the answer last, so its values stay.
+        Ok(on_leader.await?.map(|answer| pb::StepsResponse {
+            code_version: self.functions.code_version(),
+            is_stopping: self.shutdown.leaves_work_to_others(),
+            ..answer
+        }))
     }
 
     async fn send_signal(

@@ -114,6 +114,7 @@ fn message_samples() -> Vec<(&'static str, Vec<u8>)> {
         traceback: String::new(),
         pickled: Default::default(),
         retry: Default::default(),
+        is_refusal: false,
     };
     let finished = Finished {
         task: TaskId(1),

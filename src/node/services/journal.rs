@@ -21,10 +21,14 @@ use hustings_core::state::journal::{Journal, MAX_SIGNALS, MAX_STEPS};
 use hustings_core::state::needs::check_word;
 use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY, id_bytes};
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::Status;
 
 /// Clients of feature level 2 send results up to this size in the log, whatever `limits.payload_bytes` is.
 const LEGACY_INLINE: u64 = 64 << 10;
+
+/// How often a signal asks whether a new leader has the registries of the nodes.
+const REGISTRY_POLL: Duration = Duration::from_millis(10);
 
 /// The request of an attempt.
 pub struct AttemptRequest {
@@ -174,6 +178,7 @@ fn entry_in(
     log_ms: u64,
 ) -> Result<Option<Entry>, String> {
     check_word("name", &entry.name)?;
+    entry.code_versions.clear();
     if !state.supports(Feature::Steps) {
         return Err(below_level("steps", Feature::Steps));
     }
@@ -266,6 +271,8 @@ impl SignalRequest {
     ) -> Result<Self, Status> {
         let task = state.latest_run(state.joined_task(wire::task_id(&request.task_id)?));
         let signal = request.signal.ok_or_else(|| invalid("signal: missing".into()))?;
+        let has_own_id = signal.has_own_id && state.supports(Feature::Deploys);
+        let signal = pb::Signal { has_own_id, code_versions: Vec::new(), ..signal };
         let signal = Signal::read(signal, Some(&Bytes::copy_from_slice)).map_err(invalid)?;
         check_word("name", &signal.name).map_err(invalid)?;
         if signal.value.codec == Codec::Pickle && !allow_pickle {
@@ -299,6 +306,9 @@ impl SignalRequest {
         };
         let task = state.latest_run(self.task);
         let live = state.live().get(&state.receiver_of(task, &self.signal.name));
+        if live.is_none() && state.has_ended_with_signal(task, self.signal.id) {
+            return pb::SendSignalResponse::default();
+        }
         let missed = live.is_none() && state.has_missed_signal(task, self.signal.id);
         let is_known = state.knows(self.task) || state.failures().get(self.task).is_some();
         pb::SendSignalResponse {
@@ -358,7 +368,15 @@ pub(super) async fn signal(
     let _ = await_feature(&state, Feature::Steps).await;
     // A leader that was replaced may not know the task.
     consensus.confirm().await.map_err(unavailable)?;
-    let request = SignalRequest::new(request, &state.lock(), allow_pickle)?;
+    let mut request = SignalRequest::new(request, &state.lock(), allow_pickle)?;
+    while state.lock().supports(Feature::Deploys) {
+        let versions = driver.ask(|answer| Request::CodeVersions(request.task, answer)).await;
+        if let Some(versions) = versions.map_err(unavailable)? {
+            request.signal.code_versions = versions;
+            break;
+        }
+        tokio::time::sleep(REGISTRY_POLL).await;
+    }
     let change = request.change(&state.lock(), limits)?;
     let was_proposed = change.is_some();
     if let Some(change) = change {

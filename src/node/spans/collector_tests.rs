@@ -108,6 +108,7 @@ fn failure() -> Report {
         traceback: String::new(),
         pickled: Default::default(),
         retry: Default::default(),
+        is_refusal: false,
     })
 }
 

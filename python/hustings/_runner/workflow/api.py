@@ -16,7 +16,7 @@ from types import FunctionType
 from typing import Any
 
 from ..._base import around
-from ..._core import Future
+from ..._core import FEATURE_LEVELS, Future
 from ..._inspect.names import is_task, unwrap
 from ..._inspect.objects import name_of
 from ..._serialization import typed
@@ -299,10 +299,10 @@ class Workflow:
         if own.key not in run.log.entries:
             try:
                 if (built := typed.from_plain(value, place.expected)) is value:
-                    return value
+                    return self._unconverted(place, value)
                 stored, _ = outcomes.encode_value(run.attempt.codec, built, "type=", own.expected)
             except NotSerializableError as error:
-                if run.unreached:
+                if run.unreached or not run.refuse_signal(place):
                     run.differ(f"the stored value of {place.call.text} cannot be read: {error}")
                 run.ask(Change([own.record("elapsed")]))
                 logging.getLogger("hustings").error("%s; the workflow waits for another", error)
@@ -311,6 +311,17 @@ class Workflow:
                     return built
                 run.ask(Change([own.record("returned", stored)]))
         return run.value_of(own) if run.log.state(own.key) == "returned" else _REFUSED
+
+    def _unconverted(self, place: Place, value: Any) -> Any:
+        """A value that does not fit its ``type`` arrives as it is, unless a deploy is the cause."""
+        expected = place.expected
+        is_typed = value is not None and expected is not None and expected.hint() is not None
+        if is_typed and not typed.fits(value, expected) and not self.run.refuse_signal(place):
+            self.run.differ(
+                f"{place.call.text} has got a {type(value).__name__} under other code, which does "
+                f"not fit its type {typed.show_hint(expected)}"
+            )
+        return value
 
     # --- for the client; see `RecordedCalls`
 
@@ -334,6 +345,7 @@ class Workflow:
         self._submitted = place = self.run.reach(
             call._replace(arguments={**call.arguments, **identity.arguments})
         )
+        place.expected = None if fn is None else typed.of_result("result", fn)
         try:
             attempt = self.run.attempt
             if (
@@ -359,11 +371,13 @@ class Workflow:
 
     def describe_child(self, digest: bytes, *, has_own_id: bool, is_stream: bool) -> dict[str, Any]:
         """Return the ``TaskSpec`` fields that make a call a child of the workflow."""
-        attempt, step = self.run.attempt, self.current_step()
+        attempt, step, failed = self.run.attempt, self.current_step(), 0
         if step is not None:
             attempt.ensure_children().has_submitted = True
-            # A retry must not find the failed child again.
-            key = step.derive_id(digest + str(step.place.call.failures).encode())
+            failed = step.place.call.failures
+            # In earlier runs each retry of a step has children of its own.
+            is_earlier = self.run.log.run_level < FEATURE_LEVELS["Deploys"]
+            key = step.derive_id(digest + str(failed if is_earlier else 0).encode())
         elif self._submitted is not None:
             key = self._submitted.key
         else:
@@ -376,6 +390,8 @@ class Workflow:
             survives=bool(attempt.cleanup_of)
             or bool(self._submitted and self._submitted.is_protected),
             is_by_value=True,
+            is_workflow=True,
+            step_failures=failed,
         )
 
     def send_signal(

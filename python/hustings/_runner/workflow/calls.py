@@ -58,6 +58,8 @@ class Call(NamedTuple):
     """The step is known to be no ``async def``."""
     has_fitted: bool = False
     """Its result fitted the annotation of its function."""
+    origin: bytes = b""
+    """The key of the place from which its identity derives; empty: its own. See ``identities``."""
 
     def encode(self) -> bytes:
         """Return it as the field ``call`` of an entry."""

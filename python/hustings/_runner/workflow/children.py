@@ -20,6 +20,7 @@ from ...errors import (
     DeadlockError,
     NoQuorumError,
     QueueFullError,
+    RemoteTaskError,
     RunnerError,
     StepError,
     StoppedError,
@@ -32,7 +33,7 @@ from . import new_fields, outcomes, steps
 from .log import Change, StoredLog, milliseconds
 from .loop import Loop
 from .places import Place
-from .run import Run
+from .run import Run, describe_misfit
 
 
 def submit(run: Run, place: Place, send: Callable[[], Future[Any]], *, has_id: bool) -> Future[Any]:
@@ -90,10 +91,12 @@ class Child(Future[Any]):
         """Complete a new object. A task that was found by its id has no ``options``."""
         self.run, self.loop, self.place, self._options = run, loop, place, options
         self._key = None if options is None else options.key
-        self._is_filled = False
+        self._is_checked = False
         self._seen_at: int | None = None
         """The number of the workflow's calls when it saw the end."""
         run.failures.unsuccessful[place.key] = math.inf
+        if isinstance(run.log, StoredLog):
+            run.stored_children.append(self)
         return self
 
     def __hash__(self) -> int:
@@ -125,17 +128,32 @@ class Child(Future[Any]):
         """Return the value, or raise the exception."""
         self._wait(timeout)
         value = super().result(timeout)
-        if not self._is_filled:
-            try:
-                new_fields.fill(value)
-            except Exception as error:
-                self._cannot_read(error)
-            self._is_filled = True
+        self._require_fit()
         return value
 
-    def _cannot_read(self, error: BaseException) -> NoReturn:
-        self.run.check()
-        self.run.differ(f"the result of {self.place.call.text} cannot be read: {error!r:.300}")
+    def _require_fit(self) -> None:
+        if not self._is_checked and (misfit := self.find_misfit()):
+            self.run.check()
+            self.run.differ(misfit)
+        self._is_checked = True
+
+    def find_misfit(self) -> str:
+        """Return why this code cannot take the outcome, which has arrived; empty if it can."""
+        text, expected = self.place.call.text, self.place.expected
+        if super().cancelled():
+            return ""
+        try:
+            if (error := super().exception()) is None or self.state == "succeeded":
+                new_fields.fill(value := super().result())
+                return describe_misfit(self.place, value) if self._has_fitted() else ""
+            restore_fields(error, has_enums=self.run.log.has_run_level)
+        except Exception as problem:
+            return f"the result of {text} cannot be read: {problem!r:.300}"
+        # A child that is known only by its name may belong to another project.
+        if expected is None or not isinstance(error, RemoteTaskError):
+            return ""
+        is_gone = "_had_name" in vars(error) and outcomes.is_gone(error.type_name)
+        return f"{text} has raised {error.type_name}, which this code lacks" if is_gone else ""
 
     def exception(self, timeout: Duration | None = None) -> BaseException | None:
         """Return the exception, or ``None``."""
@@ -232,8 +250,7 @@ class Child(Future[Any]):
             _require(_first([self], timeout), run, text)
         if super().cancelled() or (error := super().exception()) is None:
             return
-        if self.state == "succeeded":
-            self._cannot_read(error)
+        self._require_fit()
         if self.state == "lost" or (isinstance(error, TaskNotFoundError) and not self.attempt):
             run.stop(
                 TaskIdExpiredError(
@@ -242,10 +259,6 @@ class Child(Future[Any]):
                     f"for large ones limits.blobs_bytes ({error})"
                 )
             )
-        try:
-            restore_fields(error, has_enums=run.log.has_run_level)
-        except LookupError as missing:
-            self._cannot_read(missing)
         run.failures.note(self.place.key, error, self._seen_at)
 
 

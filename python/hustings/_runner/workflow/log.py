@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 _MAX_REQUESTS = 32
 """Requests that the workflows of a shared runner make at once."""
-_ABANDONED = 2
+_ABANDONED, _REPEATED = 2, 3
 """As in ``core/state/journal/workflow.rs``."""
 OPEN = ("running", "sleeping", "waiting", "child")
 """The states of a call that has not ended."""
@@ -77,6 +77,8 @@ class Log:
         """The ends that coroutines have not seen, in their order."""
         self.abandoned: set[bytes] = set()
         """The calls of handlers that a forced resume has passed over."""
+        self.repeated: list[JournalEntry] = []
+        """Copies of the calls that had failed before a resume."""
         self.has_news = False
         """An entry has changed since the replay began."""
         self.standing = "live"
@@ -87,6 +89,8 @@ class Log:
         """Empty if the run follows the rules of tasks."""
         self.task_key = ""
         """The idempotency key for the first step."""
+        self.is_stopping = False
+        """Its node stops in order."""
         self.asked_at = 0.0
         self._flight: Future[Any] | None = None
         self._seen = self.answered_ms = 0
@@ -130,11 +134,15 @@ class Log:
         if status is not None:
             self.run_id, self._seen, self.answered_ms, self.retries = status[:4]
             self.is_sent, self.grace_ms, self.has_stable_digests = status[4:7]
-            self.has_run_level = status[7] > 0
+            self.run_level, self.code_version, self.is_stopping = status[7:]
+            self.has_run_level = self.run_level > 0
         self.has_news |= bool(news)
         for entry in sorted(news, key=lambda entry: entry.order):
             if entry.position == _ABANDONED:
                 self.abandoned.add(entry.key)
+                continue
+            if entry.position == _REPEATED and self.run_id:
+                self.repeated.append(entry)
                 continue
             self.entries[entry.key] = entry
             if entry.state not in OPEN:
@@ -170,7 +178,7 @@ class StoredLog(Log):
     def __init__(self, children: Any, stored: StoredTask) -> None:
         super().__init__(Attempt("0" * 32), children)
         run_id, is_stable, entries, level = stored.journal()
-        status = run_id, 0, int(time.time() * 1000), "{}", False, 0, is_stable, level
+        status = run_id, 0, int(time.time() * 1000), "{}", False, 0, is_stable, level, 0, False
         self._take(("live", entries, status))
 
     def ask(self, change: Change) -> int:

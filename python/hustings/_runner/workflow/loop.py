@@ -277,7 +277,7 @@ class Loop:
         """Record new calls, and begin the attempts of steps."""
         records: list[Record] = []
         begun: list[tuple[Step, contextvars.Context]] = []
-        unstarted, self._unstarted = self._unstarted, {}
+        unstarted, self._unstarted, is_held = self._unstarted, {}, False
         for key in unstarted:
             pending, state = self._pending.get(key), self._log.state(key)
             if pending is None or key in self._attempts or state in FINAL:
@@ -289,6 +289,8 @@ class Loop:
                 self._awaited[key] = None
             elif is_cancel_due and state != "running" and not pending.place.is_protected:
                 self._unstarted[key] = None
+            elif pending.step is not None and pending.step.is_held_by_stop():
+                self._unstarted[key], is_held = None, True
             elif pending.step is not None:
                 # A move would interrupt other steps and coroutines.
                 is_alone = not (self._attempts or records)
@@ -299,6 +301,8 @@ class Loop:
             elif pending.opening is not None and state is None:
                 records.append(pending.opening())
                 self._awaited[key] = None
+        if is_held and not (records or self._attempts) and self._hooks.are_idle():
+            self._run.move()
         await self._write(records)
         for step, context in begun:
             if step.is_withdrawn:

@@ -49,7 +49,7 @@ def decode_error(fields: list[Any], *, has_enums: bool) -> BaseException:
     if pickled and here.host.allow_pickle:
         with contextlib.suppress(Exception):
             error = load(pickled)
-    if error is None and had_name and _is_gone(type_name):
+    if error is None and had_name and is_gone(type_name):
         raise LookupError(type_name)
     if error is None and has_enums:
         described = plain_errors.with_enums(described)
@@ -60,7 +60,8 @@ def decode_error(fields: list[Any], *, has_enums: bool) -> BaseException:
     return error
 
 
-def _is_gone(type_name: str) -> bool:
+def is_gone(type_name: str) -> bool:
+    """Return True if this code has no exception class of that name."""
     module = type_name.rpartition(".")[0]
     if module in sys.modules:
         return exceptions.known_class(type_name) is None

@@ -26,6 +26,7 @@ from ..leftovers import scope
 from . import calls, frames, new_fields, outcomes
 from .calls import Call
 from .fakes import Fakes
+from .identities import Identities
 from .log import OPEN, Change, EndOfJournal, Log
 from .patches import Patches
 from .places import Branch, Place
@@ -85,6 +86,11 @@ class Run:
         """Class and text of the errors that steps had on this node, until their retries end."""
         self.working_steps: set[str] = set()
         """The names of the steps that have succeeded on this node."""
+        self.begun: set[bytes] = set()
+        """The steps that it has begun, until they are seen to have ended."""
+        self.identities = Identities(log)
+        self.stored_children: list[Any] = []
+        """The futures of its children, if the journal is a stored one."""
         self.thread = threading.get_ident()
         self._lock = threading.RLock()
         self._has_raised_cancel = False
@@ -174,16 +180,29 @@ class Run:
         except Exception as error:
             self.check()
             # A sender's mistake must not stop the workflow for ever.
-            if entry.state == "signalled" and typed.is_misfit(error):
+            if entry.state == "signalled" and typed.is_misfit(error) and self.refuse_signal(place):
                 self.failures.note(place.key, error)  # a resume waits for another
                 raise
             self.differ(f"the stored value of {place.call.text} cannot be read: {error!r:.300}")
-        if place.call.has_fitted and not typed.fits(value, place.expected):
-            self.differ(
-                f"{place.call.text} has returned a {type(value).__name__} that no longer fits the "
-                f"annotation {typed.show_hint(place.expected)}"
-            )
+        if place.call.has_fitted and (misfit := describe_misfit(place, value)):
+            self.differ(misfit)
         return value
+
+    def refuse_signal(self, place: Place) -> bool:
+        """Record that this code cannot take the signal of a wait. Return True if no code can under
+        which it was accepted. Only then has its sender made the mistake, and not a deploy."""
+        log, entry = self.log, self.log.entries[place.key]
+        if log.is_sent and not self._can_pause:  # no deploy changes its code
+            return True
+        name = f"refused {place.key.hex()} {entry.order}"
+        refusals = {
+            version: self.reach_optional("refused signal", self.main.key_for(f"{name} {version}"))
+            for version in entry.code_versions
+        }
+        own = refusals.get(log.code_version)
+        if own is not None and own.key not in log.entries and not self.unreached:
+            self.ask(Change([own.record("elapsed")]))
+        return all(x.key in log.entries for x in refusals.values())
 
     def error_of(self, place: Place) -> BaseException:
         """Like ``value_of``, for an exception."""
@@ -333,8 +352,13 @@ class Run:
         """Return True if the ``timeout`` of the workflow has passed since it was woken."""
         return self.attempt.is_interrupted() and not self.attempt.is_cancelled()
 
+    def is_between_steps(self) -> bool:
+        """Return True if the end of each step that it has begun is stored."""
+        self.begun = {key for key in self.begun if self.log.state(key) in (None, "running")}
+        return not self.begun
+
     def move(self) -> NoReturn:
-        """Suspend the workflow for no time. The leader prefers another node, for a step's error."""
+        """Suspend the workflow for no time, so that it goes on at another node."""
         self.ask(Change(suspends=True))
         self.stop()
 
@@ -366,6 +390,16 @@ class Run:
             print(f"hustings: {text}", file=sys.stderr, flush=True)
             os._exit(1)
         raise Suspended
+
+
+def describe_misfit(place: Place, value: Any) -> str:
+    """Return how the annotation of a call rules its stored result out; empty if it does not."""
+    if typed.fits(value, place.expected):
+        return ""
+    return (
+        f"{place.call.text} has returned a {type(value).__name__} that no longer fits the "
+        f"annotation {typed.show_hint(place.expected)}"
+    )
 
 
 class Holding:

@@ -93,6 +93,8 @@ class Step:
         self.run, self._describe, self._fn, self._policy = run, describe, fn, policy
         self._call = describe()
         self.place: Place = run.reach(self._call)
+        if run.log.repeated and self.place.key not in run.log.entries:
+            self.place.call = run.identities.assign(self.place.key, self.place.call)
         if task_key := run.log.task_key:
             self.place.call, run.log.task_key = self.place.call._replace(task_key=task_key), ""
         self.is_withdrawn = False
@@ -109,13 +111,14 @@ class Step:
     @functools.cached_property
     def idempotency_key(self) -> str:
         """The same in all attempts, and after a resume if the call is."""
-        found = hash_of("step", [self.place.key, self.place.call.identity()])
-        return self.place.call.task_key or str(uuid.UUID(bytes=as_task_id(found)))
+        call = self.place.call
+        found = hash_of("step", [call.origin or self.place.key, call.identity()])
+        return call.task_key or str(uuid.UUID(bytes=as_task_id(found)))
 
     @functools.cached_property
     def random(self) -> random.Random:
         """Its own generator, since a replay does not draw its numbers."""
-        return random.Random(self.place.key)
+        return random.Random(self.place.call.origin or self.place.key)
 
     def derive_id(self, digest: bytes) -> bytes:
         """Return the id of a child or a signal of its function."""
@@ -145,10 +148,15 @@ class Step:
             and run.host.has_other_nodes
         )
 
+    def is_held_by_stop(self) -> bool:
+        """Return True if its next attempt must not begin, since the end of the grace may cut it."""
+        return self.run.log.is_stopping and self._awaitable is None
+
     def begin(self) -> Record:
         """Return the entry that must be stored before the next attempt."""
         if self._awaitable is not None:
             return self.place.record("running")
+        self.run.begun.add(self.place.key)
         self.place.call = self.place.call._replace(
             attempts=self.place.call.attempts + 1, is_plain=self.is_plain
         )
@@ -168,7 +176,7 @@ class Step:
                 run.wait(place, [place.key])
             elif state != "running" and run.cancels(place):
                 run.ask(Change([place.record("cancelled")]))
-            elif self.needs_other_node() and not run.steps:
+            elif (self.is_held_by_stop() or self.needs_other_node()) and run.is_between_steps():
                 run.move()
             else:
                 run.ask(Change([self.begin()]))

@@ -47,7 +47,7 @@ def of_step(name: str, fn: Any, args: Sequence[Any]) -> Expected:
     """Return what is known of the result of a step."""
     if args and getattr(fn, "__module__", "") == "asyncio.threads":
         fn = args[0]
-    return _of_result(f"the result of step {name!r}", fn)
+    return of_result(f"the result of step {name!r}", fn)
 
 
 def of_signal(name: str, kind: Any) -> Expected:
@@ -55,7 +55,9 @@ def of_signal(name: str, kind: Any) -> Expected:
     return Expected(f"the value of signal {name!r}", lambda: kind, "give wait_for a type=")
 
 
-def _of_result(what: str, fn: Any) -> Expected:
+def of_result(what: str, fn: Any) -> Expected:
+    """Return what is known of the result of a function."""
+
     def hint() -> Any:
         return _module("hints").returned_by(fn)
 
@@ -89,7 +91,7 @@ def dumps_result(value: Any, what: str, limit: int, attempt: Attempt) -> bytes:
         return _core.safe_dumps(value, what, limit)
     except NotSerializableError:
         pass
-    body = dumps(value, what, limit, _of_result(what, attempt.function))
+    body = dumps(value, what, limit, of_result(what, attempt.function))
     named = Sent([RESULT, attempt.name], {"body": body})
     return _core.safe_dumps(named, what, limit, _describe)
 
@@ -226,7 +228,7 @@ def loads_result(body: Any) -> Any:
         return _build(
             value, Expected("result", lambda: Any, f"import the module of the task {name!r} here")
         )
-    return _build(value, _of_result("result", fn))
+    return _build(value, of_result("result", fn))
 
 
 def loads_call(name: str, body: Any) -> tuple[Any, Any]:

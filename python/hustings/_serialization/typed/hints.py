@@ -59,7 +59,8 @@ def of_field(cls: type, name: str) -> Any:
     return Any
 
 
-def _function_of(fn: Any) -> Any:
+def function_of(fn: Any) -> Any:
+    """Return the function behind decorators, partials, methods and callable objects."""
     for _ in range(_MAX_DEPTH):
         fn = unwrap(fn)
         inner = fn.func if isinstance(fn, functools.partial) else getattr(fn, "__wrapped__", None)
@@ -77,7 +78,7 @@ def _of_function(fn: types.FunctionType, name: str) -> Any:
 
 def of_parameter(fn: Any, name: str) -> Any:
     """Return the annotation of a parameter, or with ``"return"`` that of the result."""
-    fn = _function_of(fn)
+    fn = function_of(fn)
     is_annotated = isinstance(fn, types.FunctionType) and name in _annotations(fn)
     return _of_function(fn, name) if is_annotated else Any
 
@@ -92,7 +93,7 @@ def returned_by(fn: Any) -> Any:
 
 
 def _returned_by(fn: Any) -> Any:
-    function = _function_of(fn)
+    function = function_of(fn)
     if isinstance(function, type):
         return function
     hint = of_parameter(function, "return")

@@ -25,24 +25,24 @@ def define_check(parser: ArgumentParser) -> Run:
 
 
 def _check(arguments: Namespace) -> int:
-    from ... import testing
+    from ...testing import checking
 
     if not arguments.tasks:
         raise Usage("give --tasks MODULE")
     with contextlib.ExitStack() as stack:
         source = arguments.journals or stack.enter_context(connect(arguments))
-        if arguments.save:
-            testing.save_journals(source, arguments.save)
         # Each replay repeats the prints of its workflow.
         stack.enter_context(contextlib.redirect_stdout(stack.enter_context(open(os.devnull, "w"))))
-        report = testing.check(
-            arguments.save or source,
-            tasks=arguments.tasks,
+        report = checking.check(
+            source,
+            arguments.tasks,
+            save=arguments.save,
             skip=arguments.skip,
             allow_pickle=arguments.allow_pickle,
             replay_timeout=arguments.replay_timeout,
         )
     findings = [dataclasses.asdict(x) for x in report.findings]
     row = {"replayed": report.replayed, "bound": report.bound, "findings": findings}
+    row["not_known"] = +report.not_known
     print(json.dumps(row) if arguments.json else report)
     return OK if report else FAILED

@@ -309,7 +309,7 @@ def _check_retry(arguments: Namespace) -> None:
 def define_retry(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "all")
     add_flag(parser, "--resume", "continue at the step that failed")
-    add_flag(parser, "--force", "with --resume: forget the calls of its handlers, such as alerts")
+    add_flag(parser, "--force", "also if a workflow has handled the failure, as by a refund")
     add_flag(parser, "--current-options", "take the options that its function declares now")
     return connected(parser, retry, _check_retry)
 
@@ -345,6 +345,7 @@ def define_signal(parser: ArgumentParser) -> Run:
     parser.add_argument("name", help="the name in the task's ctx.wait_for(name)")
     parser.add_argument("value", nargs="?", default="null", help="as JSON (default: null)")
     add_flag(parser, "--key", "ID is the key of the task")
+    parser.add_argument("--signal-id", metavar="TEXT", help="a repetition with it is ignored")
     send = connected(parser, signal, lambda x: _signal_value(x.value))
 
     def call(arguments: Namespace) -> int:
@@ -358,7 +359,8 @@ def signal(cluster: Cluster, arguments: Namespace) -> int:
     """Sends a signal to a task."""
     name = arguments.name
     (task,) = arguments.task_ids or [cluster.find(arguments.key, arguments.timeout)]
-    cluster.signal(task, name, _signal_value(arguments.value), timeout=arguments.timeout)
+    value = _signal_value(arguments.value)
+    cluster.signal(task, name, value, signal_id=arguments.signal_id, timeout=arguments.timeout)
     text = f"{task}  has the signal {escape(name)}"
     return terminal.answer(arguments, {"task_id": task, "signal": name}, text)
 

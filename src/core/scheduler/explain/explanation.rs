@@ -429,9 +429,17 @@ impl Question<'_> {
             .collect()
     }
 
-    /// The part of an explanation for a retry that waits for other nodes.
+    /// The part of an explanation for a retry or a refused call that waits for other nodes.
     fn about_failures(&self, live: &ActiveTask) -> String {
         let cost = TaskCost::of(&live.spec, Default::default(), Code::of(&live.spec).into());
+        if let Some(refused) = self.leader.refusals.of(live.spec.id)
+            && !self.leader.refusing_nodes(live.spec.id, &cost).is_empty()
+        {
+            let (node, error) = (self.name(refused.node), &refused.error);
+            return format!(
+                "; the code of {node} does not take its arguments ({error}), so it waits for a node with other code"
+            );
+        }
         let avoided = self.leader.avoided(self.now, (&live.spec, Some(live)), &cost);
         let last = live.failed_on().rfind(|step| avoided.contains(&step.node));
         last.map_or_else(String::new, |step| {

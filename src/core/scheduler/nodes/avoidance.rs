@@ -33,14 +33,12 @@ impl Scheduler {
         cost: &TaskCost,
     ) -> Vec<NodeId> {
         let has_failed = live.is_some_and(|live| live.failed_on().next().is_some());
+        let mut avoided = self.refusing_nodes(spec.id, cost);
         if self.failing_nodes.is_empty() && !has_failed {
-            return Vec::new();
+            return avoided;
         }
         let bans = || self.failing_nodes.bans_of(&spec.function);
-        let mut avoided: Vec<_> = bans()
-            .filter(|(_, ban)| !ban.is_sick && !ban.is_lifted)
-            .map(|(node, _)| node)
-            .collect();
+        avoided.extend(bans().filter(|(_, ban)| !ban.is_sick && !ban.is_lifted).map(|it| it.0));
         let sick =
             bans().filter(|(node, ban)| ban.is_sick && !self.may_probe(now, (spec, live), *node));
         let sick: Vec<_> = sick.map(|(node, _)| node).collect();

@@ -274,9 +274,7 @@ mod tests {
         let why = Failure {
             type_name: "OSError".into(),
             message: "no database".into(),
-            traceback: String::new(),
-            pickled: Default::default(),
-            retry: Default::default(),
+            ..Failure::default()
         };
         let (mut failing_nodes, node) = (FailingNodes::default(), NodeId(1));
         let mut now = MonotonicTime(0);

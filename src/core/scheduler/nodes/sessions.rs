@@ -124,12 +124,17 @@ impl Scheduler {
         }
         let mut commands = Vec::with_capacity(reports.len());
         let has_successors = step.state.blocked() > 0 || !step.state.limited_keys().is_empty();
-        for ended in reports {
+        for mut ended in reports {
             let (task, token) = (ended.task, ended.token);
             let repeated =
                 step.state.retention().get(task).is_some_and(|done| done.reported == token);
             if repeated {
                 self.to_workers.settle(node, task);
+            } else if self.judge_version(step, node, &mut ended) {
+                self.pending.limited.note_begun(step.now, task, node);
+                self.note_end(step, node, &ended);
+                let cause = ReleaseCause::NotLoaded;
+                commands.push(Command::Release { task, replaces: token, cause });
             } else {
                 // A node that keeps failing would look fast, and its function short.
                 if self.judge_node(step, node, &ended) <= 1 {

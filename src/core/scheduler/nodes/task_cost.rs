@@ -21,7 +21,7 @@ pub struct TaskCost {
     pub(crate) timeout_class: u8,
     /// Set if it takes only a part of a slot.
     pub(crate) share: Option<Share>,
-    /// The node that a queued retry has failed on last. Other tasks must not wait behind it while that node is free.
+    /// The node that a queued task has failed on or was refused by last. Others must not wait behind it for that node.
     pub(crate) avoids: Option<NodeId>,
     /// True if it has large inputs. It must not wait behind a task that is held back until the store has room.
     pub(crate) frees_room: bool,

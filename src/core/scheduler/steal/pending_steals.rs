@@ -146,6 +146,7 @@ impl Scheduler {
             reach: &self.reach,
             reservations: &self.reservations,
             failing_nodes: &self.failing_nodes,
+            refusals: &self.refusals,
             policy: &self.config.steal,
             cost_us: self.steals.cost_us as u64,
         }

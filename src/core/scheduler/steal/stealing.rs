@@ -7,7 +7,7 @@ use crate::ids::{NodeId, TaskId};
 use crate::rng::SeededRng;
 use crate::scheduler::assign::{Durations, Pools, Reach, Reservations};
 use crate::scheduler::custom::{CustomSteal, WorkerView};
-use crate::scheduler::nodes::{FailingNodes, Held, WorkerState, Workers, needed_until};
+use crate::scheduler::nodes::{FailingNodes, Held, Refusals, WorkerState, Workers, needed_until};
 use crate::state::ClusterState;
 use crate::state::needs::Taken;
 use std::cmp::Reverse;
@@ -73,6 +73,7 @@ pub(crate) struct StealContext<'a> {
     pub reach: &'a Reach,
     pub(crate) reservations: &'a Reservations,
     pub(crate) failing_nodes: &'a FailingNodes,
+    pub(crate) refusals: &'a Refusals,
     pub(crate) policy: &'a StealPolicy,
     /// Expected time from the request to the assignment of a steal, in microseconds.
     pub(crate) cost_us: u64,
@@ -274,6 +275,7 @@ impl StealContext<'_> {
                     && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
                     && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
                     && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)
+                    && !self.refusals.has(task, thief)
                     && live.failed_on().all(|step| step.node != thief.member.id);
                 (!met || !able).then_some(StealRefusal::NeedsUnmet)
             }

@@ -97,6 +97,7 @@ impl Field {
             reservations: &Default::default(),
             reach: &reach,
             failing_nodes: &FailingNodes::default(),
+            refusals: &Default::default(),
             policy: &self.config.steal,
             cost_us: 5_000,
         };

@@ -28,6 +28,7 @@ mod stories;
 mod successors;
 mod time_left;
 mod times;
+mod versions;
 mod wide_tasks;
 
 use super::Scheduler;
@@ -317,6 +318,5 @@ fn value() -> Report {
 
 fn failure() -> Report {
     let (type_name, message) = ("ValueError".into(), "no".into());
-    let (traceback, pickled, retry) = (String::new(), "".into(), Default::default());
-    Report::Failure(Failure { type_name, message, traceback, pickled, retry })
+    Report::Failure(Failure { type_name, message, ..Failure::default() })
 }

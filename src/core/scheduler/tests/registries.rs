@@ -52,9 +52,7 @@ fn not_loaded(words: &str) -> Report {
     Report::NotLoaded(Failure {
         type_name: "builtins.ImportError".into(),
         message: words.into(),
-        traceback: String::new(),
-        pickled: Bytes::new(),
-        retry: Default::default(),
+        ..Failure::default()
     })
 }
 

@@ -19,7 +19,7 @@ use super::active::ActiveTask;
 use super::history::{Step, StepKind};
 use crate::ids::{NodeId, TaskId};
 use crate::messages::Change;
-use crate::task::{Input, Marks, Outcome, TaskSpec};
+use crate::task::{Input, Outcome, TaskSpec};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ impl ClusterState {
         let Some(key) = key_of(spec) else { return };
         if self.cache.computing.remove(&(key, spec.id)).is_some()
             && let (Outcome::Value(value), Some(rules)) = (outcome, &self.rules)
-            && value.marks == Marks::NONE
+            && !value.marks.has_doubts()
         {
             let (function, now_ms) = (spec.function.name.as_str().into(), self.clock_ms);
             let parts = spec.cache.as_ref().map_or(&[][..], |call| &call.parts);
@@ -122,7 +122,7 @@ impl ClusterState {
         };
         // With more time or more attempts a call may end otherwise.
         let shares = |other: &TaskSpec| match outcome {
-            Outcome::Value(value) if value.marks == Marks::NONE => true,
+            Outcome::Value(value) if !value.marks.has_doubts() => true,
             Outcome::Value(_) | Outcome::Failure(_) | Outcome::TimedOut(_) => {
                 (other.timeout_ms, other.retries, other.memory)
                     == (spec.timeout_ms, spec.retries, spec.memory)

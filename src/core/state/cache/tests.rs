@@ -4,6 +4,7 @@ use super::*;
 use crate::state::cluster_state::tests::{Log, failure, spec, value};
 use crate::state::command::{Command, Report};
 use crate::state::needs::Needs;
+use crate::task::Marks;
 use crate::task::{CachedCall, KeyParts, Reads};
 use crate::values::{Stamp, ValueCommand};
 

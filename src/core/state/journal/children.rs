@@ -62,7 +62,8 @@ impl ClusterState {
         if child.fingerprint != print && !journal.children_by_value {
             return Some(Replay::Refused(Refusal::Conflict));
         }
-        Some(match self.replay(journal, child) {
+        let is_retried = spec.parent.as_ref()?.step_failures > child.step_failures;
+        Some(match self.replay(journal, child, is_retried) {
             Replay::Known(task) if !self.live.contains_key(&task) && self.done(task).is_none() => {
                 Replay::Refused(Refusal::ChildDropped)
             }
@@ -72,16 +73,17 @@ impl ClusterState {
 
     /// The same for an input of `spec` that is another child of its parent, named by the id that was asked for.
     pub(in crate::state) fn replay_sibling(&self, spec: &TaskSpec, id: TaskId) -> Option<Replay> {
-        self.child_of(spec, Key(id.0)).map(|(journal, child)| self.replay(journal, child))
+        self.child_of(spec, Key(id.0)).map(|(journal, child)| self.replay(journal, child, false))
     }
 
-    fn replay(&self, journal: &Journal, child: &Child) -> Replay {
+    /// `is_retried`: the step that has submitted the child has failed since.
+    fn replay(&self, journal: &Journal, child: &Child, is_retried: bool) -> Replay {
         let restarts = child.round < journal.restart_round;
         let runs_again = match self.journals.end_of(child.task) {
             None => false,
             Some(End::Succeeded) => restarts,
             Some(End::Failed | End::Cancelled) => {
-                child.round < journal.round && !journal.caught.contains(&child.task)
+                (is_retried || child.round < journal.round) && !journal.caught.contains(&child.task)
             }
         };
         if !runs_again {
@@ -108,12 +110,19 @@ impl ClusterState {
             journal.children_by_value |= parent.is_by_value;
             journal.stable_digests |= parent.has_stable_key;
         });
-        self.link_child(parent.journal, key, print, task);
+        self.link_child(parent.journal, key, (print, parent.step_failures), task);
     }
 
-    pub(super) fn link_child(&mut self, id: TaskId, key: Key, print: u64, task: TaskId) {
+    pub(super) fn link_child(
+        &mut self,
+        id: TaskId,
+        key: Key,
+        (fingerprint, step_failures): (u64, u32),
+        task: TaskId,
+    ) {
         let record = |journal: &mut Journal| {
-            journal.children.insert(key, Child { task, fingerprint: print, round: journal.round })
+            let child = Child { task, fingerprint, round: journal.round, step_failures };
+            journal.children.insert(key, child)
         };
         let Some(before) = self.journals.change(id, record) else { return };
         let done = self.retention.done().get(&task).cloned();

@@ -48,6 +48,8 @@ pub struct Entry {
     /// When the call of a workflow was first and last written; 0: unknown.
     pub began_ms: u64,
     pub changed_ms: u64,
+    /// Those of the signal that the wait of a workflow has taken.
+    pub code_versions: Box<[u64]>,
 }
 
 /// Times are those of the log's clock.
@@ -101,7 +103,9 @@ impl EntryState {
 }
 
 record! {
-    Entry = pb::StepResult { name, position, order, cancelled_ms, began_ms, changed_ms }
+    Entry = pb::StepResult {
+        name, position, order, cancelled_ms, began_ms, changed_ms, code_versions
+    }
     write(it) {
         number: if it.key.is_number() { it.key.0 as u32 } else { 0 },
         key: if it.key.is_number() { Bytes::new() } else { it.key.write() },
@@ -155,6 +159,7 @@ impl Entry {
             call: Bytes::new(),
             began_ms: 0,
             changed_ms: 0,
+            code_versions: Box::default(),
         }
     }
 
@@ -180,13 +185,18 @@ pub struct Signal {
     pub value: Payload,
     /// When it was stored; 0 below feature level 10.
     pub at_ms: u64,
+    /// The sender may repeat the id much later.
+    pub has_own_id: bool,
+    /// The versions of the code under which it was accepted. Only they can show that its sender has made a mistake.
+    pub code_versions: Box<[u64]>,
 }
 
-record! { Signal = pb::Signal { signal_id as id, name, value, at_ms } }
+record! { Signal = pb::Signal { signal_id as id, name, value, at_ms, has_own_id, code_versions } }
 
 impl Signal {
     pub fn new(id: Key, name: &str, value: Payload) -> Self {
-        Signal { id, name: name.to_owned(), value, at_ms: 0 }
+        let (name, code_versions) = (name.to_owned(), Box::default());
+        Signal { id, name, value, at_ms: 0, has_own_id: false, code_versions }
     }
 
     /// Approximate bytes in memory and on the wire.
@@ -257,6 +267,9 @@ impl JournalChange {
         match self {
             JournalChange::Store(_, entry) if entry.key.is_number() => Feature::Steps.level(),
             JournalChange::Workflow(..) => Feature::Workflows.level(),
+            JournalChange::Signal(it) if it.has_own_id || !it.code_versions.is_empty() => {
+                Feature::Deploys.level()
+            }
             _ => Feature::Journal.level(),
         }
     }

@@ -158,6 +158,7 @@ impl ClusterState {
         let Some(lineage) = spec.lineage.as_deref() else { return };
         let journal = self.journals.get(lineage.journal);
         let Some(journal) = journal.filter(|journal| journal.failed_ms.is_some()) else { return };
+        let keeps_copies = self.supports(Feature::Deploys);
         let (failed, blobs) = (journal.owner, &mut self.blobs);
         let children: Vec<TaskId> = journal.children.values().map(|child| child.task).collect();
         let has_failed =
@@ -169,7 +170,7 @@ impl ClusterState {
             if lineage.restarts || journal.has_compensated(lineage.is_forced) {
                 journal.restart(blobs);
             }
-            journal.resume(&unsuccessful, blobs);
+            journal.resume(&unsuccessful, keeps_copies, blobs);
             journal.pass_to(spec.id, None, blobs);
         });
         self.failures.end_resuming(failed);

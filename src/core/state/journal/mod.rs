@@ -22,6 +22,7 @@ mod index;
 mod lifecycle;
 mod records;
 mod rounds;
+mod signal_ids;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ pub mod workflow_change;
 mod workflow_lifecycle;
 
 pub(super) use children::Replay;
+pub(super) use signal_ids::OwnSignalIds;
 
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::values::table::{Use, ValueTable};
@@ -62,6 +64,8 @@ pub struct Journal {
     /// Signals that no wait has taken, oldest first.
     signals: VecDeque<Signal>,
     signal_ids: BTreeSet<Key>,
+    /// Those that their senders have chosen, also of earlier rounds.
+    own_signal_ids: OwnSignalIds,
     children: BTreeMap<Key, Child>,
     /// Failed children that do not run again.
     caught: BTreeSet<TaskId>,
@@ -96,6 +100,8 @@ struct Child {
     fingerprint: u64,
     /// The round in which the call was made last.
     round: u32,
+    /// See [`crate::task::Parent::step_failures`].
+    step_failures: u32,
 }
 
 impl Journal {
@@ -135,6 +141,7 @@ impl Journal {
     pub fn has_signal(&self, id: Key) -> bool {
         self.signal_ids.contains(&id)
             || self.predecessors.as_ref().is_some_and(|former| former.signal_ids.contains(&id))
+            || self.own_signal_ids.contains(id)
     }
 
     pub fn signal_count(&self) -> usize {
@@ -155,7 +162,7 @@ impl Journal {
     fn bytes(&self) -> u64 {
         self.inline_bytes
             + self.children.len() as u64 * CHILD_BYTES
-            + self.signal_ids.len() as u64 * SIGNAL_ID_BYTES
+            + (self.signal_ids.len() + self.own_signal_ids.count()) as u64 * SIGNAL_ID_BYTES
     }
 
     fn kind_of_use(&self) -> Use {
@@ -245,6 +252,7 @@ impl Journal {
     fn receive(&mut self, signal: &Signal, now_ms: u64, blobs: &mut ValueTable) {
         if !self.has_signal(signal.id) {
             self.signal_ids.insert(signal.id);
+            self.own_signal_ids.extend(signal.has_own_id.then_some(signal.id));
             self.elapse(now_ms, blobs);
             self.hold(signal.size(), signal.value.blob, blobs);
             self.signals.push_back(signal.clone());

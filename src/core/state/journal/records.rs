@@ -78,7 +78,7 @@ impl Journals {
 record! {
     Journal = pb::KeptJournal {
         owner, failed_ms, signals, next_order, suspended_order, has_waited, has_news, round,
-        restart_round, workflow, children_by_value, stable_digests
+        restart_round, workflow, children_by_value, stable_digests, own_signal_ids
     }
     write(it) {
         journal_id: Default::default(),
@@ -111,7 +111,7 @@ record! {
 }
 
 record! {
-    Child = pb::JournalChild { task_id as task, fingerprint, round }
+    Child = pb::JournalChild { task_id as task, fingerprint, round, step_failures }
     write(it) { key: Default::default() }
     read(it, keep) {}
 }

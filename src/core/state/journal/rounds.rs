@@ -92,9 +92,12 @@ impl ClusterState {
             let mut former = journal.predecessors.take().unwrap_or_default();
             former.add(spec.id);
             former.signal_ids.clone_from(&journal.signal_ids);
-            (std::mem::take(&mut journal.signals), former)
+            (std::mem::take(&mut journal.signals), former, journal.own_signal_ids.clone())
         };
-        let Some((signals, former)) = self.journals.change(spec.journal(), take) else { return };
+        let Some((signals, former, mut own_ids)) = self.journals.change(spec.journal(), take)
+        else {
+            return;
+        };
         let blobs = &mut self.blobs;
         self.journals.begin(id, task);
         self.journals.change(id, |journal| {
@@ -104,6 +107,8 @@ impl ClusterState {
             }
             journal.signals.make_contiguous().sort_by_key(|signal| signal.at_ms);
             journal.predecessors = Some(former);
+            own_ids.extend(journal.own_signal_ids.iter().copied());
+            journal.own_signal_ids = own_ids;
         });
         self.journals.change(spec.journal(), |journal| {
             signals

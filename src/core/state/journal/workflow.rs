@@ -8,11 +8,16 @@ use super::entry::{Entry, EntryState, Key, Signal};
 use crate::ids::TaskId;
 use crate::messages::Progress;
 use crate::state::active::Holder;
+use crate::state::renewal::derived_id;
+use crate::task::{Codec, Payload};
 use crate::values::table::ValueTable;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The `position` of a call that replays pass over. Its key stays taken, since it may be the id of a child.
 const ABANDONED: u64 = 2;
+/// The `position` of the copy of a failed call that a resumed run makes again. Its value is the key that the call had,
+/// so that a step keeps its idempotency key if a patch moves it.
+pub const REPEATED: u64 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Workflow {
@@ -117,7 +122,8 @@ impl Journal {
         if let Some(workflow) = &mut self.workflow {
             workflow.taken.insert(signal.name.clone(), self.next_order);
         }
-        self.put_last(Entry { state: EntryState::Signalled(signal.value.clone()), ..entry }, blobs);
+        let state = EntryState::Signalled(signal.value.clone());
+        self.put_last(Entry { state, code_versions: signal.code_versions.clone(), ..entry }, blobs);
         self.release(signal.size(), signal.value.blob, blobs);
     }
 
@@ -127,14 +133,20 @@ impl Journal {
             return;
         };
         let EntryState::Signalled(value) = &entry.state else { return };
-        let signal = Signal::new(key, &entry.name, value.clone());
+        let code_versions = entry.code_versions.clone();
+        let signal = Signal { code_versions, ..Signal::new(key, &entry.name, value.clone()) };
         self.hold(signal.size(), value.blob, blobs);
         self.signals.push_front(signal);
         self.put(Entry { cancelled_ms: 1, ..entry }, blobs);
     }
 
     /// Prepares a failed workflow for its next run, whose round has begun.
-    pub(super) fn resume(&mut self, failed_children: &BTreeSet<TaskId>, blobs: &mut ValueTable) {
+    pub(super) fn resume(
+        &mut self,
+        failed_children: &BTreeSet<TaskId>,
+        keeps_copies: bool,
+        blobs: &mut ValueTable,
+    ) {
         let Some(workflow) = &mut self.workflow else { return };
         let mut repeated: BTreeSet<Key> =
             std::mem::take(&mut workflow.repeated).into_iter().collect();
@@ -158,9 +170,23 @@ impl Journal {
                 Some(entry) if self.children.contains_key(&key) => {
                     self.put(Entry { state: EntryState::Child, ..entry }, blobs);
                 }
-                _ => self.remove(key, blobs),
+                entry => {
+                    self.remove(key, blobs);
+                    if let Some(entry) = entry.filter(|it| keeps_copies && it.position == 0) {
+                        self.put(entry.into_repeated(self.round), blobs);
+                    }
+                }
             }
         }
         self.predecessors.get_or_insert_default().add(run);
+    }
+}
+
+impl Entry {
+    fn into_repeated(self, round: u32) -> Entry {
+        let former = self.key.to_bytes();
+        let key = Key(derived_id(TaskId(self.key.0), round.into()).0);
+        let state = EntryState::Returned(Payload::inline(Codec::Safe, former));
+        Entry { key, position: REPEATED, state, ..self }
     }
 }

@@ -63,7 +63,7 @@ impl ClusterState {
             (live.crashes, live.deaths) = (0, Vec::new());
         }
         if let Some((key, child)) = change.joined {
-            self.link_child(id, key, 0, self.joined_task(child));
+            self.link_child(id, key, (0, 0), self.joined_task(child));
         }
         let at_ms = self.call_time_ms();
         let can_force = self.supports(Feature::ForcedResumes);

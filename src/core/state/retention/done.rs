@@ -4,6 +4,7 @@ use super::OWN_TIME;
 use crate::ids::{BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::Finished;
 use crate::state::history::TaskHistory;
+use crate::state::journal::OwnSignalIds;
 use crate::state::messages::{ids_from_proto, ids_to_proto};
 use crate::task::{Client, Interner, Outcome};
 use crate::values::table::Use;
@@ -67,6 +68,7 @@ pub struct Done {
     /// Its client cannot use its large result any more.
     pub(super) is_dropped: bool,
     pub(in crate::state) code_version: u32,
+    pub(in crate::state) own_signal_ids: OwnSignalIds,
 }
 
 /// How much a large result is needed; the least comes first.
@@ -82,7 +84,8 @@ record! {
     Done = pb::FinishedTask {
         outcome as finished, function_name as function, session_id as session, token, attempt,
         reported, finished_ms, history as story, joined, fingerprint, acknowledged, undelivered,
-        keep_ms, is_reserved, is_extended, is_dropped, code_version, client, limit_key, unstarted
+        keep_ms, is_reserved, is_extended, is_dropped, code_version, client, limit_key, unstarted,
+        own_signal_ids
     }
 }
 convert!(Box<[TaskId]> = Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));
@@ -133,6 +136,7 @@ impl Done {
 
     /// Bytes besides the outcome.
     pub(in crate::state) fn story_bytes(&self) -> u64 {
-        (self.story.steps.len() * 32 + self.joined.len() * 16 + 128) as u64
+        (self.story.steps.len() * 32 + (self.joined.len() + self.own_signal_ids.count()) * 16 + 128)
+            as u64
     }
 }

@@ -22,6 +22,7 @@ pub use done::{Done, End};
 
 use super::active::ActiveTask;
 use super::command::{Released, Rules};
+use super::journal::OwnSignalIds;
 use super::messages::ids_from_proto;
 use super::snapshot::{Records, lists, pairs};
 use crate::Keep;
@@ -210,7 +211,7 @@ impl Retention {
     pub(super) fn keep(
         &mut self,
         finished: Arc<Finished>,
-        live: ActiveTask,
+        (live, own_signal_ids): (ActiveTask, OwnSignalIds),
         (at_ms, awaits_delivery, keeps_limit): (u64, bool, bool),
         blobs: &mut ValueTable,
     ) {
@@ -236,6 +237,7 @@ impl Retention {
             is_extended: false,
             is_dropped: false,
             code_version: spec.code_version(),
+            own_signal_ids,
             finished,
         };
         if let Some((blob, kind)) = done.blob() {

@@ -10,6 +10,7 @@ use hustings_core::scheduler::Scheduler;
 use hustings_core::state::ClusterState;
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::Key;
+use hustings_core::state::journal::workflow::REPEATED;
 use hustings_core::task::TaskSpec;
 use std::cmp::Reverse;
 
@@ -112,8 +113,10 @@ fn add_journal(
     answer: &mut pb::DescribeResponse,
 ) {
     let wall = |ms: u64| if ms == 0 { 0 } else { leader.on_the_wall(ms) };
-    let mut entries: Vec<_> =
-        journal.entries_from(Key(0)).take_while(|_| request.entries > 0).collect();
+    let is_workflow = journal.workflow().is_some();
+    let calls =
+        || journal.entries_from(Key(0)).filter(|it| !is_workflow || it.position != REPEATED);
+    let mut entries: Vec<_> = calls().take_while(|_| request.entries > 0).collect();
     entries.sort_unstable_by_key(|entry| Reverse((entry.order, entry.key)));
     let wanted = entries.into_iter().skip(request.skipped as usize).take(request.entries as usize);
     answer.entries = within_room(wanted.map(|entry| {
@@ -127,7 +130,7 @@ fn add_journal(
             ..stored
         }
     }));
-    answer.entry_count = journal.entry_count() as u32;
+    answer.entry_count = calls().count() as u32;
     let signals = journal.unread_signals().iter().take(MAX_LISTED);
     answer.signals =
         within_room(signals.map(|it| pb::Signal { at_ms: wall(it.at_ms), ..it.to_proto() }));

@@ -7,6 +7,7 @@ use hustings_core::proto::{self as pb, Message, describe_request::Page};
 use hustings_core::scheduler::Scheduler;
 use hustings_core::state::ClusterState;
 use hustings_core::task::TaskSpec;
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// Calls in one page, which is one step of the task loop.
@@ -14,9 +15,14 @@ const PAGE: usize = 128;
 
 pub(super) fn page(state: &ClusterState, leader: &Scheduler, page: &Page) -> pb::CallPage {
     let request = pb::DescribeRequest { entries: u32::MAX, ..Default::default() };
-    let call = |spec: &TaskSpec, attempt| {
+    let mut known: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut call = |spec: &TaskSpec, attempt| {
+        let signatures = known.entry(spec.function.name.clone()).or_insert_with_key(|name| {
+            leader.signatures(name).into_iter().map(str::to_owned).collect()
+        });
+        let signatures = signatures.clone();
         let info = Some(pb::TaskInfo { attempt, task_id: spec.id.write(), ..Default::default() });
-        let mut call = pb::DescribeResponse { info, ..Default::default() };
+        let mut call = pb::DescribeResponse { info, signatures, ..Default::default() };
         add_call(state, leader, (spec, true), &request, &mut call);
         call
     };

@@ -26,6 +26,7 @@ pub(super) fn change_in(
     for entry in &mut change.entries {
         check_word("name", &entry.name)?;
         count_from(log_ms, entry)?;
+        entry.code_versions.clear();
     }
     let change = WorkflowChange::read(change, Some(&Bytes::copy_from_slice))?;
     let entries = || change.entries.iter();

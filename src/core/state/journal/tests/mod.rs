@@ -99,8 +99,13 @@ impl Log {
 
     /// Submits the child. Returns the task that runs now because of that, if any.
     fn submit_child(&mut self) -> Result<Option<TaskId>, Refusal> {
+        self.submit_child_after(0)
+    }
+
+    fn submit_child_after(&mut self, step_failures: u32) -> Result<Option<TaskId>, Refusal> {
         let key = Some(Key(CHILD.0));
         let parent = Parent { task: TASK, depth: 1, journal: TASK, key, ..Parent::default() };
+        let parent = Parent { step_failures, ..parent };
         let child = TaskSpec {
             parent: Some(Box::new(parent)),
             given_id: Some(Box::new(GivenId { renew: true, ..GivenId::default() })),

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::state::journal::cleanup::cleanup_id;
+use crate::state::journal::workflow::REPEATED;
 use crate::state::journal::workflow_change::WorkflowChange;
 use crate::task::Declaration;
 
@@ -225,4 +226,53 @@ fn an_unread_signal_is_given_back_once() {
     }
     let taken = EntryState::Signalled(payload("a"));
     assert_eq!(log.states(), [taken.clone(), taken, WAITING]);
+}
+
+#[test]
+fn a_resume_keeps_a_copy_of_each_failed_call_from_its_level_on() {
+    let level = Feature::Deploys.level();
+    for (at, resume, copies) in [(level - 1, true, 0), (level, true, 1), (level, false, 0)] {
+        let mut log = workflow();
+        log.say(Command::Raise { level: at });
+        log.change(recording(key(1), "charge", EntryState::Raised(payload("lost"))));
+        log.change(WorkflowChange { repeated: vec![key(1)], ..Default::default() });
+        log.end(TASK, Report::Failure(Failure::final_error("", String::new())));
+        let spec = log.retry(resume);
+        let entries = Vec::from_iter(log.state.journal_of(&spec).unwrap().entries_from(Key(0)));
+        assert_eq!(entries.len(), copies);
+        for copy in entries {
+            assert_eq!((copy.position, copy.name.as_str()), (REPEATED, "charge"));
+            assert_eq!(copy.state.value().unwrap().body, key(1).to_bytes());
+        }
+    }
+}
+
+#[test]
+fn the_retry_of_a_step_finds_its_child_and_runs_only_a_failed_one_again() {
+    let mut log = workflow();
+    log.say(Command::Raise { level: Feature::Deploys.level() });
+    assert_eq!(log.submit_child_after(0), Ok(Some(CHILD)));
+    log.end(CHILD, failure());
+    assert_eq!(log.submit_child_after(0), Ok(None), "the step was only interrupted");
+    let again = log.submit_child_after(1).unwrap().unwrap();
+    assert_eq!(log.state.live()[&again].spec.lineage().first, CHILD);
+    log.assign(again);
+    log.end(again, Report::Value(payload("1")));
+    assert_eq!(log.submit_child_after(2), Ok(None));
+}
+
+#[test]
+fn a_wait_gets_the_code_versions_of_its_signal_and_an_own_id_outlasts_the_task() {
+    let mut log = workflow();
+    log.say(Command::Raise { level: Feature::Deploys.level() });
+    for (id, has_own_id) in [(1, true), (2, false)] {
+        let signal = Signal::new(Key(id), "go", payload("1"));
+        let signal = Signal { has_own_id, code_versions: [7].into(), ..signal };
+        log.say(Command::journal(TASK, JournalChange::Signal(signal)));
+    }
+    log.change(WorkflowChange { awaited: vec![key(1)], ..recording(key(1), "go", WAITING) });
+    let journal = log.state.journals().get(TASK).unwrap();
+    assert_eq!(*journal.get(key(1)).unwrap().code_versions, [7]);
+    log.end(TASK, Report::Value(payload("1")));
+    assert_eq!([1, 2].map(|id| log.state.has_ended_with_signal(TASK, Key(id))), [true, false]);
 }

@@ -1,0 +1,65 @@
+//! Remembers the ids that senders have given to their signals. A sender may repeat one when its round has ended.
+
+use super::entry::{Key, keys_from_proto, keys_to_proto};
+use super::{Journal, MAX_SIGNALS};
+use crate::ids::TaskId;
+use crate::state::ClusterState;
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// Ids that are kept with the outcome of a task.
+const MAX_KEPT_SIGNAL_IDS: usize = 100;
+
+/// The latest [`MAX_SIGNALS`] ids, oldest first. Most tasks have none, which takes one word.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(in crate::state) struct OwnSignalIds(Option<Box<Ids>>);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Ids(VecDeque<Key>);
+
+convert!(OwnSignalIds = Bytes, |it| keys_to_proto(it.iter()), |it, _| {
+    let mut ids = OwnSignalIds::default();
+    ids.extend(keys_from_proto::<Vec<_>>(&it)?);
+    Ok(ids)
+});
+
+impl OwnSignalIds {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Key> {
+        self.0.iter().flat_map(|ids| &ids.0)
+    }
+
+    pub(in crate::state) fn count(&self) -> usize {
+        self.0.as_ref().map_or(0, |ids| ids.0.len())
+    }
+
+    pub(super) fn contains(&self, id: Key) -> bool {
+        self.iter().any(|known| *known == id)
+    }
+
+    pub(super) fn extend(&mut self, new: impl IntoIterator<Item = Key>) {
+        for id in new {
+            let Ids(ids) = &mut **self.0.get_or_insert_default();
+            if ids.len() == MAX_SIGNALS {
+                ids.pop_front();
+            }
+            ids.push_back(id);
+        }
+    }
+}
+
+impl Journal {
+    /// The ids that stay with the outcome.
+    pub(in crate::state) fn kept_signal_ids(&self) -> OwnSignalIds {
+        let (all, mut kept) = (&self.own_signal_ids, OwnSignalIds::default());
+        kept.extend(all.iter().skip(all.count().saturating_sub(MAX_KEPT_SIGNAL_IDS)).copied());
+        kept
+    }
+}
+
+impl ClusterState {
+    /// True if the task has ended, and had received the signal with this id of its sender.
+    pub fn has_ended_with_signal(&self, task: TaskId, signal: Key) -> bool {
+        let done = self.done(task).or_else(|| self.failures.get(task).map(|failed| &*failed.done));
+        done.is_some_and(|done| done.own_signal_ids.contains(signal))
+    }
+}
