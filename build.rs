@@ -74,6 +74,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
     let messages = messages.boxed(".hustings.v1.Submit.task");
     let messages = messages.boxed(".hustings.v1.Payload.reads");
+    let messages = messages.boxed(".hustings.v1.Report.progress");
     let messages = messages.boxed(".hustings.v1.AssignTaskRequest.failed");
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
     let messages = messages.boxed(".hustings.v1.Command.command.change_workflow");

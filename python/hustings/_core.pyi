@@ -946,6 +946,12 @@ class Future(Generic[_R]):
         """``why``, without blocking the event loop."""
     def history_async(self, timeout: Duration = 5.0) -> Coroutine[Any, Any, list[TaskEvent]]:
         """``history``, without blocking the event loop."""
+    def latest(self, timeout: Duration = 10.0) -> Future[_R]:
+        """The future of the task's latest retry by ``Cluster.retry``, or this future if there is
+        none. Asks the leader, which knows the retries as long as it keeps the failed task."""
+    def latest_async(self, timeout: Duration = 10.0) -> Coroutine[Any, Any, Future[_R]]:
+        """``latest``, without blocking the event loop."""
+    def _retried_as(self, task_id: bytes, timeout: float) -> str | None: ...
     @property
     def _inline(self) -> Any: ...
     def accepted_async(self, timeout: Duration | None = None) -> AsyncioFuture[bool]:
@@ -963,8 +969,8 @@ class Future(Generic[_R]):
     @property
     def progress(self) -> Progress | None:
         """How far the task's attempt was when it last said so, by ``get_context().progress``; a few
-        times a second it is news. ``None``: it said nothing yet. A future that was created from an
-        id asks the leader once.
+        times a second it is news, and the last report arrives with the outcome. ``None``: it said
+        nothing yet. A future that was created from an id asks the leader once.
         """
     def output(self) -> str:
         """The last that the task's last attempt printed and logged, at most

@@ -258,7 +258,7 @@ class TaskContext:
         ``progress(0.4)`` is a share, ``progress(4, 10, "resizing")`` a count of a count,
         ``progress(4, None)`` a count of nobody knows how many. Never blocks. It may be called as
         often as one likes: ten times a second it is passed on, and always once ``done`` reaches
-        ``total``.
+        ``total`` or the attempt ends.
 
         Args:
             done: How much is done, 0 or more.

@@ -326,7 +326,7 @@ class TaskOptions:
     """``"safe"``, ``"json"`` or ``"pickle"``; ``None``: pickle where the cluster allows it, else
     safe."""
     task_id: uuid.UUID | str | bytes | None = _option(  # noqa: RUF009
-        None, _check_task_id, lambda name, value: {name: list(task_id_bytes(value))}
+        None, _check_task_id, lambda name, value: _id_fields(value)
     )
     """An id of your own: the same call under the same id joins the task that is already there, also
     from a script that was started again; another call is refused. A UUID of version 7 says when it
@@ -513,6 +513,18 @@ def check_names(given: Mapping[str, Any]) -> None:
 
 _TEXT_IDS = uuid.UUID("8d2232dd-bfbb-576f-b9dc-8a9f5adf64fe")
 """The namespace of ids that are given as text. Stored tasks depend on it."""
+
+MAX_TEXT_ID = 256
+"""Characters of such a text that are shown and searched. All of them identify the task."""
+
+
+def _id_fields(value: uuid.UUID | str | bytes) -> dict[str, Any]:
+    """Return the ``TaskSpec`` fields for a checked id."""
+    identity = task_id_bytes(value)
+    if not isinstance(value, str) or identity != uuid.uuid5(_TEXT_IDS, value).bytes:
+        return {"task_id": list(identity)}
+    shown = value if len(value) <= MAX_TEXT_ID else value[: MAX_TEXT_ID - 3] + "..."
+    return {"task_id": list(identity), "text_id": shown}
 
 
 def suffix_of(value: object) -> str | None:

@@ -82,6 +82,8 @@ pub enum Feature {
     UnstartedAttempts,
     /// Signals record their code and keep their ids, and a step keeps its identity through retries and resumes.
     Deploys,
+    /// A task keeps the text that its id was derived from.
+    TextIds,
 }
 
 impl Feature {
@@ -106,7 +108,7 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
-            Clients | UnstartedAttempts | Deploys => 19,
+            Clients | UnstartedAttempts | Deploys | TextIds => 19,
         }
     }
 

@@ -106,6 +106,7 @@ fn task_filter(given: &Dict<'_>) -> PyResult<TaskFilter> {
         id_suffix: field(given, "id_suffix")?,
         client: field(given, "client")?,
         limit_key: field(given, "limit_key")?,
+        text_id: field(given, "text_id")?,
     })
 }
 
@@ -122,6 +123,7 @@ fn failed_filter(given: &Dict<'_>) -> PyResult<FailedFilter> {
         until_ms: field(given, "until_ms")?,
         client: field(given, "client")?,
         limit_key: field(given, "limit_key")?,
+        text_id: field(given, "text_id")?,
     })
 }
 
@@ -403,7 +405,7 @@ impl Client {
         Ok(Json(json::status(&ask!(self.status(address.as_deref(), timeout.0))?)))
     }
 
-    /// `only` may have a function as `name`, a `key`, an `id_suffix`, a `client` and a `limit_key`.
+    /// `only` may have a function as `name`, a `key`, an `id_suffix`, a `client`, a `limit_key` and a `text_id`.
     #[pyo3(signature = (state=None, limit=1000, timeout=Timeout::s(5), only=None,
                         newest_first=false))]
     fn tasks(

@@ -11,9 +11,11 @@ use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
 use hustings_core::error::Error;
 use hustings_core::messages::Progress;
+use hustings_core::proto::DescribeRequest;
 use hustings_core::state::output;
+use hustings_core::task::id_bytes;
 use hustings_node::client::messages::ExplainResponse;
-use hustings_node::client::words::node_text;
+use hustings_node::client::words::{node_text, task_text};
 use hustings_node::client::{Handle, Phase, Settled};
 use hustings_node::log::names::name_of;
 use pyo3::IntoPyObjectExt;
@@ -28,6 +30,8 @@ use std::time::Duration;
 
 /// Longest time for the cluster to report the state of a task.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest time for which an error that is known already waits for the id of its retry.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Thirty years.
 const FOR_EVER: Duration = Duration::from_secs(1_000_000_000);
 
@@ -44,6 +48,8 @@ pub(super) struct Future {
     decoded: PyOnceLock<Decoded>,
     /// True once the cluster was asked for the progress. Later progress arrives by itself.
     has_asked_progress: AtomicBool,
+    /// The outcome came for an earlier future of this client, so a retry since then is not known.
+    has_earlier_outcome: bool,
 }
 
 impl Drop for Future {
@@ -56,7 +62,8 @@ impl Future {
     pub(crate) fn new(handle: Arc<Handle>, home: Arc<Home>, key: Option<&str>) -> Self {
         let key = key.filter(|key| !key.is_empty()).map(Box::from);
         let (decoded, has_asked_progress) = (PyOnceLock::new(), false.into());
-        Future { handle, home, key, by_id: false, decoded, has_asked_progress }
+        let has_earlier_outcome = handle.settled().is_some();
+        Future { handle, home, key, by_id: false, decoded, has_asked_progress, has_earlier_outcome }
     }
 
     pub(crate) fn by_id(handle: Arc<Handle>, home: Arc<Home>) -> Self {
@@ -84,7 +91,31 @@ impl Future {
             let codec = py.import(intern!(py, "hustings._serialization.codec"))?;
             return Err(PyErr::from_value(codec.call_method0(intern!(py, "cancellation"))?));
         }
+        if self.has_earlier_outcome && self.decoded.get(py).is_none() {
+            self.ask_retry(settled)?;
+        }
         Ok(settled)
+    }
+
+    /// Asks for the latest retry of a failed task. Without an answer, its error names none.
+    fn ask_retry(&self, settled: &Settled) -> PyResult<()> {
+        let has_failed =
+            matches!(settled, Settled::Outcome { outcome, .. } if outcome.error().is_some());
+        if !has_failed || self.home.backend.is_inline() {
+            return Ok(());
+        }
+        let request = DescribeRequest {
+            task_id: id_bytes(self.handle.task().to_bytes()),
+            ..Default::default()
+        };
+        let told = self
+            .home
+            .client
+            .ask(|client| async move { Ok(client.describe(request, RETRY_TIMEOUT).await) })?;
+        if let Some(retry) = told.ok().and_then(|told| task_text(&told.latest_retry)) {
+            self.handle.note_retry(retry);
+        }
+        Ok(())
     }
 
     /// The state of the task. If the future was created from an id, asks the cluster.
@@ -140,7 +171,13 @@ impl Future {
             if let Some(text) = self.handle.take_warning() {
                 errors::warn(py, &text)?;
             }
-            outcome::decode(py, self.handle.task(), settled, self.home.allow_pickle)
+            let decoded = outcome::decode(py, self.handle.task(), settled, self.home.allow_pickle)?;
+            if let Decoded::Raised(error) = &decoded
+                && let Some(retry) = self.handle.retry()
+            {
+                py.import("hustings._client.latest")?.call_method1("note_retry", (error, retry))?;
+            }
+            Ok(decoded)
         })
     }
 
@@ -291,7 +328,9 @@ impl Future {
     #[pyo3(signature = (other=None, /))]
     fn copy_of(other: Option<&Future>) -> PyResult<Self> {
         let other = other.ok_or_else(|| PyTypeError::new_err("a Future is made by submit()"))?;
-        Ok(Future::new(other.handle.clone(), other.home.clone(), other.key.as_deref()))
+        let mut copy = Future::new(other.handle.clone(), other.home.clone(), other.key.as_deref());
+        copy.has_earlier_outcome = false;
+        Ok(copy)
     }
 
     #[getter]
@@ -344,6 +383,24 @@ impl Future {
             self.home.allow_pickle,
         );
         py.import("hustings._client.insight.description")?.call_method1("describe", arguments)
+    }
+
+    /// The future of the task's latest retry, or this one.
+    #[pyo3(signature = (timeout=10.0))]
+    fn latest<'py>(
+        slf: &Bound<'py, Self>,
+        #[pyo3(from_py_with = seconds)] timeout: f64,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let client = Client::of(slf.get().home.clone());
+        slf.py().import("hustings._client.latest")?.call_method1("latest", (slf, client, timeout))
+    }
+
+    /// The id of the task that has run the task with this id again.
+    fn _retried_as(&self, task_id: &[u8], timeout: f64) -> PyResult<Option<String>> {
+        self.check()?;
+        let timeout = parse_timeout("timeout", Some(timeout))?.unwrap_or_default();
+        let request = DescribeRequest { task_id: task_id.to_vec().into(), ..Default::default() };
+        Ok(task_text(&self.home.backend.describe(request, timeout)?.retried_as))
     }
 
     /// Where the running task stands; returns a `TaskStack`.
@@ -639,6 +696,15 @@ impl Future {
         kwargs: Option<&Dict<'py>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         Self::in_python(slf, "why")?.call(args, kwargs)
+    }
+
+    #[pyo3(signature = (*args, **kwargs))]
+    fn latest_async<'py>(
+        slf: &Bound<'py, Self>,
+        args: &Bound<'py, PyTuple>,
+        kwargs: Option<&Dict<'py>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        Self::in_python(slf, "latest")?.call(args, kwargs)
     }
 
     #[pyo3(signature = (*args, **kwargs))]

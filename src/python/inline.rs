@@ -267,7 +267,7 @@ impl InlineCluster {
         let (marks, reads) = answer.marks();
         let report = report.marked(marks).with_reads(Reads::copy_of(reads));
         let (task, output, took) = (spec.id, Bytes::new(), Duration::from_micros(1));
-        lock(&self.inline.cluster).end(Ended { task, token, report, output, took });
+        lock(&self.inline.cluster).end(Ended { task, token, report, output, took, progress: None });
         self.inline.exchange();
         Ok(())
     }

@@ -152,6 +152,7 @@ pub(super) fn failed_dict<'py>(py: Python<'py>, failed: &FailedTask) -> PyResult
         key: (!task.key.is_empty()).then_some(&task.key),
         client: (!failed.client.is_empty()).then_some(&failed.client),
         limit_key: task.limit.as_ref().map(|limit| &limit.key),
+        text_id: (!task.text_id.is_empty()).then_some(&task.text_id),
         submitted_at: failed.submitted_ms as f64 / 1_000.0,
         failed_at: failed.finished_ms as f64 / 1_000.0,
         retried_as: task_text(&failed.retried_as),

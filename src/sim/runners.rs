@@ -77,7 +77,7 @@ impl Runners {
             world.note(Fact::Task(TaskFact::Ended { task, token, done }));
             world.tell(Kind::Ended, task, &name, Some(token));
             let output = bytes::Bytes::new();
-            let _ = ends.send(Ended { task, token, report, output, took: takes });
+            let _ = ends.send(Ended { task, token, report, output, took: takes, progress: None });
         });
     }
 }

@@ -101,3 +101,8 @@ async def why(future: Future[Any], timeout: Duration = 5.0) -> Any:
 async def history(future: Future[Any], timeout: Duration = 5.0) -> Any:
     """See ``Future.history_async``."""
     return await _request(future, functools.partial(future.history, timeout))
+
+
+async def latest(future: Future[R], timeout: Duration = 10.0) -> Future[R]:
+    """See ``Future.latest_async``."""
+    return await _request(future, functools.partial(future.latest, timeout))

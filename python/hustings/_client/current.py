@@ -90,6 +90,24 @@ def current_cluster() -> Cluster:
     return live[-1]
 
 
+def enter(cluster: Cluster) -> None:
+    """Begin a ``with`` block of the cluster."""
+    with lock:
+        cluster._entries += 1
+    entered.set((*entered.get(), cluster))
+
+
+def leave(cluster: Cluster) -> bool:
+    """End a ``with`` block of the cluster. Return True if it was the last one."""
+    stack = list(entered.get())
+    if cluster in stack:
+        del stack[len(stack) - 1 - stack[::-1].index(cluster)]
+    entered.set(tuple(stack))
+    with lock:
+        cluster._entries -= 1
+        return cluster._entries <= 0
+
+
 def _reopen_dropped(live: list[Cluster]) -> list[Cluster]:
     key, (serial, reopen) = max(dropped.copy().items(), key=lambda item: item[1][0])
     if live and getattr(live[-1], "_serial", serial) >= serial:

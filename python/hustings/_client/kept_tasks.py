@@ -30,7 +30,12 @@ class KeptTasks:
         return {task["task_id"]: (task, told) for task, told in self._listed.rows()}
 
     def tasks(
-        self, state: str | None = None, limit: int | None = None, name: str = "", **equal: str
+        self,
+        state: str | None = None,
+        limit: int | None = None,
+        name: str = "",
+        text_id: str = "",
+        **equal: str,
     ) -> list[dict[str, Any]]:
         """Return the tasks that fit, as ``Cluster.tasks`` does. Warns if earlier ones are gone."""
         if state is not None and state not in _STATES:
@@ -43,6 +48,7 @@ class KeptTasks:
             for task, _ in self._by_id.values()
             if state in (None, task["state"])
             and all(task[field] == value for field, value in equal.items())
+            and text_id.lower() in (task["text_id"] or "").lower()
             and (not name or f".{task['function']}".endswith(f".{name}"))
         ][:limit]
 

@@ -36,9 +36,10 @@ def check_filter(
     key: str | None = None,
     client: str | None = None,
     limit_key: str | None = None,
+    text_id: str | None = None,
 ) -> dict[str, str]:
     """Return the filter for ``Client.tasks``. An empty text would select all tasks."""
-    given = {"name": name, "key": key, "client": client, "limit_key": limit_key}
+    given = {"name": name, "key": key, "client": client, "limit_key": limit_key, "text_id": text_id}
     for field, value in given.items():
         if value is not None and not isinstance(value, str):
             raise TypeError(f"{field}={value!r}: give text")

@@ -94,9 +94,13 @@ def has_room() -> bool:
 
 def say(kind: str, *fields: str) -> None:
     """Writes one line to the node."""
+    say_for(None if kind == "C" else shared_call(), kind, *fields)
+
+
+def say_for(call: Any, kind: str, *fields: str) -> None:
+    """Writes one line of this call of a shared runner; ``None``: of the runner."""
     if _descriptor >= 0:
         text = FIELD.join(fields).replace("\r", "").replace("\n", BREAK)
-        call = None if kind == "C" else shared_call()
         head = "" if call is None else f"{MARK}C{call.seq}{FIELD}1{FIELD}"
         line = f"{head}{MARK}{kind}{text}".encode("utf-8", "backslashreplace")
         os.write(_descriptor, line[:MAX_LINE] + b"\n")

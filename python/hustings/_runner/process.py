@@ -85,6 +85,8 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
                 preemption.check()
                 preemption.attempt = None
             running.in_process = _HOST.outlet = None
+            if running.PROCESS.unsent_progress is not None:
+                running.PROCESS.send_progress()
             # What a task prints shall be seen even if its runner is killed later.
             for stream in (sys.stdout, sys.stderr):
                 try:
@@ -106,6 +108,7 @@ def begin_work() -> None:
     """Prepare an idle runner for an attempt, or for calls that share it."""
     messages.begin_attempt()
     running.PROCESS.progress_at = 0.0  # the first progress of the attempt is passed on at once
+    running.PROCESS.unsent_progress = None  # from a thread that an earlier attempt has left
     if loading.finder is not None:
         loading.finder.copy.begin_attempt()
     elif time.monotonic() >= outdated.due:

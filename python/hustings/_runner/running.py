@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import sys
@@ -39,17 +40,30 @@ class Process(Host):
     owns_process, has_local_code = True, bool(edits.since)
     progress_at = 0.0
     """When progress was passed on last, by the monotonic clock."""
+    unsent_progress: tuple[float, float, str] | None = None
+    """The last progress, if it was not passed on. The end of the attempt sends it."""
 
     def started(self, fencing_token: int, /) -> None:
         _core.NodeLine().started(fencing_token)
 
     def progress(self, token: int, told: tuple[float, float, str], *, at_once: bool) -> None:
         """Tells the node, unless that was done just before or it does not listen."""
-        (done, total, note), now, own = told, time.monotonic(), messages.shared_call() or PROCESS
+        (done, total, _), now, own = told, time.monotonic(), messages.shared_call() or PROCESS
+        own.unsent_progress = told
         whole = total > 0 and done >= total
         if (at_once or whole or now - own.progress_at >= PROGRESS_EVERY_S) and messages.has_room():
             own.progress_at = now
-            messages.say("P", repr(done), repr(total), note.replace(messages.FIELD, " "))
+            own.send_progress()
+
+    def send_progress(self) -> None:
+        """Pass on ``unsent_progress``."""
+        told, self.unsent_progress = self.unsent_progress, None
+        if told is not None:
+            done, total, note = told
+            fields = repr(done), repr(total), note.replace(messages.FIELD, " ")
+            # The task may have closed the descriptor.
+            with contextlib.suppress(OSError):
+                messages.say_for(self if self.is_shared else None, "P", *fields)
 
     def find_attempt(self) -> Attempt | None:
         if (own := scope.current.get()) is not None and own.call is not None:

@@ -718,15 +718,17 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         key: str | None = None,
         client: str | None = None,
         limit_key: str | None = None,
+        text_id: str | None = None,
     ) -> list[dict[str, Any]]:
         """Tasks the cluster holds: ``task_id``, ``function``, ``state``, ``node``, ``node_name``,
         ``attempt``, ``key``, ``submitted_at``, ``finished_at``, ``error``, ``waits_for``,
         ``is_cleanup``, ``cached_code`` (a hash, for cached calls that an edit would cancel),
-        ``client`` and ``limit_key``.
+        ``client``, ``limit_key`` and ``text_id`` (the text that was given as ``task_id=``).
         ``state="quarantined"`` lists those whose nodes or runners died too often.
         ``name`` selects those of a function (``app.mail`` or ``mail``), ``key`` those with that
         key; of finished tasks, only failed ones keep their key. ``client`` selects those of a
-        client, and ``limit_key`` those whose :class:`Limit` has that key.
+        client, and ``limit_key`` those whose :class:`Limit` has that key. ``text_id`` selects
+        those whose text id contains it, in any case.
 
         At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
 
@@ -734,7 +736,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         that has ended with this object still lists its latest 5 000 tasks.
         """
         check_texts(Cluster.tasks, locals())
-        timeout, only = _seconds(timeout), selection.check_filter(name, key, client, limit_key)
+        only = selection.check_filter(name, key, client, limit_key, text_id)
+        timeout = _seconds(timeout)
         if self._shutdown.kept_tasks is not None:
             return self._shutdown.kept_tasks.tasks(state, limit, **only)
         if limit is not None:
@@ -1053,13 +1056,15 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         until: When | None = None,
         client: str | None = None,
         limit_key: str | None = None,
+        text_id: str | None = None,
         limit: int = 1000,
         timeout: Duration = 10.0,
     ) -> FailedTasks:
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
-        ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id."""
+        ``tasks``, or all that fit the filters. ``node``: who ran it last, by name or id.
+        ``text_id``: a part of its text id, in any case."""
         check_texts(Cluster.failed, locals())
-        names = selection.check_filter(client=client, limit_key=limit_key)
+        names = selection.check_filter(client=client, limit_key=limit_key, text_id=text_id)
         asked = build_filter(map(self._id_bytes, tasks), name, key, node, since, until, **names)
         rows, total, evicted = self._client.failed(asked, limit, True, _seconds(timeout))
         found = FailedTasks("failed tasks", (build_failed(self._client, row) for row in rows))
@@ -1175,9 +1180,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def __enter__(self) -> Cluster:
         self._check_open()
-        with current.lock:
-            self._entries += 1
-        current.entered.set((*current.entered.get(), self))
+        current.enter(self)
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
@@ -1201,15 +1204,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
 
     def _step_out(self) -> bool:
         """Whether that was the last ``with`` of this cluster; a forked child has none."""
-        if self._pid != os.getpid():
-            return False
-        entered = list(current.entered.get())
-        if self in entered:
-            del entered[len(entered) - 1 - entered[::-1].index(self)]
-        current.entered.set(tuple(entered))
-        with current.lock:
-            self._entries -= 1
-            return self._entries <= 0
+        return self._pid == os.getpid() and current.leave(self)
 
     def _end_with_script(self) -> None:
         if self._pid == os.getpid():

@@ -134,6 +134,8 @@ class FailedTask:
     """The name of its client."""
     limit_key: str | None = None
     """The key of its limit."""
+    text_id: str | None = None
+    """The text that was given as ``task_id=``, also for a retry of that task."""
 
     def arguments(self, allow_pickle: bool = False) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """The arguments of the call. Pickled arguments are code: they are only decoded with
@@ -224,8 +226,8 @@ def build_filter(
     until: When | None,
     **names: str,
 ) -> dict[str, Any]:
-    """What the native client takes; empty if nothing is asked for. ``names``: a checked ``client``
-    and ``limit_key``."""
+    """What the native client takes; empty if nothing is asked for. ``names``: a checked ``client``,
+    ``limit_key`` and ``text_id``."""
     ids = [t.task_id if isinstance(t, _core.Future) else t for t in tasks]
     asked: dict[str, Any] = {"task_ids": [task_id_bytes(identity) for identity in ids]}
     asked |= {"name": name, "key": key, "node": node, **names}

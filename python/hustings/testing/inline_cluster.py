@@ -129,8 +129,8 @@ class InlineCluster(BaseCluster):
         self._check_open()
         await self._client.flush_async(timeout)
 
-    def close(self) -> None:
-        """Ends it. Tasks that wait are forgotten."""
+    def close(self, timeout: Duration | None = None) -> None:
+        """Ends it. Tasks that wait are forgotten. ``timeout`` has no effect: nothing is unsent."""
         self._open = False
         self._native.drive_by(None)
         self._outer_loop.cancel()
@@ -138,6 +138,10 @@ class InlineCluster(BaseCluster):
             current.open_clusters.pop(self.name, None)
         self._values.close()
         self._report_cache()
+
+    async def close_async(self, timeout: Duration | None = None) -> None:
+        """:meth:`close` for a coroutine."""
+        self.close(timeout)
 
     def executor(
         self,
@@ -161,14 +165,14 @@ class InlineCluster(BaseCluster):
     def __enter__(self) -> InlineCluster:
         self._check_open()
         as_cluster = cast("cluster.Cluster", self)
-        current.entered.set((*current.entered.get(), as_cluster))
+        current.enter(as_cluster)
         with current.lock:
             current.open_clusters[self.name] = as_cluster
-            self._entries += 1
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        current.entered.set(tuple(c for c in current.entered.get() if c.name != self.name))
+        if not current.leave(cast("cluster.Cluster", self)):
+            return
         try:
             if self._open and error is None:
                 self._has_submitted = True
@@ -180,6 +184,12 @@ class InlineCluster(BaseCluster):
             warnings.warn(str(refused), HustingsWarning, stacklevel=2)
         finally:
             self.close()
+
+    async def __aenter__(self) -> InlineCluster:
+        return self.__enter__()
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self.__exit__(kind, error, trace)
 
     def __getattr__(self, name: str) -> NoReturn:
         hint = "; use hs.Cluster.local(1) for that" if hasattr(cluster.Cluster, name) else ""

@@ -32,6 +32,10 @@ impl<F: Future> Session<F> {
             }
             (DiagnosisKind::CacheFull, text) => self.output.push_back(Effect::Warn(None, text)),
             (DiagnosisKind::ComputedAgain, text) => self.note_miss(text),
+            (DiagnosisKind::Retried, retry) => {
+                let futures = self.table.with_joined(task).map(|entry| entry.future.clone());
+                self.output.extend(futures.map(|future| Effect::Retried(future, retry.clone())));
+            }
             _ => {}
         }
     }

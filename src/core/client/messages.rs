@@ -87,6 +87,8 @@ pub enum Effect<F> {
         joined: Option<TaskId>,
     },
     Progress(Arc<F>, Progress),
+    /// The task has failed, and this is the id of its latest retry.
+    Retried(Arc<F>, String),
     /// Warn the program: when it reads this future, or else now.
     Warn(Option<Arc<F>>, String),
     /// Let the program take its [`CacheNotes`](super::CacheNotes) now.

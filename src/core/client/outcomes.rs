@@ -98,7 +98,6 @@ impl<F: Future> Session<F> {
     pub(super) fn on_outcomes(&mut self, message: OutcomesResponse) {
         self.connection.has_old_stream = false;
         message.diagnoses.into_iter().for_each(|diagnosis| self.on_diagnosis(diagnosis));
-        message.outcomes.into_iter().for_each(|outcome| self.on_outcome(outcome));
         for progress in message.progress {
             let Some(id) = TaskId::from_bytes(&progress.task_id) else { continue };
             let progress = Progress::from_proto(progress);
@@ -106,6 +105,7 @@ impl<F: Future> Session<F> {
                 |entry: &Entry<F>| Effect::Progress(entry.future.clone(), progress.clone());
             self.output.extend(self.table.with_joined(id).map(effect));
         }
+        message.outcomes.into_iter().for_each(|outcome| self.on_outcome(outcome));
         message.joined.iter().for_each(|joined| self.follow_instead(joined));
         for id in wire::parse_ids(&message.unknown) {
             // A submission that joined a task ends with that task.

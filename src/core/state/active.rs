@@ -417,7 +417,8 @@ pub fn spec_bytes(spec: &TaskSpec) -> u64 {
     let key = spec.dedup_key.as_ref().map_or(0, |dedup_key| dedup_key.key.len() + 48);
     let needs = spec.needs.as_ref().map_or(0, |needs| needs.size());
     let trace = spec.trace.as_ref().map_or(0, |_| 48);
-    let given = spec.given_id.as_ref().map_or(0, |_| 64);
+    let given =
+        spec.given_id.as_ref().map_or(0, |_| 64 + crate::task::TextId::text(spec.text_id()).len());
     let rules = spec.retry_rules.as_ref().map_or(0, |rules| rules.size());
     crate::work::count(spec.inputs.len());
     let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();

@@ -142,7 +142,7 @@ oneof! {
     write {
         Command::Complete { task, token, node, report, output } => {
             let (report, output) = (report.clone(), output.clone());
-            let ended = Ended { task: *task, token: *token, report, output, took: Duration::ZERO };
+            let ended = Ended { task: *task, token: *token, report, output, took: Duration::ZERO, progress: None };
             Case::Complete(pb::Complete { report: ended.write(), node: node.0 })
         }
         Command::Journal { task, change } => journal_case(task.write(), change),

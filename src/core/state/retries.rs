@@ -63,6 +63,11 @@ impl ClusterState {
         std::iter::successors(Some(task), next).take(self.failures.len() + 1).last().unwrap_or(task)
     }
 
+    /// Like [`Self::latest_run`]; `None` if the task was not run again.
+    pub fn latest_retry(&self, task: TaskId) -> Option<TaskId> {
+        Some(self.latest_run(task)).filter(|latest| *latest != task)
+    }
+
     /// Returns a plan for each of the tasks that needs one. Inputs come before the tasks that wait for them.
     pub fn plan_retries(
         &self,
@@ -208,7 +213,8 @@ impl ClusterState {
 
     fn retry_of(&self, failed: &FailedTask, restarts: bool, request: RetryRequest) -> TaskSpec {
         let (spec, id) = (&*failed.spec, request.new_id(failed.spec.id));
-        let given_id = GivenId { renews: Some(spec.id), ..GivenId::default() };
+        let given_id =
+            GivenId { renews: Some(spec.id), text: spec.text_id().cloned(), ..GivenId::default() };
         // The parent's journal keeps the outcome, under a key that no call has.
         let key = Some(Key(id.0));
         let parent = spec.parent.as_deref().filter(|_| self.has_journals());

@@ -3,6 +3,7 @@
 use super::{Failure, Marks, Payload, Reads, Retry, TaskSpec};
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{FencingToken, TaskId};
+use crate::messages::Progress;
 use crate::proto::report::Result as Case;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -102,7 +103,7 @@ impl Report {
 }
 
 /// An attempt that ended on a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Ended {
     pub task: TaskId,
     pub token: FencingToken,
@@ -111,12 +112,15 @@ pub struct Ended {
     pub output: Bytes,
     /// Duration since the attempt was sent to its runner; zero if it never started.
     pub took: Duration,
+    /// The last that the attempt has reported. Boxed, because most report none.
+    pub progress: Option<Box<Progress>>,
 }
 
 record! {
     Ended = pb::Report { task_id as task, token, output }
     write(it) {
         duration_us: it.took.as_micros() as u64,
+        progress: it.progress.clone().map(|progress| Box::new(progress.into_proto())),
         result: it.report.write(),
         not_loaded: matches!(it.report, Report::NotLoaded(_)),
         stopped: it.report == Report::Stopped,
@@ -124,6 +128,7 @@ record! {
     }
     read(it, keep) {
         took: Duration::from_micros(it.duration_us),
+        progress: it.progress.map(|progress| Box::new(Progress::from_proto(*progress))),
         report: match (read!(result, it.result, keep), it.crashed_calls) {
             (Report::Failure(failure), _) if it.not_loaded => Report::NotLoaded(failure),
             (Report::Crashed(_), _) if it.stopped => Report::Stopped,
@@ -136,6 +141,6 @@ record! {
 impl Ended {
     /// An attempt that ended before it started.
     pub fn without_start(task: TaskId, token: FencingToken, report: Report) -> Self {
-        Ended { task, token, report, output: Bytes::new(), took: Duration::ZERO }
+        Ended { task, token, report, output: Bytes::new(), took: Duration::ZERO, progress: None }
     }
 }

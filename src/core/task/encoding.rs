@@ -41,6 +41,7 @@ record! {
         code_version: it.code_version(),
         renew: part(&it.given_id, |given| given.renew),
         renews: part(&it.given_id, |given| given.renews.write()),
+        text_id: part(&it.given_id, |given| given.text.write()),
         django_priority: it.django_priority.map(i32::from),
         traceparent: part(&it.trace, |trace| trace.to_string())
     }
@@ -136,7 +137,8 @@ record! { Input = pb::Input { task_id as task, position, name, has_come, value }
 
 impl GivenId {
     fn from_proto(spec: &pb::TaskSpec) -> Result<Option<Box<Self>>, String> {
-        if spec.call_digest.is_empty() && !spec.renew && spec.renews.is_empty() {
+        let text = super::TextId::new(&spec.text_id);
+        if spec.call_digest.is_empty() && !spec.renew && spec.renews.is_empty() && text.is_none() {
             return Ok(None);
         }
         Ok(Some(Box::new(GivenId {
@@ -146,6 +148,7 @@ impl GivenId {
             code_version: spec.code_version,
             renew: spec.renew,
             renews: read!(renews, spec.renews.clone(), None),
+            text,
         })))
     }
 }

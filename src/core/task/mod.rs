@@ -19,6 +19,7 @@ mod rows;
 pub mod shares;
 mod spec;
 mod table;
+mod text_id;
 
 pub use attempt::{Assignment, Ended, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
@@ -35,3 +36,4 @@ pub use spec::{
     CachedCall, FunctionRef, GivenId, Input, KeyParts, Lineage, Parent, SharedPart, TaskSpec,
 };
 pub use spec::{DEFAULT_PRIORITY, mapped_function};
+pub use text_id::TextId;

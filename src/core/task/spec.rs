@@ -1,6 +1,6 @@
 //! A task as its client submitted it.
 
-use super::{Client, Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, Timing};
+use super::{Client, Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, TextId, Timing};
 use crate::feature::Feature;
 use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
 use crate::state::journal::entry::Key;
@@ -352,6 +352,15 @@ impl TaskSpec {
             let spec = Arc::make_mut(self);
             (spec.client, spec.in_order) = (None, false);
         }
+        if !Feature::TextIds.exists_at(level) && self.text_id().is_some() {
+            let spec = Arc::make_mut(self);
+            spec.given_id.iter_mut().for_each(|given| given.text = None);
+            spec.given_id.take_if(|given| **given == GivenId::default());
+        }
+    }
+
+    pub fn text_id(&self) -> Option<&TextId> {
+        self.given_id.as_ref()?.text.as_ref()
     }
 
     /// The code of a cached call whose result a later client is meant to get only from the cache; else 0.
@@ -415,6 +424,7 @@ pub struct GivenId {
     pub renew: bool,
     /// The id that the client submitted, if the task got another one; or the failed task that this one runs again.
     pub renews: Option<TaskId>,
+    pub text: Option<TextId>,
 }
 
 /// A function by name and hash.

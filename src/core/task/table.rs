@@ -87,6 +87,7 @@ impl TaskSpec {
         need(self.has_key_parts(), CacheRecords, "");
         need(self.in_order, Clients, "");
         need(parent.is_some_and(|it| it.needs_deploys()), Deploys, "");
+        need(self.text_id().is_some(), TextIds, "");
     }
 }
 

@@ -200,7 +200,10 @@ impl TestCluster {
     ) -> Option<Duration> {
         let began = self.node_mut(id).attempts.remove(&(task, token))?;
         let (output, took) = (Bytes::new(), self.now.since(began));
-        self.step(id, Event::AttemptEnded(Ended { task, token, report, output, took }));
+        self.step(
+            id,
+            Event::AttemptEnded(Ended { task, token, report, output, took, progress: None }),
+        );
         Some(took)
     }
 

@@ -95,13 +95,20 @@ fn assigned(term: Term, assignments: Vec<Assignment>) -> Event {
 fn ended(id: u128, token: u64) -> Event {
     let took = Duration::from_millis(1);
     let (task, token) = (TaskId(id), FencingToken(token));
-    Event::AttemptEnded(Ended { task, token, report: value(), output: Bytes::new(), took })
+    Event::AttemptEnded(Ended {
+        task,
+        token,
+        report: value(),
+        output: Bytes::new(),
+        took,
+        progress: None,
+    })
 }
 
 fn report(id: u128, token: u64) -> Effect {
     let took = Duration::from_millis(1);
     let (task, token) = (TaskId(id), FencingToken(token));
-    let ended = Ended { task, token, report: value(), output: Bytes::new(), took };
+    let ended = Ended { task, token, report: value(), output: Bytes::new(), took, progress: None };
     Effect::ToLeader(ToLeader::Reports(vec![ended]))
 }
 

@@ -152,7 +152,7 @@ impl Client {
         if limit == 0 || limit > MAX_LISTED {
             return Err(Error::config("limit", format!("{limit} is outside 1 to {MAX_LISTED}")));
         }
-        self.check_filter(&only.client, &only.limit_key, timeout).await?;
+        self.check_filter([&only.client, &only.limit_key, &only.text_id], timeout).await?;
         let state = state.unwrap_or(TaskState::Unspecified).into();
         let (clock, mut total) = (Clock::start(), 0);
         let began = clock.now();
@@ -193,10 +193,11 @@ impl Client {
     }
 
     /// A node of an earlier release ignores these filters, or drops them when it forwards the request.
-    async fn check_filter(&self, client: &str, limit_key: &str, timeout: Duration) -> Result<()> {
-        match (client, limit_key) {
-            ("", "") => Ok(()),
-            ("", _) => self.check_level("limit_key", Feature::Clients, timeout).await,
+    async fn check_filter(&self, names: [&str; 3], timeout: Duration) -> Result<()> {
+        match names {
+            ["", "", ""] => Ok(()),
+            ["", "", _] => self.check_level("text_id", Feature::TextIds, timeout).await,
+            ["", _, _] => self.check_level("limit_key", Feature::Clients, timeout).await,
             _ => self.check_level("client", Feature::Clients, timeout).await,
         }
     }
@@ -224,7 +225,7 @@ impl Client {
         }
         let clock = Clock::start();
         let began = clock.now();
-        self.check_filter(&filter.client, &filter.limit_key, timeout).await?;
+        self.check_filter([&filter.client, &filter.limit_key, &filter.text_id], timeout).await?;
         let mut tasks: Vec<proto::FailedTask> = Vec::new();
         let filter = Some(filter);
         let mut request = proto::ListFailedRequest { filter, whole, ..Default::default() };
@@ -255,7 +256,7 @@ impl Client {
         let mut retried: Vec<proto::Retried> = Vec::new();
         let mut rest = filter.task_ids.clone();
         let request_id = wire::id_bytes(lock(&self.shared.identity).task_id());
-        self.check_filter(&filter.client, &filter.limit_key, timeout).await?;
+        self.check_filter([&filter.client, &filter.limit_key, &filter.text_id], timeout).await?;
         if force || current_options {
             let what = if force { "force" } else { "current_options" };
             self.check_level(what, Feature::ForcedResumes, timeout).await?;

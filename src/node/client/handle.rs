@@ -96,6 +96,7 @@ struct Watchers {
 #[derive(Default)]
 struct Details {
     progress: Option<Progress>,
+    retry: Option<String>,
     warning: Option<String>,
     drop_report: Option<DropReport>,
 }
@@ -239,6 +240,15 @@ impl Handle {
 
     pub fn note_progress(&self, progress: Progress) {
         lock(&self.details).get_or_insert_default().progress = Some(progress);
+    }
+
+    /// The id of the latest retry at the time when the task was asked for.
+    pub fn retry(&self) -> Option<String> {
+        lock(&self.details).as_ref()?.retry.clone()
+    }
+
+    pub fn note_retry(&self, retry: String) {
+        lock(&self.details).get_or_insert_default().retry = Some(retry);
     }
 
     pub(super) fn note_warning(&self, text: String) {

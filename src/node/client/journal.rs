@@ -50,7 +50,7 @@ impl Client {
     }
 
     /// Fails below the feature level of journals, where a leader of an older release would ignore `what`.
-    pub(super) async fn check_level(
+    pub(crate) async fn check_level(
         &self,
         what: &str,
         feature: Feature,

@@ -64,6 +64,7 @@ pub fn task(task: &TaskInfo) -> Value {
         cached_code: (task.cached_code != 0).then(|| format!("{:016x}", task.cached_code)),
         client: text(&task.client),
         limit_key: text(&task.limit_key),
+        text_id: text(&task.text_id),
     })
 }
 

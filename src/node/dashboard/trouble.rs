@@ -189,7 +189,7 @@ async fn failed(
             "retryable": group.tasks.iter().filter(due).filter(|task| task.has_arguments).count(),
             // `hustings retry --name` runs exactly this group again.
             "alone": total == tasks.len() as u64 && is_whole && kinds.get(function) == Some(&1),
-            "tasks": group.tasks.iter().take(LISTED).map(|task| in_list(task)).collect::<Vec<_>>(),
+            "tasks": group.tasks.iter().take(LISTED).map(|task| in_list(task, texts)).collect::<Vec<_>>(),
         })
     });
     Ok(json!({
@@ -202,9 +202,11 @@ async fn failed(
     }))
 }
 
-fn in_list(task: &FailedTask) -> Value {
+fn in_list(task: &FailedTask, texts: Texts) -> Value {
+    let text_id = task.task.as_ref().map(|spec| &spec.text_id);
     json!({
         "task_id": id_of(task),
+        "text_id": text_id.filter(|text| texts >= Texts::All && !text.is_empty()),
         "at": task.finished_ms as f64 / SECONDS,
         "node": task.node_name,
         "handled": task.is_handled,
@@ -253,7 +255,8 @@ fn matches(task: &FailedTask, words: &[String], texts: Texts) -> bool {
         return true;
     }
     let spec = task.task.as_ref().filter(|_| texts >= Texts::All);
-    let names = spec.map(|spec| [&spec.key, &task.client, limit_key_of(spec)].join("\n"));
+    let names =
+        spec.map(|spec| [&spec.key, &spec.text_id, &task.client, limit_key_of(spec)].join("\n"));
     let names = names.unwrap_or_default();
     let id = id_of(task).unwrap_or_default();
     let told = [function_of(task), &error_of(task, texts), &task.node_name, &names, &id].join("\n");
@@ -314,6 +317,7 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
         "traceback": failure.map(|failure| &failure.traceback),
         "output": output.unwrap_or_default(),
         "key": shown(&spec.key),
+        "text_id": shown(&spec.text_id),
         "client": shown(&task.client),
         "limit_key": shown(limit_key_of(&spec)),
         "node": Some(&task.node_name).filter(|name| !name.is_empty()),
@@ -326,13 +330,13 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
     })
 }
 
-/// A task of a list, without keys, clients and what exceptions said where they are not told.
+/// A task of a list, without keys, text ids, clients and what exceptions said where they are not told.
 pub(super) fn listed(task: &TaskInfo, texts: Texts) -> Value {
     let mut told = json::task(task);
     if texts == Texts::Classes {
         let class = task.error.split(": ").next().filter(|class| !class.is_empty());
         (told["key"], told["error"]) = (Value::Null, json!(class));
-        for field in ["waits_for", "client", "limit_key"] {
+        for field in ["waits_for", "client", "limit_key", "text_id"] {
             told[field] = Value::Null;
         }
     }
@@ -472,6 +476,7 @@ mod tests {
             task: Some(pb::TaskSpec {
                 function_name: "resize".to_owned(),
                 key: "hunter2".to_owned(),
+                text_id: "hunter2".to_owned(),
                 limit: Some(Box::new(pb::Limit { key: "hunter2".into(), ..Default::default() })),
                 ..Default::default()
             }),

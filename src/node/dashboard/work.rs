@@ -8,6 +8,7 @@ use crate::net::task_filter::TaskFilter;
 use crate::runner::stack::own_frame;
 use futures::future::join_all;
 use hustings_core::error::{Error, Result};
+use hustings_core::feature::Feature;
 use hustings_core::ids::TaskId;
 use hustings_core::proto::{self as pb, StackKind};
 use hustings_core::task::{id_bytes, is_library_file};
@@ -187,7 +188,8 @@ pub(super) async fn stack(
     }))
 }
 
-/// The tasks in `state` and of `names` whose key is `text`, whose id ends with it, or whose function's name has it.
+/// The tasks in `state` and of `names` whose key is `text`, whose id ends with it, or whose text id or function's
+/// name has it.
 pub(super) async fn search(
     client: &Client,
     (text, state): (&str, &str),
@@ -201,6 +203,11 @@ pub(super) async fn search(
             .then(|| TaskFilter { key: text.to_owned(), ..all() }),
     );
     if !text.is_empty() {
+        if texts >= Texts::All
+            && client.check_level("text_id", Feature::TextIds, timeout).await.is_ok()
+        {
+            filters.push(TaskFilter { text_id: text.to_owned(), ..all() });
+        }
         let id_suffix = lower.replace('-', "");
         if id_suffix.len() >= 4 && id_suffix.chars().all(|digit| digit.is_ascii_hexdigit()) {
             filters.push(TaskFilter { id_suffix, ..all() });

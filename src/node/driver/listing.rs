@@ -3,7 +3,7 @@
 
 use super::views::{Listed, key_of};
 use super::{DriverHandle, Request};
-use crate::net::task_filter::TaskFilter;
+use crate::net::task_filter::{TaskFilter, has_part};
 use crate::platform::background::aside;
 use crate::raft::Replica;
 use hustings_core::error::Result;
@@ -109,6 +109,7 @@ fn select(state: &Replica, query: &TaskQuery) -> (Vec<Listed>, u64) {
             .chain(live.map(|(_, it)| Listed::Live(it.clone())))
             .chain(done.map(|(_, it)| Listed::Done(it.clone())))
             .filter(|task| has_state(task) && is_selected(task) && has_names(task))
+            .filter(|task| has_part(task.text_id(), &only.text_id))
     };
     let (first, next) = (TaskId(0), |task: &TaskId| TaskId(task.0.saturating_add(1)));
     let listed = match order {

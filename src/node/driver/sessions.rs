@@ -28,6 +28,8 @@ const MAX_WAITING: usize = 1_000_000;
 const PER_MESSAGE: usize = 1_024;
 /// Maximum number of outcomes to keep for a client that has not opened its Outcomes stream yet.
 const HELD_BACK: usize = 10_000;
+/// Tasks whose progress waits for one client. That of further ones is dropped.
+const MAX_PROGRESS: usize = 10_000;
 /// Waiting outcomes of one client that a step looks at.
 const CHECKED_PER_STEP: usize = 4_096;
 /// Target size of one message of outcomes in bytes.
@@ -188,9 +190,8 @@ impl Sessions {
                 session.rejected.push(wire::rejection_out(task, &refusal));
             }
             ToClient::Outcomes(finished) => session.finished.extend(finished),
-            // Dropped if too much is waiting; the next report contains it anyway.
             ToClient::Progress { task, progress } => {
-                if session.progress.len() < PER_MESSAGE || session.progress.contains_key(&task) {
+                if session.progress.len() < MAX_PROGRESS || session.progress.contains_key(&task) {
                     session.progress.insert(task, progress);
                 }
             }
@@ -304,9 +305,10 @@ impl Session {
         if self.outcomes.is_none() {
             // The client may be about to open its stream. If outcomes are dropped here, it can ask for them again.
             let excess = self.finished.len().saturating_sub(HELD_BACK);
-            self.finished.drain(..excess);
+            for dropped in self.finished.drain(..excess) {
+                self.progress.remove(&dropped.task);
+            }
             self.unknown.clear();
-            self.progress.clear();
             return;
         }
         let gone = self.outcomes.as_ref().is_some_and(|(_, outbox)| outbox.is_closed());
@@ -336,14 +338,22 @@ impl Session {
 
     fn next_outcomes(&mut self) -> pb::OutcomesResponse {
         let unknown = self.unknown.split_off(self.unknown.len().saturating_sub(PER_MESSAGE));
-        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        let (mut outcomes, mut progress, mut bytes) = (Vec::new(), Vec::new(), 0);
         while outcomes.len() < PER_MESSAGE && bytes <= MESSAGE_BYTES {
             let Some(finished) = self.finished.pop_front() else { break };
             bytes += finished.size();
             outcomes.push(finished.to_proto());
+            // A client ignores progress that comes after the outcome.
+            if let Some(last) = self.progress.remove(&finished.task) {
+                bytes += last.note.len();
+                progress.push(wire::client_progress_out(finished.task, last));
+            }
         }
-        let told = std::mem::take(&mut self.progress).into_iter();
-        let progress = told.map(|(task, how)| wire::client_progress_out(task, how)).collect();
+        while progress.len() < PER_MESSAGE && bytes <= MESSAGE_BYTES {
+            let Some((task, latest)) = self.progress.pop_first() else { break };
+            bytes += latest.note.len();
+            progress.push(wire::client_progress_out(task, latest));
+        }
         let joined = unknown.iter().filter_map(|(task, of)| Some(wire::joined_out(*task, (*of)?)));
         pb::OutcomesResponse {
             outcomes,

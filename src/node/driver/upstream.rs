@@ -175,6 +175,7 @@ impl Upstream {
 
     fn report(&mut self, now: MonotonicTime, ended: &Ended) {
         self.pending_bytes += ended.report.size() + ended.output.len() + 64;
+        self.pending_bytes += ended.progress.as_ref().map_or(0, |last| last.note.len());
         self.held.add(now, ended.took);
         self.pending.reports.push(ended.to_proto());
         if self.pending_bytes > MESSAGE_BYTES {

@@ -13,17 +13,20 @@ pub struct TaskFilter {
     pub id_suffix: String,
     pub client: String,
     pub limit_key: String,
+    /// See [`has_part`]. Only the leader checks it.
+    pub text_id: String,
 }
 
 impl TaskFilter {
     pub(crate) fn of(request: &pb::ListTasksRequest) -> Self {
         let (function, key) = (request.function_name.clone(), request.key.clone());
         let (client, limit_key) = (request.client.clone(), request.limit_key.clone());
-        TaskFilter { function, key, id_suffix: request.id_suffix.clone(), client, limit_key }
+        let (id_suffix, text_id) = (request.id_suffix.clone(), request.text_id.clone());
+        TaskFilter { function, key, id_suffix, client, limit_key, text_id }
     }
 
     pub(crate) fn request(&self) -> pb::ListTasksRequest {
-        let TaskFilter { function: function_name, key, id_suffix, client, limit_key } =
+        let TaskFilter { function: function_name, key, id_suffix, client, limit_key, text_id } =
             self.clone();
         pb::ListTasksRequest {
             function_name,
@@ -31,6 +34,7 @@ impl TaskFilter {
             id_suffix,
             client,
             limit_key,
+            text_id,
             ..Default::default()
         }
     }
@@ -55,6 +59,12 @@ pub(crate) fn is_named(function: &str, given: &str) -> bool {
     let mut fronts =
         [function, mapped_function(function)].into_iter().filter_map(|it| it.strip_suffix(given));
     fronts.any(|front| front.is_empty() || front.ends_with('.'))
+}
+
+/// True if a text id contains `part`, in any case.
+pub(crate) fn has_part(text_id: &str, part: &str) -> bool {
+    part.is_empty()
+        || (!text_id.is_empty() && text_id.to_lowercase().contains(&part.to_lowercase()))
 }
 
 #[cfg(test)]

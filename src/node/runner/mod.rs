@@ -20,6 +20,7 @@ mod gpus;
 mod inspection;
 mod output;
 mod pool_state;
+mod progress;
 mod reader;
 mod slot;
 pub mod stack;

@@ -233,7 +233,7 @@ impl PoolState {
         self.release(&busy);
         self.dispatch(now);
         self.timeline.add(id, &busy.job, &report, (busy.started, now));
-        self.acts.push(busy.job.end(report, output, now.since(busy.started)));
+        self.acts.push(busy.job.end(report, output, now.since(busy.started), busy.progress));
         self.announce_idle();
     }
 
@@ -272,7 +272,12 @@ impl PoolState {
                 }
                 if let Some(report) = report {
                     self.timeline.add(id, &busy.job, &report, (busy.started, now));
-                    self.acts.push(busy.job.end(report, output, now.since(busy.started)));
+                    self.acts.push(busy.job.end(
+                        report,
+                        output,
+                        now.since(busy.started),
+                        busy.progress,
+                    ));
                 }
             }
             None if self.sharing.has(id) => self.end_group(now, id, (report, output)),
@@ -480,7 +485,7 @@ impl PoolState {
             job,
             started: now,
             timers,
-            progress: None,
+            progress: Default::default(),
             paused,
             is_loading: false,
         });

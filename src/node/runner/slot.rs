@@ -7,13 +7,14 @@ use super::frame::{self, Frame, Kept, Load, Run};
 use super::gpus::{self, Given};
 use super::output::AtWork;
 use super::output::Tail;
+use super::progress::LastProgress;
 use super::subprocess::Runner;
 use super::thread_slot::ThreadSlot;
 use super::turns::Turn;
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
-use hustings_core::messages::{Assignment, Ended, Progress};
+use hustings_core::messages::{Assignment, Ended};
 use hustings_core::proto::Message;
 use hustings_core::state::command::{Failure, Function, Report};
 use hustings_core::task::{SharedPart, TOO_LARGE_CLASSES};
@@ -49,8 +50,7 @@ pub(super) struct Busy {
     pub(super) started: MonotonicTime,
     /// The timers to interrupt a thread, and to abandon it or kill a process.
     pub(super) timers: [Option<(MonotonicTime, u64)>; 2],
-    /// The last reported progress, until it is passed on.
-    pub(super) progress: Option<Progress>,
+    pub(super) progress: LastProgress,
     /// The attempt waits for tasks that it submitted and takes no slot meanwhile.
     pub(super) paused: bool,
     pub(super) is_loading: bool,
@@ -163,9 +163,22 @@ impl Job {
     }
 
     /// The action that reports the end of this attempt.
-    pub(super) fn end(&self, report: Report, output: Bytes, took: Duration) -> Act {
+    pub(super) fn end(
+        &self,
+        report: Report,
+        output: Bytes,
+        took: Duration,
+        progress: LastProgress,
+    ) -> Act {
         let Assignment { spec, token, .. } = &self.assignment;
-        Act::End(Ended { task: spec.id, token: *token, report, output, took })
+        Act::End(Ended {
+            task: spec.id,
+            token: *token,
+            report,
+            output,
+            took,
+            progress: progress.into_last(),
+        })
     }
 
     /// The action that reports that this attempt waits for other tasks, or continues.
@@ -175,7 +188,7 @@ impl Job {
 
     /// Reports the end of this attempt, which never began.
     pub(super) fn end_unbegun(&self, report: Report) -> Act {
-        self.end(report, Bytes::new(), Duration::ZERO)
+        self.end(report, Bytes::new(), Duration::ZERO, LastProgress::default())
     }
 
     /// The report for an attempt that does not fit into a frame.

@@ -2,7 +2,7 @@
 
 use super::unavailable;
 use crate::driver::{DriverHandle, Input, Request};
-use crate::net::task_filter::is_named;
+use crate::net::task_filter::{has_part, is_named};
 use crate::net::wire;
 use crate::platform::random::random_u64;
 use crate::proto as pb;
@@ -16,6 +16,7 @@ use hustings_core::proto::Message;
 use hustings_core::scheduler::LogClock;
 use hustings_core::state::failures::{FailedTask, Failures};
 use hustings_core::state::retries::{Plan, RetryRequest};
+use hustings_core::task::TextId;
 use hustings_core::task::{Declaration, Outcome, TaskSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +63,7 @@ impl Filter {
 
     fn fits(&self, clock: LogClock, failed: &FailedTask) -> bool {
         let pb::FailedFilter { function_name, key, node, since_ms, until_ms, .. } = &self.told;
-        let pb::FailedFilter { client, limit_key, .. } = &self.told;
+        let pb::FailedFilter { client, limit_key, text_id, .. } = &self.told;
         let at_ms = clock.on_the_wall(failed.done.finished_ms);
         let name = &failed.spec.function.name;
         (self.ids.is_empty() || self.ids.contains(&failed.spec.id))
@@ -71,6 +72,7 @@ impl Filter {
             && (client.is_empty() || failed.spec.client_name() == *client)
             && (limit_key.is_empty()
                 || failed.spec.limit.as_ref().is_some_and(|limit| *limit.key == **limit_key))
+            && has_part(TextId::text(failed.spec.text_id()), text_id)
             && (node.is_empty()
                 || failed.node_name == *node
                 || failed.done.finished.node.to_string() == *node)

@@ -78,7 +78,14 @@ impl Bench {
         report: Report,
         took: Duration,
     ) -> Vec<Span> {
-        let ended = Ended { task: TASK, token, report: report.clone(), output: "".into(), took };
+        let ended = Ended {
+            task: TASK,
+            token,
+            report: report.clone(),
+            output: "".into(),
+            took,
+            progress: None,
+        };
         let mut spans =
             self.see(&Event::FromWorker { node, message: ToLeader::Reports(vec![ended]) });
         let output = "".into();
@@ -180,7 +187,14 @@ fn each_attempt_is_told_once_and_no_words_of_an_exception() {
     let first = bench.token();
     let mut spans = bench.at(1_100).end(A, first, failure(), 50 * MS);
     assert_eq!(told(&spans), [(Run, 1_050, 1_100, "failed", "failed: app.Sold")]);
-    let again = Ended { task: TASK, token: first, report: failure(), output: "".into(), took: MS };
+    let again = Ended {
+        task: TASK,
+        token: first,
+        report: failure(),
+        output: "".into(),
+        took: MS,
+        progress: None,
+    };
     assert_eq!(
         bench.see(&Event::FromWorker { node: A, message: ToLeader::Reports(vec![again]) }),
         []

@@ -231,7 +231,10 @@ impl Client {
                     self.program.on_accepted(future.id());
                 }
                 // Simulated attempts report no progress.
-                Effect::Progress(..) | Effect::Warn(..) | Effect::ExplainMisses => {}
+                Effect::Progress(..)
+                | Effect::Retried(..)
+                | Effect::Warn(..)
+                | Effect::ExplainMisses => {}
                 Effect::Settle(future, settled) | Effect::Refuse(future, settled) => {
                     self.settle(&future, settled);
                 }

@@ -6,6 +6,7 @@ import asyncio
 import threading
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -149,3 +150,31 @@ def test_a_function_of_a_test_itself(inline: hs.testing.InlineCluster) -> None:
         return factor * x
 
     assert inline.submit(triple, 2).result() == 6
+
+
+def test_a_service_opens_it_with_async_with_twice_and_in_another_thread(
+    inline: hs.testing.InlineCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def serve(value: int) -> None:
+        async with await hs.Cluster.connect_async("127.0.0.1:7400", wait=False) as cluster:
+            future = await inline_tasks.note.submit_async(value)
+            await cluster.future(future.task_id).result_async(timeout=5)
+            assert await future.latest_async() is future
+
+    monkeypatch.setattr(hs.Cluster, "connect", lambda *_, **__: inline)
+    asyncio.run(serve(1))
+    with ThreadPoolExecutor(1) as other:
+        other.submit(asyncio.run, serve(2)).result()
+    inline_tasks.note.submit(3)
+    assert calls == [1, 2, 3]
+
+
+def test_its_last_async_with_or_close_async_closes_it() -> None:
+    async def use(first: hs.testing.InlineCluster, second: hs.testing.InlineCluster) -> None:
+        async with first:
+            assert hs.current_cluster() is first
+        await second.close_async(5)
+
+    clusters = hs.testing.inline(), hs.testing.inline()
+    asyncio.run(use(*clusters))
+    assert [repr(cluster) for cluster in clusters] == ["<InlineCluster closed>"] * 2

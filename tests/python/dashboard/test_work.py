@@ -104,6 +104,21 @@ def test_clients_and_limits_are_shown_and_selected_only_by_the_flag(start, failu
                 assert [row["task_id"] for row in json.loads(body)["tasks"]] == [future.task_id]
 
 
+@pytest.mark.parametrize("failures", [False, True])
+def test_text_ids_are_shown_and_searched_only_by_the_flag(start, failures):
+    node, page = start(http="0.0.0.0:0", http_open=True, http_failures=failures)
+    with hs.Cluster.connect(node.address) as cluster:
+        never = {"labels": {"zone": "none"}, "queue_timeout": 0.01}
+        future = cluster.options(task_id="its-invoice", **never).submit(stuck_tasks.deadlock)
+        assert future.exception(60)
+    task = future.task_id
+    for path in ("/tasks", "/search", "/trouble", f"/task?task={task}", f"/describe?task={task}"):
+        code, _, body = ask(page, path)
+        assert (code, "its-invoice" in str(body)) == (200, failures), path
+    assert len(json.loads(ask(page, "/search?search=INVO")[2])["tasks"]) == failures
+    assert json.loads(ask(page, "/trouble?search=INVO")[2])["failed"]["found"] == failures
+
+
 @pytest.mark.parametrize(("failures", "values"), [(False, False), (True, False), (True, True)])
 def test_values_and_stacks_are_shown_only_by_their_flags(start, failures, values):
     node, page = start(http="0.0.0.0:0", http_open=True, http_failures=failures, http_values=values)

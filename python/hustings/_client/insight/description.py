@@ -71,10 +71,15 @@ class TaskDescription(Printed):
     """The missing parts, each with its reason."""
     client: str | None = None
     limit_key: str | None = None
+    text_id: str | None = None
+    """The text that was given as ``task_id=``, also for a retry of that task."""
+    latest_retry: str | None = None
+    """The last task in the chain that ``retried_as`` begins."""
 
     def __str__(self) -> str:
         age, progress = show_seconds(time.time() - self.submitted_at), self.progress
         rows = {
+            "text id": self.text_id,
             "why": self.why,
             "arguments": self.arguments and self.arguments["text"],
             "inputs": ", ".join(self.inputs),
@@ -89,6 +94,7 @@ class TaskDescription(Printed):
             "parent": self.parent,
             "retry of": self.retry_of,
             "run again": self.retried_as,
+            "last retry": self.latest_retry != self.retried_as and self.latest_retry,
         }
         sections = {
             "steps": [line for step in self.steps for line in _step_lines(step)],

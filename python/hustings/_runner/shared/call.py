@@ -274,6 +274,8 @@ class Call(running.Process):
 
     def _answer(self, answer: Answer) -> None:
         output.end_lines(self)
+        if self.unsent_progress is not None:
+            self.send_progress()
         preemption.check()
         self.is_over = True
         self._run.end(answer)

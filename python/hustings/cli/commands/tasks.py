@@ -46,6 +46,8 @@ from .connection import add_connect, check_id, connect, connected
 
 MAX_DOWNLOADED_BYTES = 64 << 10
 """Of larger arguments of a failed task only the size is shown."""
+MAX_SHOWN_IDS = 10
+"""Text ids that are shown for one kind of failure."""
 
 
 def define_submit(p: ArgumentParser) -> Run:
@@ -111,6 +113,14 @@ def _add_selection(parser: ArgumentParser, many: str) -> None:
     parser.add_argument("--limit-key", metavar="KEY", help=f"{many} whose limit has this key")
 
 
+def _add_search(parser: ArgumentParser) -> None:
+    parser.add_argument("--text-id", metavar="TEXT", help="only those whose text id contains this")
+
+
+def _search(arguments: Namespace) -> dict[str, str]:
+    return selection.check_filter(text_id=arguments.text_id)
+
+
 def _add_failed_filter(parser: ArgumentParser, many: str) -> None:
     parser.add_argument("task_ids", nargs="*", metavar="ID", help=ID_HELP)
     _add_selection(parser, many)
@@ -131,15 +141,16 @@ def define_tasks(parser: ArgumentParser) -> Run:
     states = ("pending", "assigned", "succeeded", "failed", "cancelled", "quarantined", "expired")
     parser.add_argument("--state", choices=states, help="only those")
     _add_selection(parser, "only those")
+    _add_search(parser)
     parser.add_argument(
         "--limit", type=whole(1, 99_999), default=100, metavar="N", help="at most (default 100)"
     )
-    return connected(parser, print_tasks, _selection)
+    return connected(parser, print_tasks, lambda x: _selection(x) | _search(x))
 
 
 def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     """Prints tasks, the newest first."""
-    only = _selection(arguments)
+    only = _selection(arguments) | _search(arguments)
     limit = min(arguments.limit + 1, MAX_LISTED)
     tasks = cluster._client.tasks(arguments.state, limit, arguments.timeout, only, True)
     if len(tasks) > arguments.limit:
@@ -178,7 +189,8 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     print(lines[0])
     for task, line in zip(tasks, lines[1:], strict=True):
         print(line)
-        more = [f"key {task['key']}"] if task["key"] else []
+        more = [f"id {task['text_id']}"] if task["text_id"] else []
+        more += [f"key {task['key']}"] if task["key"] else []
         more += [f"limit {task['limit_key']}"] if task["limit_key"] else []
         more += [str(task["waits_for"])] if task["waits_for"] else []
         more += [str(task["error"])] if task["error"] else []
@@ -189,11 +201,12 @@ def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
 
 def define_failed(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "only those")
+    _add_search(parser)
     parser.add_argument(
         "--limit", type=whole(1, 100_000), default=1000, metavar="N", help="look at (default 1000)"
     )
     add_flag(parser, "--allow-pickle", "show pickled arguments: that runs their code")
-    return connected(parser, print_failed, _failed_filter)
+    return connected(parser, print_failed, lambda x: _failed_filter(x) | _search(x))
 
 
 def _failed_filter(arguments: Namespace) -> dict[str, Any]:
@@ -215,6 +228,7 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
     found = cluster.failed(
         *arguments.task_ids,
         **_failed_filter(arguments),
+        text_id=arguments.text_id,
         limit=arguments.limit,
         timeout=arguments.timeout,
     )
@@ -256,10 +270,14 @@ def _print_group(group: FailedGroup) -> None:
         when = f"{show_time(first.failed_at)} to {when}"
     print(f"{len(group.tasks)} x {escape(group.function)}  {escape(group.error)}")
     print(f"    {when} on {nodes}{f'; {again} run again' if again else ''}; {latest.task_id}")
+    if ids := list(dict.fromkeys(task.text_id for task in group.tasks if task.text_id)):
+        more = f" and {len(ids) - MAX_SHOWN_IDS} more" if len(ids) > MAX_SHOWN_IDS else ""
+        print(f"    {escape(', '.join(ids[:MAX_SHOWN_IDS]))}{more}")
 
 
 def _all_about(task: FailedTask, allow_pickle: bool) -> str:
     rows = {
+        "text id": task.text_id,
         "failed": f"{show_time(task.failed_at)} on {task.node or 'no node'}, "
         f"attempt {task.attempts}",
         "submitted": show_time(task.submitted_at),
@@ -487,6 +505,8 @@ def print_result(cluster: Cluster, arguments: Namespace) -> int:
         return 3
     if future.cancelled() or (error := future.exception()) is not None:
         told = "it was cancelled" if future.cancelled() else f"{type(error).__name__}: {error}"
+        if (latest := future.latest(arguments.timeout)) is not future:
+            told += f"; it was run again, see: hustings result {latest.task_id}"
         terminal.report(escape(told), "red")
         return 1
     value = future.result()

@@ -113,7 +113,10 @@ pub(super) fn explain_counting(
     }
     let failed = || state.failures().get(task).map(|failed| &*failed.done);
     let mut answer = match state.done(task).or_else(failed) {
-        Some(done) => ask.finished(done),
+        Some(done) => Explanation {
+            progress: leader.followers.final_progress(task).cloned(),
+            ..ask.finished(done)
+        },
         None if state.knows(task) => Explanation {
             kind: "unknown",
             sentence: "it has finished; its outcome is not kept any more".to_owned(),

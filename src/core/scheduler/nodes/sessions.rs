@@ -142,7 +142,8 @@ impl Scheduler {
                 }
                 self.pending.limited.note_begun(step.now, task, node);
                 self.note_end(step, node, &ended);
-                let Ended { mut report, output, .. } = ended;
+                let Ended { mut report, output, progress, .. } = ended;
+                self.pass_on_progress(step, progress.map(|last| (task, token, *last)));
                 if has_successors && let Report::Value(result) = &report {
                     self.expect_success(step, (task, token), result);
                 }

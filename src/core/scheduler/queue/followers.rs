@@ -3,7 +3,10 @@
 use crate::ids::{SessionId, TaskId};
 use crate::messages::Progress;
 use crate::shared_map::SharedMap;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Finished tasks whose last progress is kept for clients that ask later.
+const MAX_FINAL_PROGRESS: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
@@ -12,6 +15,9 @@ pub(crate) struct Followers {
     /// Closed sessions whose tasks are still to be forgotten.
     closed: BTreeSet<SessionId>,
     progress: BTreeMap<TaskId, Progress>,
+    final_progress: BTreeMap<TaskId, Progress>,
+    /// The keys of `final_progress`, oldest first.
+    finished: VecDeque<TaskId>,
 }
 
 impl Followers {
@@ -34,8 +40,28 @@ impl Followers {
         self.progress.get(&task)
     }
 
+    /// The last progress of a task that has finished lately.
+    pub(crate) fn final_progress(&self, task: TaskId) -> Option<&Progress> {
+        self.final_progress.get(&task)
+    }
+
+    fn keep_final_progress(&mut self, task: TaskId) {
+        let Some(last) = self.progress.remove(&task) else {
+            // An earlier task may have had this id.
+            return drop(self.final_progress.remove(&task));
+        };
+        self.final_progress.insert(task, last);
+        self.finished.push_back(task);
+        if self.finished.len() > MAX_FINAL_PROGRESS
+            && let Some(oldest) = self.finished.pop_front()
+        {
+            self.final_progress.remove(&oldest);
+        }
+    }
+
+    /// Returns the followers of a task that has finished, and forgets them.
     pub(crate) fn take(&mut self, task: TaskId) -> Vec<SessionId> {
-        self.progress.remove(&task);
+        self.keep_final_progress(task);
         let sessions: Vec<_> = self.of(task).collect();
         sessions.iter().for_each(|session| self.remove(*session, task));
         sessions

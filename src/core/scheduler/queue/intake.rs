@@ -4,7 +4,8 @@ use crate::MonotonicTime;
 use crate::config::did_you_mean;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, SessionId, TaskId};
-use crate::messages::{Effect, Finished, Progress, Refusal, ToClient};
+use crate::messages::{Diagnosis, Effect, Finished, Progress, Refusal, ToClient};
+use crate::proto::DiagnosisKind;
 use crate::scheduler::extensions::fit_to_nodes;
 use crate::scheduler::nodes::{WorkerState, check_timeout};
 use crate::scheduler::{Scheduler, Step};
@@ -358,7 +359,14 @@ impl Scheduler {
     ) -> Vec<TaskId> {
         let (mut outcomes, mut unknown) = (Vec::new(), Vec::new());
         for task in tasks {
+            if let Some(retry) = step.state.latest_retry(task) {
+                let (kind, text) = (DiagnosisKind::Retried, retry.to_string());
+                step.out.tell_client(session, ToClient::Diagnosis(Diagnosis { task, kind, text }));
+            }
             if let Some(finished) = step.state.outcome(task) {
+                if let Some(progress) = self.followers.final_progress(task).cloned() {
+                    step.out.tell_client(session, ToClient::Progress { task, progress });
+                }
                 self.extensions.values.on_delivery(session, finished);
                 outcomes.push(finished.clone());
             } else if step.state.live().contains_key(&task) || self.pending.place(task).is_some() {
@@ -398,7 +406,7 @@ impl Scheduler {
     pub(crate) fn pass_on_progress(
         &mut self,
         step: &mut Step,
-        progress: Vec<(TaskId, FencingToken, Progress)>,
+        progress: impl IntoIterator<Item = (TaskId, FencingToken, Progress)>,
     ) {
         for (task, token, progress) in progress {
             if step.task(task).is_some_and(|live| live.attempt_of(token).is_some()) {

@@ -68,7 +68,7 @@ fn an_assignment_that_did_not_enter_the_log_is_not_proposed_again_at_once() {
 fn proposed_at_the_end(bench: &mut Bench, task: TaskId, then: Option<Event>) -> Vec<Command> {
     let token = bench.state().live()[&task].token();
     let (report, output, took) = (value(), Bytes::new(), Duration::from_millis(1));
-    let reports = vec![Ended { task, token, report, output, took }];
+    let reports = vec![Ended { task, token, report, output, took, progress: None }];
     let message = ToLeader::Reports(reports);
     bench.cluster.handle(LEADER, Event::FromWorker { node: NodeId(1), message });
     bench.propose(then.unwrap_or(Event::TimerFired))

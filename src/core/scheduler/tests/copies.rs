@@ -23,8 +23,14 @@ fn one_that_takes_too_long_gets_a_copy_and_the_first_to_end_counts() {
     assert_eq!(bench.state().counters().copies, 1, "one is enough");
     let token = bench.state().live()[&TaskId(1)].copy.unwrap().token;
     let took = Duration::from_millis(1);
-    let reports =
-        vec![Ended { task: TaskId(1), token, report: value(), took, output: Default::default() }];
+    let reports = vec![Ended {
+        task: TaskId(1),
+        token,
+        report: value(),
+        took,
+        output: Default::default(),
+        progress: None,
+    }];
     bench.hear(copy, ToLeader::Reports(reports));
     assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
     assert!(

@@ -258,7 +258,14 @@ impl Bench {
     fn end_of(&self, task: u128, report: Report, ms: u64) -> ToLeader {
         let (task, took) = (TaskId(task), Duration::from_millis(ms));
         let token = self.state().live()[&task].token();
-        ToLeader::Reports(vec![Ended { task, token, report, output: Bytes::new(), took }])
+        ToLeader::Reports(vec![Ended {
+            task,
+            token,
+            report,
+            output: Bytes::new(),
+            took,
+            progress: None,
+        }])
     }
 
     /// The node that runs the copy of a task.

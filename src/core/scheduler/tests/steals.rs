@@ -17,7 +17,7 @@ fn the_leader_learns_what_tasks_take_and_streams_short_ones() {
     let took = Duration::from_secs(3_600);
     let holder = bench.state().live()[&TaskId(2)].holder.unwrap();
     let (token, output) = (holder.token, Bytes::new());
-    let ended = Ended { task: TaskId(2), token, report: value(), output, took };
+    let ended = Ended { task: TaskId(2), token, report: value(), output, took, progress: None };
     bench.pass(1);
     bench.hear(NodeId(1), ToLeader::Reports(vec![ended]));
     assert!(bench.leader().workers()[&NodeId(1)].speed.ratio() > 0.9);

@@ -58,3 +58,25 @@ fn progress_of_the_live_attempt_is_told_to_who_submitted_and_who_follows() {
     });
     assert_eq!(bench.effects, [told(follower), told(SESSION)]);
 }
+
+#[test]
+fn the_last_progress_comes_before_the_outcome_also_for_a_later_follower() {
+    let mut bench = Bench::new(1);
+    bench.submit(spec(1));
+    let last = Progress { done: 4.0, total: 4.0, note: String::new() };
+    let ToLeader::Reports(mut reports) = bench.end_of(1, value(), 1) else { unreachable!() };
+    reports[0].progress = Some(Box::new(last.clone()));
+    bench.effects.clear();
+    bench.hear(NodeId(1), ToLeader::Reports(reports));
+    let later = SessionId(9);
+    bench.tell(Event::FromClient { session: later, message: FromClient::Follow(vec![TaskId(1)]) });
+    let told = bench.effects.iter().filter_map(|effect| match effect {
+        Effect::ToClient { session, message: ToClient::Progress { progress, .. } } => {
+            Some((*session, Some(progress)))
+        }
+        Effect::ToClient { session, message: ToClient::Outcomes(_) } => Some((*session, None)),
+        _ => None,
+    });
+    let expected = [(SESSION, Some(&last)), (SESSION, None), (later, Some(&last)), (later, None)];
+    assert_eq!(Vec::from_iter(told), expected);
+}

@@ -6,7 +6,7 @@ use crate::messages::Finished;
 use crate::state::history::TaskHistory;
 use crate::state::journal::OwnSignalIds;
 use crate::state::messages::{ids_from_proto, ids_to_proto};
-use crate::task::{Client, Interner, Outcome};
+use crate::task::{Client, Interner, Outcome, TextId};
 use crate::values::table::Use;
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -43,6 +43,7 @@ pub struct Done {
     pub client: Option<Arc<Client>>,
     /// `None` without a limit, and below feature level 19.
     pub limit_key: Option<Arc<str>>,
+    pub text_id: Option<TextId>,
     /// The attempt that was live at the end; 0: the task was queued.
     pub token: FencingToken,
     /// Number of that attempt, from 1; the last one if the task was queued.
@@ -85,7 +86,8 @@ record! {
         outcome as finished, function_name as function, session_id as session, token, attempt,
         reported, finished_ms, history as story, joined, fingerprint, acknowledged, undelivered,
         keep_ms, is_reserved, is_extended, is_dropped, code_version, client, limit_key, unstarted,
-        own_signal_ids
+        own_signal_ids,
+        text_id
     }
 }
 convert!(Box<[TaskId]> = Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));

@@ -222,6 +222,7 @@ impl Retention {
             session: spec.session,
             client: spec.client.clone(),
             limit_key: spec.limit.as_ref().filter(|_| keeps_limit).map(|limit| limit.key.clone()),
+            text_id: spec.text_id().cloned(),
             unstarted: live.unstarted,
             token: live.token(),
             attempt: live.holder.map_or(live.attempt, |holder| holder.attempt),

@@ -41,6 +41,7 @@ function factList(task, open) {
   const links = (...ids) => ids[0] && make("span", {}, ...ids.map((id) => idButton(id, open)));
   const facts = {
     id: task.task_id,
+    "text id": task.text_id && quote(task.text_id),
     arguments: task.arguments?.text,
     inputs: links(...task.inputs),
     options: Object.entries(task.options ?? {}).map(([name, value]) => `${name}=${JSON.stringify(value)}`).join(", "),
@@ -54,6 +55,7 @@ function factList(task, open) {
     parent: links(task.parent),
     "retry of": links(task.retry_of),
     "run again": links(task.retried_as),
+    "last retry": task.latest_retry !== task.retried_as && links(task.latest_retry),
   };
   return make("dl", {}, ...Object.entries(facts).filter(([, value]) => value)
     .flatMap(([text, value]) => [make("dt", { text }), make("dd", {}, value)]));

@@ -293,7 +293,7 @@ function failedTasks(source, find) {
         if (!known.has(task.task_id)) {
           const button = make("button", { type: "button", class: "hst-id", title: task.task_id,
             text: `${clock(task.at * 1000)} …${task.task_id.slice(-8)}`, onclick: () => open(task.task_id, button) });
-          known.set(task.task_id, make("li", {}, button));
+          known.set(task.task_id, make("li", {}, button, ...(task.text_id ? [" ", quote(task.text_id)] : [])));
         }
         return known.get(task.task_id);
       });

@@ -121,7 +121,7 @@ function taskSearch(source, open) {
     find(box.value.trim());
   } }, state, box, client, limit, make("button", { text: "search" }));
   const panel = liveTable("Tasks", "hst-tasks",
-    ["task", "function", "state", "node", "client", "limit", "key", "why"], form);
+    ["task", "text id", "function", "state", "node", "client", "limit", "key", "why"], form);
   let [search, requests, due_ms] = [{ search: "" }, 0, 0];
 
   async function refresh() {
@@ -133,8 +133,9 @@ function taskSearch(source, open) {
     due_ms = message ? 0 : began + (performance.now() - began) * SEARCH_PAUSE;
     const count = `${tasks.length < MOST_FOUND ? "" : "the first "}${plural(tasks.length, "task")}`;
     setText(panel.hint, message ?? `${count} at ${clock(Date.now())}`);
-    panel.set(tasks.map((task) => [task.task_id, idButton(task.task_id, open), quote(task.function), task.state,
-      ...[task.node_name, task.client, task.limit_key, task.key, task.error ?? task.waits_for]
+    panel.set(tasks.map((task) => [task.task_id, idButton(task.task_id, open), quote(task.text_id ?? ""),
+      quote(task.function), task.state, ...[task.node_name, task.client, task.limit_key, task.key,
+        task.error ?? task.waits_for]
         .map((text) => quote(text ?? ""))]));
   }
 

@@ -47,6 +47,7 @@ pub fn describe(
     }
     answer.outcome = Some(pb::Outcome { output: output.clone(), result, ..Default::default() });
     answer.retried_as = failed.and_then(|it| it.retried_as).write();
+    answer.latest_retry = state.latest_retry(id).write();
     answer.is_journal_gone = failed.is_some_and(|it| !it.is_resumable);
 
     let children = state.known_children(spec.map_or(id, |spec| spec.journal()));

@@ -12,6 +12,7 @@ use hustings_core::state::ClusterState;
 use hustings_core::state::active::{ActiveTask, Holder};
 use hustings_core::state::command::{Outcome, TaskSpec};
 use hustings_core::state::retention::Done;
+use hustings_core::task::TextId;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -44,6 +45,14 @@ impl Listed {
             Listed::Live(live) => live.spec.limit.as_ref().map_or("", |limit| &limit.key),
             Listed::Done(done) => done.limit_key.as_deref().unwrap_or(""),
         }
+    }
+
+    /// Empty without one.
+    pub(crate) fn text_id(&self) -> &str {
+        TextId::text(match self {
+            Listed::Live(live) => live.spec.text_id(),
+            Listed::Done(done) => done.text_id.as_ref(),
+        })
     }
 
     pub(crate) fn state(&self) -> pb::TaskState {
@@ -80,7 +89,8 @@ pub(super) fn row(
     let explanation =
         explains.then(|| explanation_out(explain(leader, state, now, task.acceptance().1)));
     let (client, limit_key) = (task.client().into_owned(), task.limit_key().to_owned());
-    pb::TaskInfo { state: task.state() as i32, explanation, client, limit_key, ..info }
+    let text_id = task.text_id().to_owned();
+    pb::TaskInfo { state: task.state() as i32, explanation, client, limit_key, text_id, ..info }
 }
 
 pub(crate) fn key_of(spec: &TaskSpec) -> &str {

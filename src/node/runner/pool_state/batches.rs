@@ -107,7 +107,7 @@ impl PoolState {
             let Some(report) = memory.result(busy.seq, &mut offset, &mut body) else { break };
             let Some(next) = following.pop_front() else { break };
             self.timeline.add(id, &busy.job, &report, (busy.started, now));
-            self.acts.push(busy.job.end(report, Bytes::new(), took));
+            self.acts.push(busy.job.end(report, Bytes::new(), took, Default::default()));
             (busy.seq, busy.job) = next;
             busy.started = now.before(took);
             *begun += 1;

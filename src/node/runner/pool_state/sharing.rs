@@ -5,6 +5,7 @@
 use super::{KILL_AFTER, LOAD_LIMIT, PoolState, RunnerId, Timer};
 use crate::runner::frame::{self, Frame};
 use crate::runner::output::{AtWork, Tail};
+use crate::runner::progress::LastProgress;
 use crate::runner::slot::Running;
 use crate::runner::slot::{Host, Job, KillReason, Slot};
 use crate::runner::{Act, PoolOptions};
@@ -48,7 +49,7 @@ struct Call {
     weight: u64,
     started: MonotonicTime,
     output: Tail,
-    progress: Option<Progress>,
+    progress: LastProgress,
     is_cancelled: bool,
     /// How it has ended, while its runner is being killed.
     report: Option<Report>,
@@ -109,7 +110,7 @@ impl Sharing {
     ) -> impl Iterator<Item = (TaskId, FencingToken, Progress)> {
         let calls = self.groups.values_mut().flat_map(|group| group.calls.values_mut());
         calls.filter_map(|Call { job, progress, .. }| {
-            Some((job.assignment.spec.id, job.assignment.token, progress.take()?))
+            Some((job.assignment.spec.id, job.assignment.token, progress.take_new()?))
         })
     }
 
@@ -194,7 +195,7 @@ impl PoolState {
                 weight,
                 started: now,
                 output,
-                progress: None,
+                progress: Default::default(),
                 is_cancelled: false,
                 report: None,
             },
@@ -232,7 +233,12 @@ impl PoolState {
         self.backoff.reset();
         self.dispatch(now);
         self.timeline.add(id, &call.job, &report, (call.started, now));
-        self.acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
+        self.acts.push(call.job.end(
+            report,
+            call.output.take(),
+            now.since(call.started),
+            call.progress,
+        ));
         self.announce_idle();
     }
 
@@ -261,7 +267,12 @@ impl PoolState {
         for mut call in group.calls.into_values() {
             String::from_utf8_lossy(&last_words).lines().for_each(|line| call.output.add(line));
             let report = call.report.unwrap_or_else(|| report.clone());
-            self.acts.push(call.job.end(report, call.output.take(), now.since(call.started)));
+            self.acts.push(call.job.end(
+                report,
+                call.output.take(),
+                now.since(call.started),
+                call.progress,
+            ));
         }
         self.backoff.reset();
         self.spare = true;
@@ -320,7 +331,7 @@ impl PoolState {
         progress: Progress,
     ) {
         if let Some(call) = self.sharing.call(id, seq) {
-            call.progress = Some(progress);
+            call.progress.set(progress);
         }
     }
 

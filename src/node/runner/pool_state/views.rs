@@ -67,7 +67,7 @@ impl PoolState {
     /// Stores the progress of an attempt.
     pub(in crate::runner) fn on_progress(&mut self, id: RunnerId, progress: Progress) {
         if let Some(busy) = self.runners.get_mut(&id).and_then(|slot| slot.busy.as_mut()) {
-            busy.progress = Some(progress);
+            busy.progress.set(progress);
         }
     }
 
@@ -76,7 +76,7 @@ impl PoolState {
         let busy = self.runners.values_mut().filter_map(|slot| slot.busy.as_mut());
         let told = busy.filter_map(|busy| {
             let Assignment { spec, token, .. } = &busy.job.assignment;
-            Some((spec.id, *token, busy.progress.take()?))
+            Some((spec.id, *token, busy.progress.take_new()?))
         });
         told.chain(self.sharing.take_progress()).collect()
     }
