@@ -13,7 +13,7 @@ use hustings_core::error::Error;
 use hustings_core::messages::Progress;
 use hustings_core::proto::DescribeRequest;
 use hustings_core::state::output;
-use hustings_core::task::id_bytes;
+use hustings_core::task::{Marks, Outcome, id_bytes};
 use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::{node_text, task_text};
 use hustings_node::client::{Handle, Phase, Settled};
@@ -487,7 +487,7 @@ impl Future {
     /// True for the result of a workflow's child that fitted the return annotation of its function.
     fn _has_fitted(&self) -> bool {
         matches!(self.handle.settled(), Some(Settled::Outcome { outcome: Outcome::Value(value), .. })
-            if value.marks.has(hustings_core::task::Marks::FITTED))
+            if value.marks.has(Marks::FITTED))
     }
 
     /// The last progress that the task reported, or `None`.

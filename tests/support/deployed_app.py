@@ -121,3 +121,45 @@ def await_receipt(first: Receipt, folder: Path = Path()) -> list[Receipt]:
 @hs.task(timeout=60, retries=2, memory=4e9)
 def timeout_of_attempt():
     assert hs.get_context().timeout == 60
+
+
+def charge_with_key(cents):
+    note(f"{cents}:{hs.get_context().idempotency_key}")
+    if cents != 1 and not has("repaired"):
+        raise TimeoutError("the answer was lost")
+
+
+@hs.workflow
+def pay(times):
+    ctx = hs.get_context()
+    ctx.step(note, "reserved")
+    for name in ("fee", "tax"):
+        if has(name) and ctx.patched(name):
+            ctx.step(charge_with_key, 1)
+    for _ in range(times):
+        ctx.step(charge_with_key, 600 if has("dearer") else 500)
+
+
+@hs.workflow
+async def pay_at_once(times):
+    ctx = hs.get_context()
+    if has("fee") and ctx.patched("fee"):
+        ctx.step(charge_with_key, 1)
+    steps = [ctx.step(asyncio.to_thread, charge_with_key, 500) for _ in range(times)]
+    for end in await asyncio.gather(*steps, return_exceptions=True):
+        if end is not None:
+            raise end
+
+
+@hs.task
+def dispatch():
+    ship.submit().result()
+
+
+@hs.workflow
+def refund_and_fail(is_nested):
+    try:
+        (dispatch if is_nested else ship).submit().result()
+    except ConnectionError:
+        hs.get_context().step(note, "refunded")
+        raise

@@ -107,7 +107,7 @@ def running_node(folder: Path, address: str, *options: str, **environment: str) 
     try:
         with hs.Cluster.connect(address, timeout=60) as connected:
             connected.wait_leader(60)
-        yield
+        yield node
     finally:
         node.terminate()
         node.wait(60)

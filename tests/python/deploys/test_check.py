@@ -7,6 +7,7 @@ import pytest
 import deployed_app
 import hustings as hs
 from harness import ROOT
+from hustings.testing.parameters import find_moved
 
 ORDERS = [deployed_app.order, deployed_app.order_async]
 CHANGES = {
@@ -54,8 +55,8 @@ def test_the_arguments_of_tasks_and_schedules_are_bound_on_all_pages(inline):
     report = check(inline)
     assert (report.bound, sum(x.count for x in report.findings if x.effect == "fail")) == (301, 151)
     assert "missing a required argument: 'word'" in str(report)
-    assert report.findings[-1].effect == "unchecked"
-    assert check(inline, skip="*.record")
+    assert (report.findings[-1].effect, bool(check(inline, skip="*.record"))) == ("unknown", False)
+    assert check(inline, skip=["*.record", "*.ship"])
     assert {x.effect for x in hs.testing.check(inline, tasks=["stuck_tasks"]).findings} == {"wait"}
 
 
@@ -93,9 +94,49 @@ def test_the_command_reads_large_values_from_a_new_leader(app, nodes, command):
     nodes.handover()
     histories = [len(x.history()) for x in futures]
     done = command("check", "--tasks", "deployed_app", "--json")
-    assert json.loads(done.stdout) == {"replayed": 2, "bound": 0, "findings": []}
+    report = json.loads(done.stdout)
+    assert report.pop("not_known") == {"the code of a workflow after its last recorded call": 2}
+    assert report == {"replayed": 2, "bound": 0, "findings": []}
     app.deploy("typed")
     done = command("check", "--tasks", "deployed_app", "--save", str(app.folder / "runs"))
     assert (done.returncode, done.stdout.count("would pause: 1 x")) == (1, 2)
     assert [len(x.history()) for x in futures] == histories
     assert app.ledger() == ["charged", "box"] * 2
+
+
+@pytest.mark.parametrize(
+    ("former", "present", "positional", "keywords", "moved"),
+    [
+        ("(payer, payee)", "(payee, payer)", 2, [], "payer would reach payee"),
+        ("(payer, payee)", "(payee, payer)", 0, ["payer", "payee"], ""),
+        ("(a, b)", "(a, new, b)", 2, [], "b would reach new"),
+        ("(a, b)", "(a, new, b)", 1, ["b"], ""),
+        ("(a, b)", "(b)", 1, [], "a would reach b"),
+        ("(a, b)", "(a, renamed, new)", 2, [], ""),
+        ("(a, /, b)", "(a, b, *, new)", 2, [], ""),
+        ("(a, *rest)", "(a, new, *rest)", 2, [], "*args would reach new"),
+        ("(a, *rest)", "(a, *others)", 3, [], ""),
+        ("(a, b)", "(a, renamed, **more)", 1, ["b"], "b would reach **kwargs"),
+        ("(a, **more)", "(a, b, **more)", 1, ["b"], ""),
+    ],
+)
+def test_arguments_that_would_reach_other_parameters(former, present, positional, keywords, moved):
+    found = find_moved(former, present, positional, keywords)
+    assert found.partition(":")[0].removeprefix("the argument for ") == moved
+
+
+def test_the_nodes_signatures_are_compared_and_the_unknown_is_listed(app, nodes, monkeypatch):
+    waiting = [nodes.options(delay=600).submit("deployed_app.record", "word")]
+    waiting.append(app.waiting(deployed_app.order.submit([b""])))
+    nodes.signal(waiting[1], "early")
+    assert deployed_app.pay.submit(1).exception(60)
+    report = check(nodes)
+    assert report
+    assert {
+        "not known: 1 x a signal that its task has not read",
+        "not known: 1 x a failed run of deployed_app.pay, if it is resumed",
+    } <= set(str(report).splitlines())
+    monkeypatch.setattr(deployed_app.record, "__wrapped__", lambda level="", word="": None)
+    (found,) = check(nodes).findings
+    assert (found.effect, found.examples) == ("misbind", [waiting[0].task_id])
+    assert all(future.cancel(kill=True) for future in waiting)

@@ -60,11 +60,10 @@ def test_force_does_not_pass_over_calls_outside_of_handlers(nodes):
     future = failed(deployed_app.deliver, "outside")
     with pytest.raises(hs.HustingsError, match="also not by force"):
         nodes.retry(future, resume=True, force=True)
-    with pytest.raises(hs.ConfigError, match="only for a resume"):
-        nodes.retry(future, force=True)
 
 
-def test_a_child_whose_failure_was_handled_is_neither_advised_nor_resumed(app, nodes):
+@pytest.mark.parametrize("resume", [True, False])
+def test_a_child_whose_failure_was_handled_is_neither_advised_nor_retried(app, nodes, resume):
     deployed_app.with_fallback.submit().result(60)
     app.deploy("repaired")
     child = nodes.failed()[0].task_id
@@ -73,9 +72,18 @@ def test_a_child_whose_failure_was_handled_is_neither_advised_nor_resumed(app, n
         for x in json.loads(nodes._client.answer_view("trouble", {}))["failed"]["groups"]
     )
     with pytest.raises(hs.HustingsError, match="has seen this failure"):
-        nodes.retry(child, resume=True)
-    hs.gather(nodes.retry(child, resume=True, force=True), timeout=60)
+        nodes.retry(child, resume=resume)
+    hs.gather(nodes.retry(child, resume=resume, force=True), timeout=60)
     assert app.ledger() == ["posted", "shipped"]
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_nor_is_a_task_below_a_workflow_that_has_refunded_and_failed(app, nodes, is_nested):
+    failed(deployed_app.refund_and_fail, is_nested)
+    app.deploy("repaired")
+    with pytest.raises(hs.HustingsError, match="add --force"):
+        nodes.retry(nodes.failed(name="deployed_app.ship")[0].task_id)
+    assert app.ledger() == ["refunded"]
 
 
 @pytest.mark.slow

@@ -41,7 +41,11 @@ _CANCEL_POLL_S = 0.25
 def policy_fields(options: TaskOptions, given: Iterable[str] = ()) -> dict[str, Any]:
     """Return the fields of a ``Policy`` that differ from their defaults, or are ``given``."""
     own = {k: x for k, x in Policy._field_defaults.items() if k.removesuffix("_ms") in given}
-    return own | {k: x for k, x in json.loads(options.to_json()).items() if k in Policy._fields}
+    return own | _fields_of_policy(options.to_json())
+
+
+def _fields_of_policy(text: str) -> dict[str, Any]:
+    return {k: x for k, x in json.loads(text).items() if k in Policy._fields}
 
 
 class Workflow:
@@ -54,7 +58,7 @@ class Workflow:
     def __init__(self, run: Run) -> None:
         self.run = run
         self.loop: Loop | None = None
-        self._policy = Policy(**json.loads(run.log.retries))
+        self._policy = Policy(**_fields_of_policy(run.log.retries))
         self._patches: dict[str, bool] = {}
         self.awaitables: list[tuple[Place, Any]] = []
         self._submitted: Place | None = None
@@ -97,6 +101,12 @@ class Workflow:
             error = run.error.with_traceback(trace or None)
         run.is_stopped = True
         if error is None:
+            for text in run.identities.changed_calls():
+                logging.getLogger("hustings").warning(
+                    "%s had failed, and the resumed run has not repeated it. A call with other "
+                    "arguments has another idempotency key, so check that not both had an effect",
+                    text,
+                )
             return None
         return failures.of_attempt(attempt, error, is_final=True)
 

@@ -46,3 +46,16 @@ class Identities:
         self._taken.add((identity, origin))
         task_key = failed[origin].task_key if origin in failed else ""
         return call._replace(origin=origin, task_key=task_key)
+
+    def changed_calls(self) -> list[str]:
+        """Return the failed steps whose function has been called only with other arguments."""
+        if not self._log.repeated:
+            return []
+        calls = (Call.decode(entry.call) for entry in self._log.entries.values())
+        names = {call.name for call in calls if call.attempts}
+        return [
+            call.text
+            for identity, failed in self._failed.items()
+            for origin, call in failed.items()
+            if call.name in names and (identity, origin) not in self._taken
+        ]

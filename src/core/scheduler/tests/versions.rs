@@ -27,7 +27,7 @@ impl Bench {
         let draining =
             |draining| ToLeader::Status(NodeStatus { draining, ..Default::default() }.into());
         bench.hear(NodeId(3), draining(true));
-        bench.submit(spec(1));
+        bench.submit(TaskSpec { retries: 0, ..spec(1) });
         bench.report(1, refusal());
         bench
     }
@@ -57,7 +57,7 @@ fn a_refused_call_waits_for_other_code_without_cost_and_holds_up_no_other() {
 fn a_call_fails_once_each_version_has_refused_it() {
     for (versions, tries) in [(&[OLD, OLD][..], 1), (&[OLD, OLD, NEW, NEW], 2), (&[1, 2, 3], 3)] {
         let mut bench = Bench::with_versions(versions);
-        bench.submit(spec(1));
+        bench.submit(TaskSpec { retries: 0, ..spec(1) });
         let mut asked = BTreeSet::new();
         for _ in 0..tries {
             assert!(asked.insert(versions[bench.holder(1).unwrap().0 as usize - 1]));

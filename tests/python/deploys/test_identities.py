@@ -1,0 +1,111 @@
+"""One effect has one identity, through attempts, resumes and patches."""
+
+import pytest
+
+import deployed_app
+import hustings as hs
+
+ran = []
+
+
+@pytest.fixture
+def inline():
+    ran.clear()
+    with hs.testing.inline() as cluster:
+        yield cluster
+
+
+def keys(app, cents):
+    return [word.partition(":")[2] for word in app.ledger() if word.startswith(f"{cents}:")]
+
+
+def resume(nodes, future):
+    assert isinstance(future.exception(60), TimeoutError)
+    return nodes.retry(future, resume=True)[0]
+
+
+def test_a_step_keeps_its_key_through_resumes_and_patches_before_it(app, nodes):
+    future = deployed_app.pay.submit(2)
+    for changes in ("fee", "fee tax repaired"):
+        future.exception(60)
+        app.deploy(changes)
+        future = resume(nodes, future)
+    future.result(60)
+    first, second, third, other = keys(app, 500)
+    assert first == second == third
+    assert len({first, other, *keys(app, 1)}) == 4
+
+
+def test_equal_steps_that_failed_together_keep_a_key_each(app, nodes):
+    future = deployed_app.pay_at_once.submit(3)
+    future.exception(60)
+    app.deploy("fee repaired")
+    resume(nodes, future).result(60)
+    found = keys(app, 500)
+    assert (len(set(found[:3])), set(found[:3]), len(found)) == (3, set(found[3:]), 6)
+
+
+def test_a_retry_from_the_start_and_other_arguments_get_new_keys(app, nodes):
+    future = deployed_app.pay.submit(1)
+    future.exception(60)
+    (future,) = nodes.retry(future)
+    future.exception(60)
+    app.deploy("dearer repaired")
+    future = resume(nodes, future)
+    future.result(60)
+    assert len({*keys(app, 500), *keys(app, 600)}) == 3
+    assert "charge_with_key(cents=500) had failed" in future.output()
+
+
+@hs.task
+def effect(name, failures):
+    ran.append((name, hs.get_context().idempotency_key))
+    if sum(x[0] == name for x in ran) <= failures:
+        raise ConnectionError(name)
+
+
+@hs.workflow(retries=3)
+def with_children():
+    def submit_both():
+        effect.submit("mail", 0).result()
+        effect.submit("charge", 2).result()
+
+    hs.get_context().step(submit_both)
+
+
+def test_the_retry_of_a_step_repeats_only_its_failed_child_and_with_the_same_key(inline):
+    with_children.submit().result()
+    assert [name for name, _ in ran] == ["mail", "charge", "charge", "charge"]
+    assert len(set(ran)) == 2
+
+
+@hs.workflow(key="account")
+def account(left):
+    ran.append(hs.get_context().step(str, hs.get_context().wait_for("event")))
+    if left > 1:
+        account.submit(left - 1)
+
+
+def test_a_signal_with_an_id_counts_once_also_in_later_rounds_and_after_the_end(inline):
+    future = account.submit(4)
+    for event in "aababcaad":
+        last = inline.find("account")
+        inline.signal(future, "event", event, signal_id=event)
+    assert ran == list("abcd")
+    inline.signal(last, "event", "d", signal_id="d")
+    with pytest.raises(hs.TaskNotFoundError, match="has ended"):
+        inline.signal(last, "event", "e", signal_id="e")
+
+
+@pytest.mark.parametrize("bad", [7, ""])
+def test_the_id_of_a_signal_is_text(inline, bad):
+    with pytest.raises((TypeError, hs.ConfigError), match="signal_id="):
+        inline.signal(account.submit(1), "event", signal_id=bad)
+
+
+def test_the_command_sends_a_signal_once_for_its_id(app, nodes, command):
+    future = app.waiting(deployed_app.order.submit([b""]))
+    for _ in range(2):
+        assert command("signal", future.task_id, "early", "--signal-id", "evt 1").returncode == 0
+    assert len(future.describe().signals) == 1
+    assert future.cancel(kill=True)
