@@ -136,7 +136,7 @@ def test_the_nodes_signatures_are_compared_and_the_unknown_is_listed(app, nodes,
         "not known: 1 x a signal that its task has not read",
         "not known: 1 x a failed run of deployed_app.pay, if it is resumed",
     } <= set(str(report).splitlines())
-    monkeypatch.setattr(deployed_app.record, "__wrapped__", lambda level="", word="": None)
+    monkeypatch.setattr(deployed_app.record, "_function", lambda level="", word="": None)
     (found,) = check(nodes).findings
     assert (found.effect, found.examples) == ("misbind", [waiting[0].task_id])
     assert all(future.cancel(kill=True) for future in waiting)
