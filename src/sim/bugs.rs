@@ -3,6 +3,7 @@
 //!
 //! The bugs are in the simulated links, disks and clients. The product has no switches for them.
 
+use crate::work::raised;
 use crate::world::{SimVoter, World};
 use futures::FutureExt;
 use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
@@ -15,7 +16,7 @@ use hustings_core::state::command::{
     Command, Member, Outcome, ReleaseCause, Released, Rules, TaskSpec,
 };
 use hustings_core::state::journal::Journal;
-use hustings_core::state::journal::entry::{EntryState, JournalChange};
+use hustings_core::state::journal::entry::{EntryState, JournalChange, Key};
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::Input;
 use hustings_core::task::Report;
@@ -114,6 +115,8 @@ pub enum Bug {
     TimeLeftIgnored,
     /// A retry goes to the node on which it has failed.
     RetriedOnSameNode,
+    /// A refusal counts as a failure, although nodes with other code are left.
+    RefusalCounts,
 
     /// A child is known by its id alone, so it runs again once its outcome has expired.
     ChildNotJournaled,
@@ -127,6 +130,12 @@ pub enum Bug {
     RoundLosesSignals,
     /// The log does not say that a resume was forced, so the workflow begins anew.
     ForceForgotten,
+    /// The log does not have the failures of the step that submits a child, so a failed child never runs again.
+    StepFailuresDropped,
+    /// Each attempt of a step gives its child another id and key.
+    ChildNamedByAttempt,
+    /// The log does not say that the id of a signal is its sender's, so later rounds forget it.
+    OwnSignalIdDropped,
     /// The result of a step is dropped if its workflow was cancelled meanwhile.
     LateStepDropped,
     /// A large value is listed although only the leader has it.
@@ -264,6 +273,13 @@ pub(super) fn distort(
             let (report, output) = (Report::Crashed("no runner".to_owned()), Default::default());
             vec![Command::Complete { task, token: replaces, node: NodeId(0), report, output }]
         }
+        (
+            Bug::RefusalCounts,
+            Command::Release { task, replaces, cause: ReleaseCause::NotLoaded },
+        ) => {
+            let (report, output) = (raised(replaces), Default::default());
+            vec![Command::Complete { task, token: replaces, node: NodeId(0), report, output }]
+        }
         (Bug::LimitReordered, Command::Submit { mut spec, to }) if spec.payload.len() > 100 => {
             Arc::make_mut(&mut spec).priority += 1;
             vec![Command::Submit { spec, to }]
@@ -289,6 +305,26 @@ pub(super) fn distort(
                 parent.key = None;
             }
             vec![Command::Submit { spec, to }]
+        }
+        (Bug::StepFailuresDropped, Command::Submit { mut spec, to }) => {
+            Arc::make_mut(&mut spec).parent.iter_mut().for_each(|it| it.step_failures = 0);
+            vec![Command::Submit { spec, to }]
+        }
+        (Bug::ChildNamedByAttempt, Command::Submit { mut spec, .. })
+            if spec.parent.as_ref().is_some_and(|parent| parent.step_failures > 0) =>
+        {
+            let TaskSpec { id, parent, .. } = Arc::make_mut(&mut spec);
+            if let Some(parent) = parent {
+                id.0 ^= u128::from(parent.step_failures) << 32;
+                parent.key = Some(Key(id.0));
+            }
+            vec![Command::Submit { spec, to: None }]
+        }
+        (Bug::OwnSignalIdDropped, Command::Journal { task, mut change }) => {
+            if let JournalChange::Signal(signal) = &mut *change {
+                signal.has_own_id = false;
+            }
+            vec![Command::Journal { task, change }]
         }
         (Bug::SleepShortened, Command::Journal { task, mut change }) => {
             if let JournalChange::Store(_, entry) = &mut *change

@@ -17,12 +17,14 @@ fn no_run_is_created_twice_or_forgotten_and_no_task_starts_before_its_inputs() {
         assert!(run.runs.created > 1_000 && run.waiting > 500, "seed {seed}: {run:?}");
         assert!(run.suspensions > 100 && run.cache_hits > 100, "seed {seed}: {run:?}");
         assert!(run.forced_resumes > 10 && run.most_held > 2, "seed {seed}: {run:?}");
+        assert!(run.refusals > 500 && run.children_again > 30, "seed {seed}: {run:?}");
+        assert!(run.last_rounds > 30, "seed {seed}: {run:?}");
         assert!(run.most_sharing >= 16, "seed {seed}: {run:?}");
         for (kind, count) in run.faults {
             *faults.entry(kind).or_insert(0) += count;
         }
     }
-    assert!(faults.len() == 5, "{faults:?}");
+    assert!(faults.len() == 6, "{faults:?}");
 }
 
 #[test]
@@ -51,6 +53,10 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::ResumeForgotten, Broken::Lost),
         (Bug::TimeLeftIgnored, Broken::OverLimit),
         (Bug::RetriedOnSameNode, Broken::AgainstRule),
+        (Bug::RefusalCounts, Broken::AgainstRule),
+        (Bug::StepFailuresDropped, Broken::AgainstJournal),
+        (Bug::ChildNamedByAttempt, Broken::AgainstJournal),
+        (Bug::OwnSignalIdDropped, Broken::AgainstJournal),
         (Bug::ChildNotJournaled, Broken::AgainstJournal),
         (Bug::SleepShortened, Broken::AgainstJournal),
         (Bug::EarlySignalLost, Broken::Lost),

@@ -46,6 +46,7 @@ pub struct Process {
     pub round_trip: Duration,
     /// The attempts that runners work on, if they passed over staged ones.
     pub begun: Vec<(TaskId, FencingToken)>,
+    pub registry: Option<Registry>,
     /// The state of a leader that was replaced and has not noticed.
     pub(super) stale_state: Option<Box<ClusterState>>,
 }
@@ -133,7 +134,7 @@ impl Environment for View<'_> {
     }
 
     fn registry(&self) -> Option<Registry> {
-        None
+        self.process.registry.clone()
     }
 
     fn status(&self) -> NodeStatus {

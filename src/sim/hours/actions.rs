@@ -62,6 +62,10 @@ pub(crate) enum Action {
     },
     /// All machines go down.
     Blackout,
+    /// A deploy or a rollback reaches this machine.
+    Deploy {
+        machine: usize,
+    },
     /// A client submits tasks.
     Order,
     /// It sends again what nobody accepted.
@@ -72,6 +76,10 @@ pub(crate) enum Action {
     Signal {
         task: TaskId,
         names: &'static [&'static str],
+    },
+    /// A sender repeats the signals to which it has given ids.
+    RepeatSignals {
+        task: TaskId,
     },
     /// An operator resumes a failed workflow.
     Resume {

@@ -142,6 +142,7 @@ impl HoursSim {
             });
         }
         *self.cluster.proposals(id_of(at)) = proposals;
+        self.check_refusals(at, count);
         let slow = if self.once_in(200) { 1_000_000 } else { 4_000 };
         let takes = Duration::from_micros(500 + self.rng.below(slow) as u64);
         self.tell(at, takes, Input::Committed { term: self.term_of(at).unwrap_or(0), count });
@@ -175,6 +176,7 @@ impl HoursSim {
                 self.run.waiting += u64::from(!spec.inputs.is_empty());
             }
         }
+        self.read_for_deploys(changes);
         let flaws = [self.sweeps.read(batch.at_ms, changes), self.services.read(changes)].concat();
         let state = self.cluster.state();
         let of_state = [self.sweeps.check_unread(state), self.sweeps.check_held(state)];

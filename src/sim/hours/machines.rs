@@ -50,7 +50,9 @@ impl HoursSim {
             level: self.cluster.options.config.limits.feature_level,
             ..member(at, 'n', SLOTS)
         };
-        self.cluster.start(member, self.rng.draw()).process.set_wall_ms(START, wall_ms);
+        let process = &mut self.cluster.start(member, self.rng.draw()).process;
+        process.set_wall_ms(START, wall_ms);
+        process.registry = Some(self.deploys.registry(at));
         let load = Load { cpu_available: 0.9, ..Load::default() };
         self.tell(at, Duration::ZERO, Input::Asked(Event::Measured { load, score: 0.9 }));
         self.tell(at, JOIN_AGAIN.0, Input::Join { again: 0 });
@@ -200,7 +202,7 @@ impl HoursSim {
         if assignment.spec.payload == super::resumes::PAYLOAD {
             return self.tell(machine, Duration::ZERO, Input::Alerting(task, token));
         }
-        if self.begin_request(machine, assignment) {
+        if self.begin_for_deploys(machine, assignment) || self.begin_request(machine, assignment) {
             return;
         }
         let took = self.about(workload::mean_of(&assignment.spec.payload));
@@ -210,6 +212,16 @@ impl HoursSim {
             _ => Report::Value(value(token)),
         };
         self.tell(machine, took, Input::AttemptEnded((task, token), report));
+    }
+
+    /// Restarts the last machine after its planned end, for the time without faults. A task with a timeout that other
+    /// code has refused would else wait for ever for a node that neither takes it nor leaves.
+    pub(super) fn restart_if_over(&mut self) {
+        let last = self.machines.len() - 1;
+        if self.node(last).process.wall_ms(self.cluster.now) > self.node(last).member.ends_ms {
+            self.kill(last);
+            self.repair(last);
+        }
     }
 
     /// The process ends without a word.

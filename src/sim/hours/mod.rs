@@ -12,6 +12,7 @@
 //! ```
 
 mod actions;
+mod deploys;
 mod faults;
 mod leaders;
 mod limits;
@@ -101,6 +102,12 @@ pub struct HoursRun {
     pub forced_resumes: u64,
     /// The most calls that shared the slots of one node.
     pub most_sharing: usize,
+    /// Attempts whose arguments the code of their machine did not take.
+    pub refusals: u64,
+    /// Failed children that ran again with their step.
+    pub children_again: u64,
+    /// Signals that were taken in the last round of a workflow, amid repetitions of earlier ones.
+    pub last_rounds: u64,
     pub leaders: u64,
     pub entries: u64,
     /// Faults, by kind.
@@ -134,6 +141,7 @@ pub(super) struct HoursSim {
     journals: Journals,
     sweeps: Sweeps,
     services: services::Services,
+    deploys: deploys::Deploys,
     run: HoursRun,
 }
 
@@ -188,6 +196,7 @@ impl HoursSim {
             journals: Journals::default(),
             sweeps: Sweeps::default(),
             services: Default::default(),
+            deploys: Default::default(),
             run: HoursRun::default(),
         };
         sim.reconsider();
@@ -198,6 +207,7 @@ impl HoursSim {
         sim.plan_blackout();
         sim.agenda.add(START, Action::Order);
         sim.agenda.add(START, Action::Operate);
+        sim.agenda.add(START, Action::Deploy { machine: 0 });
         sim
     }
 
@@ -217,10 +227,12 @@ impl HoursSim {
             Action::Strike { machine } => self.inject_fault(machine),
             Action::Repair { machine } => self.repair(machine),
             Action::Blackout => self.black_out(),
+            Action::Deploy { machine } => self.deploy(machine),
             Action::Order => self.order(),
             Action::Resend => self.resend(),
             Action::Cancel { task } => self.cancel(task),
             Action::Signal { task, names } => self.signal(task, names),
+            Action::RepeatSignals { task } => self.repeat_signals(task),
             Action::Resume { task } => self.resume(task),
             Action::Rerun => self.rerun(),
             Action::Operate => self.operate(),
@@ -234,6 +246,7 @@ impl HoursSim {
         self.workload.close();
         let limit = self.cluster.now.after(DRAINING);
         while self.cluster.now < limit && !self.is_drained() {
+            self.restart_if_over();
             self.pass_until(self.cluster.now.after(Duration::from_secs(60)));
         }
         if !self.is_drained() {

@@ -3,6 +3,7 @@
 //! It may after a wait, or if no other node is left. The leader's own node is never silent, so it is left for every
 //! task that has not failed there. A task with a limit need not wait if its function has succeeded on that node.
 
+use super::deploys;
 use crate::invariants::LogEntry;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::messages::{Change, RequeueReason};
@@ -28,8 +29,10 @@ impl Retries {
         for change in entry.changes {
             match change {
                 Change::Requeued { spec, from, reason, delay, .. } => {
-                    let must_avoid =
-                        *reason == RequeueReason::Failed && spec.timing.deadline_ms == 0;
+                    // The code of the other nodes may refuse such a call.
+                    let must_avoid = *reason == RequeueReason::Failed
+                        && spec.timing.deadline_ms == 0
+                        && !spec.payload.starts_with(deploys::CALL);
                     let until_ms =
                         if must_avoid { now_ms + delay.as_millis() as u64 + AVOIDED_MS } else { 0 };
                     self.ended.entry(spec.id).or_default().insert(*from, until_ms);

@@ -3,7 +3,7 @@
 
 use super::actions::{Action, Input};
 use super::workflows::{AGAIN, NEXT, child_of, suspended};
-use super::{Broken, HoursSim};
+use super::{Broken, HoursSim, deploys};
 use crate::invariants::g20_journals::Journals;
 use crate::work::value;
 use hustings_core::ids::{FencingToken, TaskId};
@@ -20,7 +20,7 @@ const SECOND_ROUND: &[u8] = b"strict, again";
 /// They are sent in this order. The first round takes one, and the second round the other.
 pub(super) const SIGNALS: [&str; 2] = ["add", "checkout"];
 const STEP_TAKES: Duration = Duration::from_secs(20);
-const STEP: Key = Key(1 << 127);
+pub(super) const STEP: Key = Key(1 << 127);
 
 #[derive(Clone, Copy)]
 enum Call {
@@ -46,7 +46,7 @@ pub(crate) struct Attempt {
     sent_late: u32,
 }
 
-enum Next {
+pub(super) enum Next {
     Write(WorkflowChange, Duration),
     Submit(Box<TaskSpec>),
     End(Report),
@@ -128,6 +128,10 @@ impl HoursSim {
                 .difference()
                 .map_or(Next::Write(change, AGAIN), |_| Next::End(suspended()));
         }
+        if let Some(round) = deploys::argument(&spec, deploys::ORDER) {
+            let next = self.next_of_order(&spec, round, &journal);
+            return next.unwrap_or_else(|| Next::End(Report::Value(value(token))));
+        }
         let found = journal.get(STEP).and_then(|entry| entry.state.value());
         let round = usize::from(spec.payload == SECOND_ROUND);
         let taken = journal
@@ -170,7 +174,7 @@ impl HoursSim {
     }
 }
 
-fn change(journal: &Journal) -> WorkflowChange {
+pub(super) fn change(journal: &Journal) -> WorkflowChange {
     WorkflowChange { seen: journal.next_order(), ..Default::default() }
 }
 
@@ -191,12 +195,12 @@ fn step(journal: &Journal, attempt: &mut Attempt) -> Option<Next> {
     ))
 }
 
-fn submit(journal: &Journal, child: TaskSpec) -> Option<Next> {
+pub(super) fn submit(journal: &Journal, child: TaskSpec) -> Option<Next> {
     journal.child(Key(child.id.0)).is_none().then(|| Next::Submit(Box::new(child)))
 }
 
 /// Waits for the first of these calls.
-fn wait(journal: &Journal, mut entries: Vec<Entry>) -> Option<Next> {
+pub(super) fn wait(journal: &Journal, mut entries: Vec<Entry>) -> Option<Next> {
     if entries
         .iter()
         .any(|entry| journal.get(entry.key).is_some_and(|known| known.state != entry.state))

@@ -118,12 +118,13 @@ impl HoursSim {
     }
 
     /// A new task that nothing waits for and nobody cancels.
-    pub(super) fn add_task(&mut self, complete: impl FnOnce(TaskSpec) -> TaskSpec) {
+    pub(super) fn add_task(&mut self, complete: impl FnOnce(TaskSpec) -> TaskSpec) -> TaskId {
         let id = self.new_id();
         self.inputs.expect(id, &[]);
         self.workload
             .open
             .insert(id, Arc::new(complete(TaskSpec::new(id, SESSION, function().to_ref()))));
+        id
     }
 
     /// A new task that waits for `inputs`.
@@ -244,6 +245,7 @@ impl HoursSim {
         if self.once_in(20) {
             self.new_alerting_workflow();
         }
+        self.order_for_deploys();
         let excess = self.workload.recent.len().saturating_sub(20);
         self.workload.recent.drain(..excess);
         self.submit_until_accepted();

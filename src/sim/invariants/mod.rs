@@ -133,7 +133,8 @@ pub enum Broken {
     CreatedTwice,
     /// A due run was not created.
     Forgotten,
-    /// A run that `catch_up` or `overlap` forbids, or a retry on the node that has just failed it.
+    /// A run that `catch_up` or `overlap` forbids, a retry on the node that has just failed it, or a refusal that
+    /// counts although other code is left.
     AgainstRule,
     /// A task started before its inputs had succeeded, or ended otherwise than they did.
     BeforeInputs,
