@@ -387,7 +387,7 @@ impl Client {
         workflow::ask(py, self.own()?, (parse_id(task_id)?, token), change)
     }
 
-    /// Sends a signal: its id, whether the user chose that, its name and its value. Returns False if the task has ended.
+    /// Sends a signal: its id, whether the user chose that, its name and its value. False if the task has ended.
     fn signal(
         &self,
         py: Python<'_>,

@@ -486,8 +486,8 @@ impl Future {
 
     /// True for the result of a workflow's child that fitted the return annotation of its function.
     fn _has_fitted(&self) -> bool {
-        matches!(self.handle.settled(), Some(Settled::Outcome { outcome: Outcome::Value(value), .. })
-            if value.marks.has(Marks::FITTED))
+        let Some(Settled::Outcome { outcome, .. }) = self.handle.settled() else { return false };
+        matches!(outcome, Outcome::Value(value) if value.marks.has(Marks::FITTED))
     }
 
     /// The last progress that the task reported, or `None`.

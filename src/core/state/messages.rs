@@ -19,7 +19,6 @@ use crate::task::{Ended, id_bytes, task_id};
 use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
 use bytes::{BufMut, Bytes};
-use std::time::Duration;
 
 /// Bytes of one id in a list.
 const ID: usize = 16;
@@ -142,7 +141,7 @@ oneof! {
     write {
         Command::Complete { task, token, node, report, output } => {
             let (report, output) = (report.clone(), output.clone());
-            let ended = Ended { task: *task, token: *token, report, output, took: Duration::ZERO, progress: None };
+            let ended = Ended { output, ..Ended::without_start(*task, *token, report) };
             Case::Complete(pb::Complete { report: ended.write(), node: node.0 })
         }
         Command::Journal { task, change } => journal_case(task.write(), change),

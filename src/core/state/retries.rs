@@ -142,7 +142,7 @@ impl ClusterState {
         !journal.zip(parent.key).is_some_and(|(journal, key)| journal.repeats(key))
     }
 
-    /// True if a workflow has handled the failure of this task or of a failed task above it, also if it has then failed.
+    /// True if a workflow has handled the failure of this task or of one above it, also if it has then failed.
     fn is_below_handled(&self, failed: &FailedTask) -> bool {
         let above = |task: &&FailedTask| self.failures.get(task.spec.parent.as_ref()?.task);
         let has_compensated = |task: &FailedTask| {
