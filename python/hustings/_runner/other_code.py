@@ -13,6 +13,7 @@ from .._serialization import attempts, exceptions, typed
 from .._serialization.typed import hints
 from .answers import Raised, Returned
 from .marks import FITTED
+from .workflow import new_fields
 
 
 def complete_failure(answer: Raised, attempt: Attempt, error: BaseException) -> Raised:
@@ -49,6 +50,6 @@ def complete_result(answer: Returned, attempt: Attempt, value: Any) -> Returned:
             value = typed.loads_as(answer.body, expected)
         elif attempt.codec == "json":
             value = attempts.decode_value("json", answer.body)
-        if typed.fits(value, expected):
+        if new_fields.fits(attempt.codec, value, expected):
             return answer._replace(marks=answer.marks | FITTED)
     return answer

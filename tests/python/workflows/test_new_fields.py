@@ -73,3 +73,57 @@ def test_a_replay_fills_the_results_of_steps_and_children(deploy):
         future = tags_after_a_sleep.submit()
         deploy(make_dataclass("Order", [("n", int), ("tags", list, field(default_factory=list))]))
         assert future.result() == [[], []]
+
+
+@hs.workflow
+def amount_after_a_sleep(source):
+    ctx, kind = hs.get_context(), sys.modules["shop_models"].Order
+    if source == "step":
+        order = ctx.step(load_order)
+    elif source == "child":
+        order = load_order.submit().result()
+    else:
+        order = ctx.wait_for("order", type=kind)
+    ctx.sleep(60)
+    return vars(order)
+
+
+@hs.task
+def load_order():
+    return sys.modules["shop_models"].Order(n=1)
+
+
+@pytest.mark.parametrize("source", ["step", "child", "signal"])
+@pytest.mark.parametrize("library", ["dataclasses", "pydantic"])
+def test_a_renamed_field_stops_the_replay(deploy, source, library):
+    def order_with(name):
+        if library == "pydantic":
+            return pydantic.create_model("Order", **{name: (int, ...)})
+        return make_dataclass("Order", [(name, int)])
+
+    with hs.testing.inline() as cluster:
+        deploy(order_with("n"))
+        future = amount_after_a_sleep.submit(source)
+        cluster.signal(future, "order", {"n": 1})
+        cluster.advance(1)
+        deploy(order_with("amount"))
+        with pytest.raises(hs.StepError, match=r"lacks the field Order\.amount"):
+            future.result()
+
+
+@hs.task
+def load_part():
+    return sys.modules["shop_models"].Order.model_construct()
+
+
+@hs.workflow
+def parts_after_a_sleep():
+    parts = hs.get_context().step(load_part), load_part.submit().result()
+    hs.get_context().sleep(60)
+    return [vars(part) for part in parts]
+
+
+def test_an_object_that_never_had_a_field_is_replayed(deploy):
+    with hs.testing.inline():
+        deploy(pydantic.create_model("Order", n=(int, ...)))
+        assert parts_after_a_sleep.submit().result() == [{}, {}]

@@ -26,7 +26,7 @@ from .. import answers, execution, failures
 from ..answers import Answer
 from ..children import describe_parent, warn_of_limit
 from ..journal.storage import Suspended
-from . import calls, children, frames, outcomes, steps
+from . import calls, children, frames, new_fields, outcomes, steps
 from .log import Change, milliseconds
 from .loop import Loop
 from .places import Place
@@ -310,7 +310,9 @@ class Workflow:
             try:
                 if (built := typed.from_plain(value, place.expected)) is value:
                     return self._unconverted(place, value)
-                stored, _ = outcomes.encode_value(run.attempt.codec, built, "type=", own.expected)
+                stored, copy = outcomes.encode_value(
+                    run.attempt.codec, built, "type=", own.expected
+                )
             except NotSerializableError as error:
                 if run.unreached or not run.refuse_signal(place):
                     run.differ(f"the stored value of {place.call.text} cannot be read: {error}")
@@ -319,7 +321,13 @@ class Workflow:
             else:
                 if run.unreached:  # a deploy has added the type
                     return built
+                own.call = own.call._replace(
+                    has_fitted=new_fields.fits(stored[0], copy, own.expected)
+                )
                 run.ask(Change([own.record("returned", stored)]))
+        else:
+            recorded = calls.Call.decode(run.log.entries[own.key].call)
+            own.call = own.call._replace(has_fitted=recorded.has_fitted)
         return run.value_of(own) if run.log.state(own.key) == "returned" else _REFUSED
 
     def _unconverted(self, place: Place, value: Any) -> Any:

@@ -144,8 +144,8 @@ class Child(Future[Any]):
             return ""
         try:
             if (error := super().exception()) is None or self.state == "succeeded":
-                new_fields.fill(value := super().result())
-                return describe_misfit(self.place, value) if self._has_fitted() else ""
+                missing = new_fields.fill(value := super().result())
+                return describe_misfit(self.place, value, missing) if self._has_fitted() else ""
             restore_fields(error, has_enums=self.run.log.has_run_level)
         except Exception as problem:
             return f"the result of {text} cannot be read: {problem!r:.300}"

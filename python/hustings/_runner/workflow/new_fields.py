@@ -2,43 +2,60 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Iterable
 from types import MemberDescriptorType
 from typing import Any
 
+from ..._serialization import typed
+
 _SCALARS = frozenset({str, bytes, int, float, bool, type(None)})
 
 
-def fill(value: Any) -> None:
-    """Set the defaults that dataclasses and pydantic models lack, at any depth.
+def fill(value: Any) -> set[str]:
+    """Set the defaults that dataclasses and pydantic models lack, at any depth. Return the required
+    fields that they lack, as ``Class.field``.
 
     Raises ``TypeError`` if stored values may have reached the wrong fields.
     """
     pending, seen = [value], set()
+    missing: set[str] = set()
     while pending:
         if id(part := pending.pop()) not in seen:
             seen.add(id(part))
-            pending.extend(x for x in _filled_parts(part) if type(x) not in _SCALARS)
+            pending.extend(x for x in _filled_parts(part, missing) if type(x) not in _SCALARS)
+    return missing
 
 
-def _filled_parts(value: Any) -> Iterable[Any]:
+def fits(codec: str, value: Any, expected: typed.Expected | None) -> bool:
+    """Return True if a new result fits this code, so that a later misfit comes from a deploy."""
+    with contextlib.suppress(Exception):
+        return typed.fits(value, expected) and not (codec == "pickle" and fill(value))
+    return False
+
+
+def _filled_parts(value: Any, missing: set[str]) -> Iterable[Any]:
     kind: Any = type(value)
     if kind in (list, set, frozenset) or isinstance(value, tuple):
         return list(value)
     if isinstance(value, dict):
         return list(dict.values(value))
     if hasattr(kind, "__dataclass_fields__"):
-        return _fill_dataclass(value)
+        return _fill_dataclass(value, missing)
     if not (hasattr(kind, "__pydantic_validator__") and hasattr(kind, "model_fields")):
         return ()
     for name, field in kind.model_fields.items():
-        if name not in vars(value) and not field.is_required() and not hasattr(kind, name):
+        if name in vars(value) or hasattr(kind, name):
+            continue
+        if field.is_required():
+            missing.add(f"{kind.__name__}.{name}")
+        else:
             vars(value)[name] = field.get_default(call_default_factory=True)
     return list(vars(value).values())
 
 
-def _fill_dataclass(value: Any) -> list[Any]:
+def _fill_dataclass(value: Any, missing: set[str]) -> list[Any]:
     kind = type(value)
     is_by_position = getattr(getattr(kind, "__setstate__", None), "__module__", "") == "dataclasses"
     parts, may_be_shifted = list(getattr(value, "__dict__", {}).values()), False
@@ -56,4 +73,6 @@ def _fill_dataclass(value: Any) -> list[Any]:
             raise TypeError(f"{kind.__name__} has a new field, and is stored by position")
         elif has_default:
             object.__setattr__(value, field.name, factory() if callable(factory) else field.default)
+        elif field.init:
+            missing.add(f"{kind.__name__}.{field.name}")
     return parts

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
 from ..._base.attempt import Attempt
 from ..._client.std_future import free_slot
-from ..._core import JournalEntry
+from ..._core import FEATURE_LEVELS, JournalEntry
 from ..._serialization import typed
 from ...errors import StepError, TooManyParentsError
 from .. import alarm, execution
@@ -175,8 +175,7 @@ class Run:
         entry = self.log.entries[place.key]
         try:
             value = execution.decode_value(entry.codec, entry.body(), place.expected)
-            if entry.codec == "pickle":
-                new_fields.fill(value)
+            missing = new_fields.fill(value) if entry.codec == "pickle" else set()
         except Exception as error:
             self.check()
             # A sender's mistake must not stop the workflow for ever.
@@ -184,7 +183,13 @@ class Run:
                 self.failures.note(place.key, error)  # a resume waits for another
                 raise
             self.differ(f"the stored value of {place.call.text} cannot be read: {error!r:.300}")
-        if place.call.has_fitted and (misfit := describe_misfit(place, value)):
+        if self.log.run_level < FEATURE_LEVELS["Deploys"]:
+            missing.clear()  # its `has_fitted` says nothing about fields
+        is_signal = entry.state == "signalled"
+        has_fitted = place.call.has_fitted or (
+            is_signal and missing and not self.refuse_signal(place)
+        )
+        if has_fitted and (misfit := describe_misfit(place, value, missing)):
             self.differ(misfit)
         return value
 
@@ -392,8 +397,11 @@ class Run:
         raise Suspended
 
 
-def describe_misfit(place: Place, value: Any) -> str:
-    """Return how the annotation of a call rules its stored result out; empty if it does not."""
+def describe_misfit(place: Place, value: Any, missing: set[str]) -> str:
+    """Return how this code rules the stored result of a call out; empty if it does not.
+    ``missing``: the required fields that the result lacks."""
+    if missing:
+        return f"the stored value of {place.call.text} lacks the field {min(missing)}"
     if typed.fits(value, place.expected):
         return ""
     return (

@@ -30,7 +30,7 @@ from .. import marks
 from ..children import as_task_id
 from ..journal.storage import Suspended
 from ..leftovers import scope, threads
-from . import outcomes
+from . import new_fields, outcomes
 from .calls import Call
 from .fakes import calls_mock
 from .log import Change
@@ -349,7 +349,8 @@ class Step:
                 changed = self._describe().other_arguments(self._call)
                 place.call = place.call._replace(changed=", ".join(changed))
         if place.expected is not None and not (self.run.fakes is not None and calls_mock(self._fn)):
-            place.call = place.call._replace(has_fitted=typed.fits(self._value, place.expected))
+            has_fitted = new_fields.fits(stored[0], self._value, place.expected)
+            place.call = place.call._replace(has_fitted=has_fitted)
         return place.record("returned", stored)
 
     def _encode(self, value: Any) -> tuple[tuple[str, bytes], Any]:
