@@ -63,8 +63,8 @@ otel:  ## 3 min: the build with the cargo feature otel: lints, and spans of real
 upgrade: $(OPTIMISED_BUILD)  ## 8 min: a cluster of the last release (full: of each) becomes one of today's under load, and back; FROM=COMMIT
 	for commit in $(FROM); do $(IN_VENV) $(BIN)/python tests/upgrade.py $$commit; done
 
-workflows: $(OPTIMISED_BUILD)  ## 3 min: 1 000 generated programs (full: 10 000) under faults, as workflows and as tasks, some on real processes; SEED=7
-	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED) $(call size,--simulated 950 --real 50)
+workflows: $(OPTIMISED_BUILD)  ## 5 min: 1 000 generated programs (full: 10 000) under faults, as workflows and as tasks, some on real processes; rolling deploys; SEED=7
+	$(IN_VENV) $(BIN)/python tests/workflows.py --seed $(SEED) $(call size,--simulated 950 --real 50 --deploys 4)
 
 embeddings: $(OPTIMISED_BUILD)  ## 2 min: the recipe with a real model, through a kill and a changed file; downloads 90 MB
 	$(PIP_INSTALL) --upgrade --target target/embeddings/site-packages onnxruntime tokenizers huggingface_hub

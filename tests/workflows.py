@@ -17,13 +17,27 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="that of the first program")
     parser.add_argument("--simulated", type=int, default=9_000, help="programs in this process")
     parser.add_argument("--real", type=int, default=1_000, help="programs on processes")
+    parser.add_argument("--deploys", type=int, default=30, help="clusters that get new releases")
     kinds = ["workflows", "tasks"]
     parser.add_argument("--rules", nargs="+", choices=kinds, default=kinds)
     arguments = parser.parse_args()
     sys.path.insert(0, SUPPORT)
     os.environ["PYTHONPATH"] = SUPPORT
     failures = [run(arguments, rules) for rules in arguments.rules]
+    failures += [deploy(arguments.seed + x) for x in range(arguments.deploys)]
     return 1 if any(failures) else 0
+
+
+def deploy(seed):
+    """Returns the number of things that went wrong in the rolling deploys of one cluster."""
+    from workflow_deploys import deploy_under_load
+
+    with tempfile.TemporaryDirectory() as folder:
+        wrong, counts = deploy_under_load(seed, folder, load=10)
+    print(
+        *wrong, f"deploys of seed {seed}, {len(wrong)} wrong; {dict(counts)}", sep="\n", flush=True
+    )
+    return len(wrong)
 
 
 def run(arguments, rules):

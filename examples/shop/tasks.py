@@ -51,10 +51,16 @@ async def store(receipt: Receipt, shipment: Shipment) -> None:
         )
 
 
+@hs.task(retries=10)
+async def notify(receipt: Receipt) -> None:
+    print(f"Order {receipt.order.reference} is on its way.")
+
+
 @hs.workflow(concurrency=100, retries=10, backoff=0.5, keep="1d")
 async def fulfil(order: Order) -> Receipt:
     ctx = hs.get_context()
     receipt = await ctx.step(charge, order)
     shipment = await ctx.wait_for("shipped", type=Shipment)
     await ctx.step(store, receipt, shipment)
+    await notify.submit(receipt)
     return receipt

@@ -1,4 +1,5 @@
-"""examples/shop under gunicorn, with PostgreSQL, through a killed leader, a check and a deploy."""
+"""examples/shop under gunicorn, with PostgreSQL, through a killed leader, a check and a rolling
+deploy under load."""
 
 import contextlib
 import os
@@ -18,6 +19,27 @@ from processes import free_ports
 def stop(process):
     process.terminate()
     process.wait(60)
+
+
+def edit(path, *replacements):
+    text = path.read_text()
+    for old, new in replacements:
+        assert old in text
+        text = text.replace(old, new)
+    path.write_text(text)
+
+
+def add_parameter_and_field(shop):
+    mark = "receipt.order.reference + '.express'"
+    edit(
+        shop / "tasks.py",
+        (": PositiveInt\n", ": PositiveInt\n    gift: bool = False\n"),
+        ("fulfil(order: Order", "fulfil(order: Order, express: bool = False"),
+        ("notify(receipt: Receipt", "notify(receipt: Receipt, express: bool = False"),
+        ("notify.submit(receipt", "notify.submit(receipt, express=express"),
+        ("    print(", f"    if express: open({mark}, 'w').close()\n    print("),
+    )
+    edit(shop / "web.py", ("submit_async(order", "submit_async(order, express=order.gift"))
 
 
 def until_success(request):
@@ -53,7 +75,8 @@ def test_each_order_is_charged_and_stored_once(database, tmp_path):
 
         def start_node(address):
             name = f"n{voters.index(address)}"
-            place = ["--name", name, "--listen", address, "--data-dir", name, "--slots", "1"]
+            data = tmp_path / name
+            place = ["--name", name, "--listen", address, "--data-dir", data, "--slots", "1"]
             return start(
                 "hustings",
                 "node",
@@ -105,29 +128,45 @@ def test_each_order_is_charged_and_stored_once(database, tmp_path):
                 nodes[leader := cluster.wait_leader().address].kill()
         eventually(lambda: len(charges()) >= 60, 90)
 
-        source = (shop / "tasks.py").read_text()
-        source = source.replace(": PositiveInt\n", ": PositiveInt\n    gift: bool = False\n")
-        for guard, code in (("", 1), ("if ctx.patched('time to cancel'): ", 0)):
-            edited = source.replace(
-                "    receipt =", f"    {guard}await ctx.sleep(1)\n    receipt ="
-            )
-            (shop / "tasks.py").write_text(edited)
-            assert start("hustings", "check", "--tasks", "tasks").wait(90) == code
+        # The old nodes keep their folder, since a new runner reads the files again.
+        shop = shutil.copytree(shop, tmp_path / "next")
+        add_parameter_and_field(shop)
+        edit(shop / "tasks.py", ("    receipt =", "    await ctx.sleep(1)\n    receipt ="))
+        assert start("hustings", "check", "--tasks", "tasks").wait(90) == 1
+        guarded = "if ctx.patched('time to cancel'): await ctx.sleep"
+        edit(shop / "tasks.py", ("await ctx.sleep", guarded))
+        assert start("hustings", "check", "--tasks", "tasks").wait(90) == 0
         assert start("pytest", "test_tasks.py").wait(90) == 0
-        for address in sorted(voters, key=lambda address: address != leader):
+
+        def ship(numbers):
+            for number in numbers:
+                post(f"/orders/A{number}/shipment", tracking=f"T{number}")
+
+        def receipt(number):
+            return until_success(lambda: http.get(f"/orders/A{number}")).json()
+
+        start_node(leader)
+        eventually(lambda: whole(cluster), 60)
+        stop(server)
+        start_web()
+        gifts = range(60, 90, 2)
+        for turn, address in enumerate(x for x in voters if x != leader):
+            placed = range(60 + 15 * turn, 75 + 15 * turn)
+            for number in placed:
+                post("/orders", reference=f"A{number}", cents=number + 1, gift=number in gifts)
+            ship(placed[:5])
+            for number in placed[:5]:  # these end beside an old node
+                receipt(number)
+            ship([*range(30 * turn, 30 * turn + 30), *placed[5:]])
             stop(nodes[address])
             start_node(address)
             eventually(lambda: whole(cluster), 60)
-        stop(server)
-        start_web()
-        post("/orders", reference="A60", cents=61, gift=True)
 
-        for number in range(61):
-            post(f"/orders/A{number}/shipment", tracking=f"T{number}")
-        receipts = [until_success(lambda n=n: http.get(f"/orders/A{n}")).json() for n in range(61)]
-        assert [x["order"] for x in receipts] == [
-            {"reference": f"A{n}", "cents": n + 1, "gift": n == 60} for n in range(61)
+        assert [receipt(n)["order"] for n in range(90)] == [
+            {"reference": f"A{n}", "cents": n + 1, "gift": n in gifts} for n in range(90)
         ]
+        assert {x.stem for x in shop.glob("*.express")} == {f"A{n}" for n in gifts}
+        assert not cluster.failed()
         paid = [(x["reference"], x["id"], f"T{x['cents'] - 1}") for x in charges()]
         assert sorted(sql.execute("SELECT * FROM orders")) == sorted(paid)
         assert http.get("/orders/unknown").status_code == 404

@@ -3,6 +3,7 @@
 import pytest
 
 from hustings._runner.workflow import calls, run
+from workflow_deploys import deploy_under_load
 from workflow_programs import generate
 from workflow_trials import endings, predict, run_on_processes, simulate
 
@@ -18,6 +19,15 @@ def test_each_ends_right_or_stops_without_a_further_effect(tmp_path):
 @pytest.mark.slow
 def test_so_do_those_on_processes_under_kills(tmp_path):
     assert run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5, strict=True)[0] == {}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_rolling_deploys_repeat_and_undo_no_effect(tmp_path):
+    wrong, counts = deploy_under_load(0, tmp_path)
+    assert not wrong, "\n".join(wrong)
+    assert counts["resumed"]
+    assert counts["continued by the rollback"]
 
 
 FAULTS = {
