@@ -216,3 +216,32 @@ def test_an_orderly_stop_ends_the_running_steps_and_begins_no_other(deployed, tm
         hs.gather([client.future(x) for x in runs], timeout=60)
     words = ledger.read_text().split()
     assert len(words) == len(set(words)) == 9
+
+
+LABELS = """
+import hustings as hs
+
+@hs.task
+def make_label(ref):
+    return hs.get_context().node, hs.get_context().attempt
+"""
+
+
+@pytest.mark.slow
+def test_a_call_waits_for_the_node_whose_code_takes_it_and_fails_if_none_does(deployed, tmp_path):
+    (new := tmp_path / "new").mkdir()
+    Path(new, "app.py").write_text(LABELS.replace("(ref)", "(ref, express=False)"))
+    with deployed(LABELS) as (client, _), socket.create_server(("127.0.0.1", 0)) as probe:
+        address = f"127.0.0.1:{probe.getsockname()[1]}"
+        probe.close()
+        options = "--name", "new", "--tasks", "app", "--join", client.leader.address
+        with running_node(new, address, *options):
+            eventually(lambda: len(client.snapshot().members) == 2, 60)
+            client.drain("new")
+            eventually(lambda: any(x.draining for x in client.snapshot().members), 60)
+            express = client.submit("app.make_label", 1, express=True)
+            eventually(lambda: "does not take its arguments" in str(express.why()), 60)
+            assert client.submit("app.make_label", 2).result(60) == ("a", 1)
+            client.undrain("new")
+            assert express.result(60) == ("new", 1)
+            assert isinstance(client.submit("app.make_label", typo=1).exception(60), TypeError)

@@ -548,3 +548,22 @@ def test_an_earlier_timeout_does_not_end_the_cleanup(inline):
     assert start(body, retries=1, backoff=60).cancel()
     inline.advance(DAY)
     assert len(ran) == 2
+
+
+def test_a_run_that_old_code_has_continued_after_its_patch_keeps_the_old_branch(inline):
+    def release(has_patch):
+        def body(ctx):
+            is_new = has_patch and ctx.patched("price")
+            ctx.wait_for("first")
+            price = ctx.step(note, 600 if is_new else 500)
+            ctx.wait_for("second")
+            return price
+
+        return body
+
+    future = start(release(True))
+    code.append(release(False))
+    inline.signal(future, "first")
+    code.append(release(True))
+    inline.signal(future, "second")
+    assert (future.result(), ran) == (500, [500])

@@ -200,9 +200,12 @@ class Workflow:
         run = self.run
         if name not in self._patches:
             place = run.reach_optional(name, run.main.key_for(f"patch {name}"))
-            if place.key not in run.log.entries and not run.unreached:
+            is_recorded = place.key in run.log.entries
+            if is_recorded or run.unreached:
+                self._patches[name] = is_recorded != run.patches.inverts(name)
+            else:
                 run.ask(Change([place.record("elapsed")]))
-            self._patches[name] = place.key in run.log.entries or run.patches.assume(name)
+                self._patches[name] = True
         return self._patches[name]
 
     def is_cancelled(self) -> bool:

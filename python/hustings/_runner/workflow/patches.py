@@ -1,7 +1,8 @@
-"""Answers ``ctx.patched`` for a run that has passed the place without recording the patch.
+"""Answers ``ctx.patched`` for a run that has passed the place.
 
-Such a run usually had the old code. But if the patch came later than its change, the run may have
-had the new code. The journal decides: the replay is repeated until its answers fit.
+If it has recorded the patch, it usually had the new code, and otherwise the old. But the patch may
+have come later than its change, or an old node may have continued the run after the patch was
+recorded. The journal decides: the replay is repeated until its answers fit.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ MAX_REPLAYS = 32
 
 
 class Patches:
-    """The combinations of answers that one attempt tries, those with fewer true answers first."""
+    """The combinations of answers that one attempt tries, those with fewer inversions first."""
 
     def __init__(self) -> None:
         self._combinations: list[frozenset[str]] = [frozenset()]
@@ -19,8 +20,8 @@ class Patches:
         self._asked: list[str] = []
         self._differences: list[tuple[int, str]] = []
 
-    def assume(self, name: str) -> bool:
-        """Return the answer of this replay."""
+    def inverts(self, name: str) -> bool:
+        """Return True if this replay gives the other answer than the usual one."""
         self._asked.append(name)
         return name in self._combinations[self._at]
 
