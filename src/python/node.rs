@@ -29,6 +29,8 @@ use std::io::Write;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 
+type Registration = (String, FunctionSource, (Declaration, Project));
+
 /// The fields of [`NodeRequests`].
 type Requests = (u64, Vec<String>);
 
@@ -40,7 +42,7 @@ pub(super) struct Node {
     /// Taken by `bind`.
     options: Mutex<Option<NodeOptions>>,
     /// Functions registered before `bind`.
-    early: Mutex<Vec<(String, FunctionSource, (Declaration, Project))>>,
+    early: Mutex<Vec<Registration>>,
     early_schedules: Mutex<Vec<Schedule>>,
     own_score: Option<Arc<OwnScore>>,
     running: OnceLock<Arc<Running>>,

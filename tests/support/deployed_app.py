@@ -140,6 +140,18 @@ def pay(times):
         ctx.step(charge_with_key, 600 if has("dearer") else 500)
 
 
+@hs.task
+def charge_as_child():
+    charge_with_key(500)
+
+
+@hs.workflow
+def pay_by_child(name):
+    child = charge_as_child.options(task_id=name).submit()
+    hs.get_context().step(note, child.task_id)
+    child.result()
+
+
 @hs.workflow
 async def pay_at_once(times):
     ctx = hs.get_context()

@@ -107,13 +107,22 @@ def class_names(cls: type) -> tuple[str, ...]:
 
 
 def classes_for_retries(error: BaseException) -> tuple[str, ...]:
-    """Like ``class_names``, for an exception. A group also has the classes of its members."""
+    """Like ``class_names``, for an exception. A group also has the classes of its members, and a
+    class its aliases, since a waiting call may name it as an earlier release did."""
     ahead, names = [error], dict[str, None]()
     for found in ahead:
         names.update(dict.fromkeys(own := class_names(type(found))))
+        names.update(dict.fromkeys(x for cls in type(found).__mro__ for x in _aliases(cls)))
         if any(name.endswith(".BaseExceptionGroup") for name in own):  # also the backport
             ahead.extend(getattr(found, "exceptions", ()))
     return tuple(names)
+
+
+def _aliases(cls: type) -> list[str]:
+    if (module := str(cls.__module__)) == "builtins":
+        return []
+    members = dict(getattr(sys.modules.get(module), "__dict__", {}))
+    return [f"{module}.{name}" for name, value in members.items() if value is cls]
 
 
 def unwrap(found: Any) -> Any:

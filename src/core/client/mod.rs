@@ -186,8 +186,9 @@ impl<F: Future> Session<F> {
         if self.payload_limit > 0 {
             checks::check_payload(&task, self.payload_limit)?;
         }
+        let may_run_again = || task.renew || task.parent.as_ref().is_some_and(|it| it.is_workflow);
         if let TaskName::Given(id) = name
-            && let Some((future, digest)) = self.table.find(id, !task.renew)
+            && let Some((future, digest)) = self.table.find(id, !may_run_again())
         {
             if digest.is_none_or(|digest| digest.matches(&task)) {
                 return Ok(Submitted::Queued(future));

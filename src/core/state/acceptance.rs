@@ -42,10 +42,15 @@ impl ClusterState {
         let fingerprint = fingerprint(spec);
         let replay = self.replay_child(spec, fingerprint);
         let has_own_id = || spec.parent.as_ref().and_then(|p| p.key) != Some(Key(spec.id.0));
+        // An id keeps its one outcome, so the failed child of a workflow gets a retry, as from an operator.
+        let is_retried = |before| {
+            spec.parent.as_ref().is_some_and(|it| it.is_workflow)
+                && self.failures.get(before).is_some()
+        };
         let (renewed, known, before) = match replay {
             Some(Replay::Known(task)) => (None, Some(Met::Task(task)), None),
             Some(Replay::Refused(refusal)) => (None, Some(Met::Refused(refusal)), None),
-            Some(Replay::Again { before, restarts }) if !has_own_id() => {
+            Some(Replay::Again { before, restarts }) if !has_own_id() || is_retried(before) => {
                 (Some(Arc::new(self.run_again(spec, before, restarts))), None, Some(before))
             }
             Some(Replay::Again { .. }) | None => (self.renewed(spec), None, None),

@@ -183,7 +183,8 @@ record! {
 
 record! {
     Parent = pb::Parent {
-        task_id as task, survives, is_by_value, has_stable_key, is_workflow, step_failures
+        task_id as task, survives, is_by_value, has_stable_key, is_workflow, step_failures,
+        code_version
     }
     write(it) {
         depth: it.depth,

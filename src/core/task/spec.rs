@@ -170,11 +170,13 @@ pub struct Parent {
     pub is_workflow: bool,
     /// The failures of the step that submits the child. A failed child runs again once this number has grown.
     pub step_failures: u32,
+    /// The version of the workflow's code that has made the call; 0: unknown.
+    pub code_version: u64,
 }
 
 impl Parent {
     pub(super) fn needs_deploys(&self) -> bool {
-        self.is_workflow || self.step_failures > 0
+        self.is_workflow || self.step_failures > 0 || self.code_version != 0
     }
 }
 
@@ -343,7 +345,8 @@ impl TaskSpec {
             && self.parent.as_deref().is_some_and(Parent::needs_deploys)
         {
             let parent = Arc::make_mut(self).parent.iter_mut();
-            parent.for_each(|it| (it.is_workflow, it.step_failures) = (false, 0));
+            parent
+                .for_each(|it| (it.is_workflow, it.step_failures, it.code_version) = (false, 0, 0));
         }
         if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
             Arc::make_mut(self).explicit = ExplicitFields::default();

@@ -109,3 +109,42 @@ def test_the_command_sends_a_signal_once_for_its_id(app, nodes, command):
         assert command("signal", future.task_id, "early", "--signal-id", "evt 1").returncode == 0
     assert len(future.describe().signals) == 1
     assert future.cancel(kill=True)
+
+
+@pytest.mark.parametrize("resumes", [True, False])
+def test_a_retried_workflow_runs_its_failed_child_again_also_under_an_own_id(app, nodes, resumes):
+    future = deployed_app.pay_by_child.submit(name := f"payment {resumes}")
+    for changes in ("", "repaired"):
+        assert isinstance(future.exception(60), TimeoutError)
+        app.deploy(changes)
+        (future,) = nodes.retry(future, resume=resumes)
+    future.result(60)
+    assert (len(keys(app, 500)), len(set(keys(app, 500)))) == (3, 1)
+    first = nodes.future(name)
+    assert (type(first.exception(60)), first.latest().result(60)) == (TimeoutError, None)
+
+
+class BusyError(Exception):
+    pass
+
+
+FormerError = BusyError
+
+
+def is_busy_once():
+    ran.append("try")
+    if len(ran) == 1:
+        raise BusyError
+
+
+@hs.workflow(retries=1, retry_on=BusyError)
+def with_rule():
+    hs.get_context().step(is_busy_once)
+
+
+@pytest.mark.parametrize(
+    ("task", "name"), [(with_rule, "RemovedError"), (hs.task(is_busy_once), "FormerError")]
+)
+def test_a_call_that_names_a_renamed_exception_is_still_retried(inline, task, name):
+    task.options(retries=1, retry_on=f"{__name__}.{name}").submit().result()
+    assert ran == ["try", "try"]

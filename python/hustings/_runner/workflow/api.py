@@ -17,7 +17,7 @@ from typing import Any
 
 from ..._base import around
 from ..._core import FEATURE_LEVELS, Future
-from ..._inspect.names import is_task, unwrap
+from ..._inspect.names import WORKFLOW_MARK, is_task, unwrap
 from ..._inspect.objects import name_of
 from ..._serialization import typed
 from ...errors import NotSerializableError, StepError, WaitTimeoutError
@@ -48,6 +48,22 @@ def _fields_of_policy(text: str) -> dict[str, Any]:
     return {k: x for k, x in json.loads(text).items() if k in Policy._fields}
 
 
+def _policy_of(run: Run) -> Policy:
+    """Return the policy that the run began with. A list of classes of which a deploy has removed
+    one would match nothing, so the function's present list replaces it."""
+    fields = _fields_of_policy(run.log.retries)
+    for name in fields.keys() & {"retry_on", "no_retry_on"}:
+        if any(map(_is_removed, fields[name])):
+            declared = json.loads(getattr(run.attempt.function, WORKFLOW_MARK, "{}"))
+            fields[name] = declared.get(name, fields[name])
+    return Policy(**fields)
+
+
+def _is_removed(class_name: str) -> bool:
+    module, _, name = class_name.rpartition(".")
+    return module != "__main__" and module in sys.modules and not hasattr(sys.modules[module], name)
+
+
 class Workflow:
     """An attempt, as the code of its workflow uses it."""
 
@@ -58,7 +74,7 @@ class Workflow:
     def __init__(self, run: Run) -> None:
         self.run = run
         self.loop: Loop | None = None
-        self._policy = Policy(**_fields_of_policy(run.log.retries))
+        self._policy = _policy_of(run)
         self._patches: dict[str, bool] = {}
         self.awaitables: list[tuple[Place, Any]] = []
         self._submitted: Place | None = None
@@ -103,8 +119,8 @@ class Workflow:
         if error is None:
             for text in run.identities.changed_calls():
                 logging.getLogger("hustings").warning(
-                    "%s had failed, and the resumed run has not repeated it. A call with other "
-                    "arguments has another idempotency key, so check that not both had an effect",
+                    "%s had failed, and the resumed run has made another call instead. That has "
+                    "another idempotency key, so check that not both had an effect",
                     text,
                 )
             return None
@@ -413,6 +429,7 @@ class Workflow:
             is_by_value=True,
             is_workflow=True,
             step_failures=failed,
+            code_version=self.run.log.code_version if self.run.can_pause else 0,
         )
 
     def send_signal(

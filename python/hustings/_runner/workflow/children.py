@@ -28,7 +28,7 @@ from ...errors import (
     TaskNotFoundError,
     WaitTimeoutError,
 )
-from ...options import TaskOptions
+from ...options import TaskOptions, task_id_bytes
 from . import new_fields, outcomes, steps
 from .log import Change, StoredLog, milliseconds
 from .loop import Loop
@@ -118,8 +118,11 @@ class Child(Future[Any]):
     @property
     def task_id(self) -> str:
         """Its first id, also after a resume, since a step may have that among its arguments."""
-        is_derived = self._options and not (self._options.key or self._options.task_id)
-        return self._asked_id if is_derived else super().task_id
+        if self._options is None or self._options.key:
+            return super().task_id
+        if (own := self._options.task_id) is None:
+            return self._asked_id
+        return str(uuid.UUID(bytes=task_id_bytes(own)))
 
     def _is_recorded(self) -> bool:
         return steps.current(self.run) is None

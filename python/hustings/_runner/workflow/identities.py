@@ -48,14 +48,15 @@ class Identities:
         return call._replace(origin=origin, task_key=task_key)
 
     def changed_calls(self) -> list[str]:
-        """Return the failed steps whose function has been called only with other arguments."""
+        """Return the failed steps whose function or place has gone to another call."""
         if not self._log.repeated:
             return []
-        calls = (Call.decode(entry.call) for entry in self._log.entries.values())
-        names = {call.name for call in calls if call.attempts}
+        calls = ((key, Call.decode(entry.call)) for key, entry in self._log.entries.items())
+        names = {key: call.name for key, call in calls if call.attempts}
         return [
             call.text
             for identity, failed in self._failed.items()
             for origin, call in failed.items()
-            if call.name in names and (identity, origin) not in self._taken
+            if (identity, origin) not in self._taken
+            and (origin in names or call.name in names.values())
         ]

@@ -56,7 +56,7 @@ class Run:
     """The state that all calls of an attempt share."""
 
     def __init__(self, attempt: Attempt, log: Log, patches: Patches, *, can_pause: bool) -> None:
-        self.attempt, self.log, self._can_pause = attempt, log, can_pause
+        self.attempt, self.log, self.can_pause = attempt, log, can_pause
         self.host, self.patches = attempt.host, patches
         self.fakes = cast("Fakes | None", attempt.host.fakes)
         self.call_of_function = functools.partial(calls.of_function, log.has_stable_digests)
@@ -197,7 +197,7 @@ class Run:
         """Record that this code cannot take the signal of a wait. Return True if no code can under
         which it was accepted. Only then has its sender made the mistake, and not a deploy."""
         log, entry = self.log, self.log.entries[place.key]
-        if log.is_sent and not self._can_pause:  # no deploy changes its code
+        if log.is_sent and not self.can_pause:  # no deploy changes its code
             return True
         name = f"refused {place.key.hex()} {entry.order}"
         refusals = {
@@ -377,7 +377,7 @@ class Run:
                 self.stop()
             difference = self.patches.difference()
         self.difference = difference
-        if self._can_pause:
+        if self.can_pause:
             self.ask(Change(difference=f"{difference}. {_REMEDY}"))
             self.stop()
         self.stop(StepError(f"the replay of a workflow differs: {difference}. {_REMEDY}"))

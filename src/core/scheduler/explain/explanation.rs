@@ -436,7 +436,7 @@ impl Question<'_> {
     fn about_failures(&self, live: &ActiveTask) -> String {
         let cost = TaskCost::of(&live.spec, Default::default(), Code::of(&live.spec).into());
         if let Some(refused) = self.leader.refusals.of(live.spec.id)
-            && !self.leader.refusing_nodes(live.spec.id, &cost).is_empty()
+            && !self.leader.refusing_nodes(&live.spec, &cost).is_empty()
         {
             let (node, error) = (self.name(refused.node), &refused.error);
             return format!(

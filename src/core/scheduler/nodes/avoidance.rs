@@ -33,7 +33,7 @@ impl Scheduler {
         cost: &TaskCost,
     ) -> Vec<NodeId> {
         let has_failed = live.is_some_and(|live| live.failed_on().next().is_some());
-        let mut avoided = self.refusing_nodes(spec.id, cost);
+        let mut avoided = self.refusing_nodes(spec, cost);
         if self.failing_nodes.is_empty() && !has_failed {
             return avoided;
         }

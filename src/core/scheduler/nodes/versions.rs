@@ -2,6 +2,9 @@
 //!
 //! A call that one version refuses waits for a node with another one, and fails only when each has refused it. So does
 //! a workflow whose replay differs, but that one never fails. The log has no refusals: a new leader tries all again.
+//!
+//! The child of a workflow also waits while no member has the code that submitted it, since its failure would make the
+//! workflow compensate for a rollback.
 
 use super::{TaskCost, WorkerState};
 use crate::MonotonicTime;
@@ -25,6 +28,8 @@ pub(crate) struct Refusals(BTreeMap<TaskId, Refused>);
 #[derive(Debug)]
 pub(crate) struct Refused {
     versions: Vec<u64>,
+    /// The version of the workflow that has made the call, unless that is among them.
+    submitter: Option<u64>,
     /// The last node, and its error.
     pub(crate) node: NodeId,
     pub(crate) error: String,
@@ -44,10 +49,11 @@ impl Refusals {
         self.0.remove(&task);
     }
 
-    fn add(&mut self, task: TaskId, (node, version): (NodeId, u64), error: String) {
+    fn add(&mut self, task: TaskId, (node, version): (NodeId, u64), submitter: u64, error: String) {
         let mut versions = self.0.remove(&task).map(|it| it.versions).unwrap_or_default();
         versions.extend(Some(version).filter(|version| !versions.contains(version)));
-        self.0.insert(task, Refused { versions, node, error });
+        let submitter = Some(submitter).filter(|it| *it != 0 && !versions.contains(it));
+        self.0.insert(task, Refused { versions, submitter, node, error });
     }
 }
 
@@ -60,16 +66,18 @@ impl WorkerState {
 
 impl Scheduler {
     /// The nodes whose code has refused the task. Empty if no other code is left, so that the task can fail.
-    pub(crate) fn refusing_nodes(&self, task: TaskId, cost: &TaskCost) -> Vec<NodeId> {
-        if self.refusals.of(task).is_none() || !self.has_untried_version(task, cost) {
+    pub(crate) fn refusing_nodes(&self, spec: &TaskSpec, cost: &TaskCost) -> Vec<NodeId> {
+        if self.refusals.of(spec.id).is_none() || !self.has_untried_version(spec, cost) {
             return Vec::new();
         }
-        let refusing = self.workers.values().filter(|worker| self.refusals.has(task, worker));
+        let refusing = self.workers.values().filter(|worker| self.refusals.has(spec.id, worker));
         refusing.map(|worker| worker.member.id).collect()
     }
 
-    fn has_untried_version(&self, task: TaskId, cost: &TaskCost) -> bool {
-        self.workers.values().any(|it| it.could_run(cost) && !self.refusals.has(task, it))
+    fn has_untried_version(&self, spec: &TaskSpec, cost: &TaskCost) -> bool {
+        let is_gone = |version| self.workers.values().all(|it| it.code_version() != Some(version));
+        self.refusals.of(spec.id).and_then(|refused| refused.submitter).is_some_and(is_gone)
+            || self.workers.values().any(|it| it.could_run(cost) && !self.refusals.has(spec.id, it))
     }
 
     /// Notes whether the code of `node` has taken a task. Returns true if the attempt must not count, since it was
@@ -89,15 +97,17 @@ impl Scheduler {
             self.refusals.forget(task);
             return false;
         };
-        self.refusals.add(task, (node, version), failure.in_short());
+        let parent = live.spec.parent.as_ref().filter(|_| is_refusal);
+        let submitter = parent.map_or(0, |parent| parent.code_version);
+        self.refusals.add(task, (node, version), submitter, failure.in_short());
         let cost = self.cost_of(&live.spec);
-        if self.has_untried_version(task, &cost) {
+        if self.has_untried_version(&live.spec, &cost) {
             return is_refusal;
         }
         self.refusals.forget(task);
         if is_paused {
             // Its next replay may get further on another version, so they take turns.
-            self.refusals.add(task, (node, version), String::new());
+            self.refusals.add(task, (node, version), 0, String::new());
         }
         false
     }

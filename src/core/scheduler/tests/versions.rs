@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::registry::{Project, Registry};
+use crate::task::Parent;
 
 const OLD: u64 = 11;
 const NEW: u64 = 22;
@@ -77,6 +78,20 @@ fn a_refused_call_follows_a_deploy_and_fails_after_a_rollback() {
 
     let mut bench = Bench::with_refused_call();
     bench.deploy(3, OLD);
+    bench.report(1, refusal());
+    assert!(matches!(bench.outcome(1), Some(Outcome::Failure(_))));
+}
+
+#[test]
+fn the_child_of_a_workflow_outlasts_a_rollback_of_the_code_that_submitted_it() {
+    let mut bench = Bench::with_versions(&[OLD, OLD]);
+    let parent = Parent { depth: 1, is_workflow: true, code_version: NEW, ..Parent::default() };
+    bench.submit(TaskSpec { retries: 0, parent: Some(Box::new(parent)), ..spec(1) });
+    bench.report(1, refusal());
+    bench.pass(60_000);
+    assert_eq!((bench.holder(1), bench.outcome(1)), (None, None));
+    bench.deploy(2, NEW);
+    assert_eq!(bench.holder(1), Some(NodeId(2)));
     bench.report(1, refusal());
     assert!(matches!(bench.outcome(1), Some(Outcome::Failure(_))));
 }

@@ -6,6 +6,8 @@ use crate::feature::Feature;
 use crate::ids::TaskId;
 use crate::messages::Refusal;
 use crate::state::ClusterState;
+use crate::state::active::has_fingerprint;
+use crate::state::failures::FailedTask;
 use crate::state::retention::End;
 use crate::task::TaskSpec;
 
@@ -58,7 +60,9 @@ impl ClusterState {
 
     /// `None`: the call is new, or has no parent.
     pub(in crate::state) fn replay_child(&self, spec: &TaskSpec, print: u64) -> Option<Replay> {
-        let (journal, child) = self.child_of(spec, spec.parent.as_ref()?.key?)?;
+        let Some((journal, child)) = self.child_of(spec, spec.parent.as_ref()?.key?) else {
+            return self.replay_own_id(spec);
+        };
         if child.fingerprint != print && !journal.children_by_value {
             return Some(Replay::Refused(Refusal::Conflict));
         }
@@ -68,6 +72,23 @@ impl ClusterState {
                 Replay::Refused(Refusal::ChildDropped)
             }
             replay => replay,
+        })
+    }
+
+    /// A workflow that begins anew has other keys, but a child with its own id is still the one that had failed.
+    fn replay_own_id(&self, spec: &TaskSpec) -> Option<Replay> {
+        let parent = spec.parent.as_deref().filter(|parent| parent.is_workflow)?;
+        let run = self.live.get(&parent.task).filter(|run| run.spec.lineage().restarts)?;
+        let first = &self.failures.get(spec.id)?.done;
+        let has_failed_since =
+            |latest: &FailedTask| latest.done.finished_ms > run.story.submitted_ms;
+        if !has_fingerprint(spec, first.fingerprint, self.level()) {
+            return None;
+        }
+        let latest = self.latest_run(spec.id);
+        Some(match self.failures.get(latest).is_some_and(has_failed_since) {
+            true => Replay::Known(latest),
+            false => self.again(spec.id, true),
         })
     }
 
@@ -86,14 +107,15 @@ impl ClusterState {
                 (is_retried || child.round < journal.round) && !journal.caught.contains(&child.task)
             }
         };
-        if !runs_again {
-            return Replay::Known(child.task);
-        }
+        if runs_again { self.again(child.task, restarts) } else { Replay::Known(child.task) }
+    }
+
+    fn again(&self, task: TaskId, restarts: bool) -> Replay {
         // An operator may have run it again already.
-        let latest = self.latest_run(child.task);
+        let latest = self.latest_run(task);
         let is_good =
             self.live.contains_key(&latest) || self.end_of(latest) == Some(End::Succeeded);
-        match latest != child.task && is_good {
+        match latest != task && is_good {
             true => Replay::Known(latest),
             false => Replay::Again { before: latest, restarts },
         }

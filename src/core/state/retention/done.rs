@@ -57,7 +57,7 @@ pub struct Done {
     /// What happened before the outcome.
     pub story: TaskHistory,
     pub(super) joined: Box<[TaskId]>,
-    pub(super) fingerprint: u64,
+    pub(in crate::state) fingerprint: u64,
     pub(super) acknowledged: bool,
     pub(super) undelivered: bool,
     /// How long the outcome is kept, even if it was received; 0: as the rules say.
