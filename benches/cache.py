@@ -1,4 +1,4 @@
-"""A second run of cached calls, beside ``joblib.Memory``. Each run is a new process."""
+"""A first and a second run of cached calls, beside ``joblib.Memory``. Each run is a new process."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def run(system: str, folder: str, calls: int) -> tuple[float, float]:
 
 
 def second_run(system: str, calls: int) -> list[float]:
-    """Fill a new cache, and return what ``run`` returns for it."""
+    """Return what ``run`` returns for a filled cache, and then for the run that has filled it."""
     with tempfile.TemporaryDirectory() as folder:
         command = [sys.executable, __file__, f"--calls={calls}", "--run", system, folder]
-        subprocess.check_output(command)
-        return json.loads(subprocess.check_output(command))
+        first = json.loads(subprocess.check_output(command))
+        return [*json.loads(subprocess.check_output(command)), *first]
 
 
 def main() -> None:
@@ -61,11 +61,13 @@ def main() -> None:
     names = {"joblib": "joblib.Memory", "1": "Cluster.local(1)", "5": "Cluster.local(5)"}
     rounds = [{x: second_run(x, given.calls) for x in names} for _ in range(given.rounds)]
     for system, name in names.items():
-        calls_s, whole_s = (statistics.median(x[system][at] for x in rounds) for at in (0, 1))
+        medians = (statistics.median(x[system][at] for x in rounds) for at in range(3))
+        calls_s, whole_s, first_s = medians
         ratios = [x["joblib"][0] / x[system][0] for x in rounds]
         print(
             f"{name}: {given.calls / calls_s:,.0f} a second, {statistics.median(ratios):.1f}x "
-            f"({min(ratios):.1f} to {max(ratios):.1f}); {whole_s:.2f} s with start and end"
+            f"({min(ratios):.1f} to {max(ratios):.1f}); {whole_s:.2f} s with start and end; "
+            f"first run {given.calls / first_s:,.0f} a second"
         )
     gain = statistics.median(x["joblib"][0] / x["1"][0] for x in rounds)
     check_goals({"one node is five times as fast as joblib": gain >= 5})

@@ -264,6 +264,17 @@ def mentions(body: bytes, word: bytes) -> bool:
     """Whether ``word`` is somewhere in ``body``; much faster than ``in`` where that is large."""
 
 @final
+class FileEvents:
+    """A queue of inotify. Raises ``OSError`` where the system gives none."""
+
+    def __new__(cls) -> FileEvents: ...
+    def watch(self, path: str) -> int: ...
+    def unwatch(self, watch: int) -> None: ...
+    def take(self) -> list[tuple[int, str, str]]:
+        """The watch, kind and entry of each queued event. Kinds are ``"opened"``, ``"written"``,
+        ``"added"``, ``"gone"`` and ``"overflow"``. Does not block."""
+
+@final
 class SignalTimer:
     def __new__(cls, thread: int, stages: list[tuple[float, int, str]]) -> SignalTimer: ...
     @property

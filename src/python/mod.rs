@@ -13,6 +13,7 @@ mod config;
 mod errors;
 mod external;
 mod faults;
+mod file_events;
 mod future;
 mod inline;
 mod interruption;
@@ -64,6 +65,7 @@ mod _core {
         completion::CompletionQueue,
         config::{knobs, resolve_config},
         external::erase_values,
+        file_events::FileEvents,
         fingerprint,
         future::Future,
         inline::InlineCluster,

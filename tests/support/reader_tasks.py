@@ -24,6 +24,22 @@ def in_folder(folder):
     return named(Path(folder, "model").with_suffix(".bin"))
 
 
+def computed(*words):
+    """No word is the path."""
+    return named("".join(words))
+
+
+def beside(gate, *words):
+    Path(gate + "-reached").touch()
+    pass_gate(gate)
+    return computed(*words)
+
+
+def writes_natively(*words):
+    subprocess.run(["cp", "/etc/passwd", "".join(words)], check=True)
+    return len(computed(*words))
+
+
 loaded = hs.per_runner(opened)
 memoized = functools.cache(Path.read_text)
 

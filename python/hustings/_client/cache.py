@@ -11,6 +11,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _core
+from .._base.warning import say
 from .._serialization.caching import loaded as loaded  # notes imports, for tasks in threads
 from ..errors import NotSerializableError
 
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from .._serialization.shipping.sources import ScriptSources
     from .cache_reports import CacheReports
     from .earlier_work import EarlierWork
+
+_told: set[str] = set()
 
 
 @dataclass(frozen=True)
@@ -63,13 +66,16 @@ class ProjectCode:
         earlier_work: EarlierWork | None,
         client: _core.Client,
         local: LocalRunners | None,
+        keeping: str,
     ) -> None:
-        """``sources``: those that are shipped. ``initializer``: see ``initializer_key``."""
+        """``sources``: those that are shipped. ``initializer``: see ``initializer_key``.
+        ``keeping``: how to keep a cache that would end with the cluster."""
         from .._serialization.shipping.sources import ScriptSources
 
         self.sources = sources or ScriptSources(warns=False)
         self.initializer = initializer or bytes
         self.earlier_work, self._client, self._local = earlier_work, client, local
+        self._keeping = keeping
         self._called: set[str] = set()
         self._modules: tuple[int, Modules] | None = None
 
@@ -97,6 +103,12 @@ class ProjectCode:
         """Say what is left to say about cached calls."""
         if "reports" in vars(self):
             self.reports.report()
+
+    def tell_of_loss(self) -> None:
+        """Say once in a process that the cache will not outlast its cluster."""
+        if self._keeping and self._keeping not in _told:
+            _told.add(self._keeping)
+            say(f"cached results end with this cluster. To keep them, {self._keeping}")
 
     def is_first_call(self, function: str) -> bool:
         """Return True once for each function, on a local cluster with a data directory."""

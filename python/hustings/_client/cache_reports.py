@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import threading
 import weakref
@@ -24,6 +25,7 @@ MAX_LOOKUPS, _LOOKUP_S = 16, 5.0
 """Changed files for which the cluster is asked whether another call has written them."""
 _NAMED = 3
 _KEYING = "Put files into the key with depends_on=, or call"
+_OBSERVED = "A call, or another program at the same time, had opened that. " + _KEYING
 _PINNING = 'With cache="v1" instead of True, only a new text computes again'
 
 
@@ -41,13 +43,15 @@ class CacheReports:
         self._submitted: set[tuple[str, str, str]] = set()
         self._excused: set[tuple[str, str, bool]] = set()
         """A function, a file that it writes or has in its keys, and ``File.is_opened``."""
+        self._keyed: set[tuple[str, str]] = set()
+        """A function, and a file in the key of one of its stored results."""
         self._looked_up: set[tuple[str, str, Stamp]] = set()
         report = weakref.WeakMethod(self.report)
         client.watch_cache(lambda: (report() or bool)())
 
     def note_call(self, described: Description, keyed: Collection[str]) -> None:
         """Note the parts of a call that this process makes, and its files of ``depends_on``."""
-        for known in (self._submitted, self._excused):
+        for known in (self._submitted, self._excused, self._keyed):
             if len(known) > MAX_REMEMBERED:
                 known.clear()
         self._submitted.update((described.function, *x) for x in described.parts.items())
@@ -111,19 +115,43 @@ class CacheReports:
     def _report_hits(self, records: list[Record]) -> None:
         found: dict[tuple[str, str], dict[Hashable, str]] = defaultdict(dict)
         self._excuse_outputs(records)
-        for function, name, file in {(x.function, *f) for x in records for f in x.files.items()}:
-            path = self._path_of(name)
-            excuse = function, path, file.is_opened
-            if excuse in self._excused or (now := self._later_version(path, file)) is None:
+        unchecked: dict[str, dict[Hashable, str]] = defaultdict(dict)
+        present = functools.cache(stamp_of)
+        files = {(x.function, x.folder, *f) for x in records for f in x.files.items()}
+        for function, folder, name, file in files:
+            if self._is_excused(function, path := self._path_of(name), file):
                 continue
-            self._look_for_writer(function, path, now)
-            if excuse not in self._excused:
-                found[function, _KEYING][path, now] = name
+            if (now := present(path)) is None:
+                if self._own_variables is not None:
+                    continue  # the script sees all files, so this one was temporary
+                # The task may have run in a copy of the script's folder.
+                path = self._path_of(name.removeprefix(folder and os.path.join(folder, "")))
+                if (now := present(path)) is None:
+                    unchecked[function][name] = name
+                    continue
+            if self._has_changed(path, file, now):
+                self._look_up(function, path, now)
+                if file.is_observed and not self._is_excused(function, path, file):
+                    self._look_up(function, path, file.stamp)
+                if not self._is_excused(function, path, file):
+                    found[function, _OBSERVED if file.is_observed else _KEYING][path, now] = name
         for one in records:
             for remedy, cause, text in self._other_changes(one):
                 found[one.function, remedy][cause] = text
-        for (function, remedy), named in found.items():
-            if text := self._news(("hit", function), named):
+        for function, named in unchecked.items():
+            if text := self._news(("unchecked", function), named):
+                warn(
+                    f"cached results of `{_short(function)}` may be stale: this script cannot see "
+                    f"whether {text} changed on the nodes. Pass a version of the data as an "
+                    f"argument, or after a change call clear_cache({_short(function)!r})"
+                )
+        for (function, remedy), named in sorted(found.items(), key=lambda x: x[0][1] == _OBSERVED):
+            if remedy == _OBSERVED:
+                # These may be false, so they must not use up the warnings of the others.
+                text = self._news(("observed", function), named, ("hit", function))
+            else:
+                text = self._news(("hit", function), named)
+            if text:
                 warn(
                     f"cached results of `{_short(function)}` may be stale: {text} changed since "
                     f"they were computed. {remedy} clear_cache({_short(function)!r})"
@@ -133,13 +161,18 @@ class CacheReports:
         for one in records:
             paths = map(self._path_of, one.written)
             self._excused.update((one.function, x, way) for x in paths for way in (False, True))
+            self._keyed.update((one.function, self._path_of(x)) for x in one.keyed)
 
-    def _look_for_writer(self, function: str, path: str, now: Stamp) -> None:
-        """A file that only some calls write, such as a log of errors, is an input to the others.
-        The call that wrote it last has ended after that."""
-        if len(self._looked_up) < MAX_LOOKUPS and (function, path, now) not in self._looked_up:
-            self._looked_up.add((function, path, now))
-            since_ms = max(1, (now.changed_ns - CLOCK_TICK_NS) // 1_000_000)
+    def _is_excused(self, function: str, path: str, file: File) -> bool:
+        is_of_other_call = file.is_observed and (function, path) in self._keyed
+        return is_of_other_call or (function, path, file.is_opened) in self._excused
+
+    def _look_up(self, function: str, path: str, stamp: Stamp) -> None:
+        """Ask for the calls that have ended after this version was made. One may have written it,
+        such as a log of errors, or may have it in its key."""
+        if len(self._looked_up) < MAX_LOOKUPS and (function, path, stamp) not in self._looked_up:
+            self._looked_up.add((function, path, stamp))
+            since_ms = max(1, (stamp.changed_ns - CLOCK_TICK_NS) // 1_000_000)
             with suppress(HustingsError):  # then the script is warned
                 found = self._client.records_since(function, since_ms, _LOOKUP_S)
                 self._excuse_outputs(list(map(Record.decode, set(found))))
@@ -147,17 +180,15 @@ class CacheReports:
     def _path_of(self, name: str) -> str:
         return os.path.normpath(os.path.join(self._folder(), name))
 
-    def _later_version(self, path: str, file: File) -> Stamp | None:
-        """A missing file says nothing: it was temporary, or is on another machine. There, a path
-        may also mean another file, so only a change after the task's read counts."""
-        if (now := stamp_of(path)) is None:
-            return None
+    def _has_changed(self, path: str, file: File, now: Stamp) -> bool:
+        """On another machine a path may mean another file, so only a change after the task's read
+        counts."""
         if self._own_variables is None:
             with suppress(OSError):
                 changed_ns = max(now.changed_ns, now.modified_ns, os.lstat(path).st_ctime_ns)
-                if changed_ns < file.seen_ns:
-                    return None
-        return now if file.differs_from(path, now) else None
+                if changed_ns + (now.tick_ns() if now.is_coarse() else 0) < file.seen_ns:
+                    return False
+        return file.differs_from(path, now)
 
     def _other_changes(self, one: Record) -> Iterator[tuple[str, Hashable, str]]:
         for name, digests in one.variables.items():
@@ -172,10 +203,11 @@ class CacheReports:
                 text = f"`{(statements | one.statements)[digest]}` at the top of {script}"
                 yield "If that matters, call", text, text
 
-    def _news(self, topic: Hashable, causes: dict[Hashable, str]) -> str:
-        """Return a list of the causes that were not named yet."""
+    def _news(self, topic: Hashable, causes: dict[Hashable, str], other: Hashable = None) -> str:
+        """Return a list of the causes that were not named yet, under this or the other topic."""
         said = self._said[topic, reloads.cell, reloads.count]
-        texts = sorted({x for cause, x in causes.items() if all(cause not in y for y in said)})
+        known = [*said, *self._said.get((other, reloads.cell, reloads.count), ())]
+        texts = sorted({x for cause, x in causes.items() if all(cause not in y for y in known)})
         if not texts or len(said) >= MAX_NOTICES:
             return ""
         said.append(causes)

@@ -26,6 +26,7 @@ from .._serialization.caching.parts import Description, Parts, brief
 from .._serialization.calls import Series
 from .._serialization.capture.script import this_script
 from ..errors import ConfigError
+from ..future import gather
 from . import parent
 from .cache import ProjectCode
 
@@ -74,6 +75,7 @@ class CachedCalls:
         """The series, snapshot and state of the last call, and all that further ones share."""
         self._of_state: tuple[object, object, tuple[bytes, Parts]] = self, self, (b"", {})
         """The state that the last call expected, the places that it writes, and their digest."""
+        project.tell_of_loss()
         if version is None:
             project.sources.note(function)
 
@@ -96,7 +98,9 @@ class CachedCalls:
                 return (short_hash(digest + around), b"", listed), self._code or 0, [], named_files
             digests = self._calls.of(*call, snapshot, series.digests)
             return _key(b"", digests, around, listed), self._code or 0, [], named_files
-        key, listed, files = b"", b"", self._files_of(call, series)
+        key, listed, files = b"", b"", _NO_FILES
+        if self._options.depends_on is not None:
+            files = self._files_of(call, series, has_inputs=has_inputs)
         is_per_call = callable(self._options.depends_on)
         common, own = (_NO_FILES, files) if is_per_call else (files, _NO_FILES)
         if has_inputs:
@@ -134,10 +138,24 @@ class CachedCalls:
             self._of_series = shared, digests.head(), around, listed, named_files
         return _key(key, digests, around, listed), self._code, parts, named_files
 
-    def _files_of(self, call: future_arguments.Call, series: Series | None) -> Files:
-        if self._options.depends_on is None:
-            return _NO_FILES
-        return self._project.scanner.scan(self._paths_of(call), series and series.identity)
+    def _files_of(
+        self, call: future_arguments.Call, series: Series | None, *, has_inputs: bool
+    ) -> Files:
+        """Wait for the futures among the arguments only if the files cannot be found without."""
+        scanner = self._project.scanner
+        try:
+            return scanner.scan(self._paths_of(call), series and series.identity)
+        except Exception:
+            if not (has_inputs and callable(self._options.depends_on)):
+                raise
+        futures = future_arguments.find_futures(call)
+        gather(futures.values(), return_exceptions=True)
+        if any(x.state != "succeeded" for x in futures.values()):
+            # The call fails with its input. If it is retried later, it must share no key.
+            return Files(os.urandom(16), {}, [])
+        scanner.forget()
+        values = [(path, x.result()) for path, x in futures.items()]
+        return scanner.scan(self._paths_of(future_arguments.replace(call, values)), None)
 
     def _paths_of(self, call: future_arguments.Call) -> tuple[str, ...]:
         if callable(given := self._options.depends_on):
@@ -150,7 +168,11 @@ class CachedCalls:
     ) -> Callable[..., _core.Future[Any]]:
         """Return ``send`` for a call that waits for other tasks. They may write the files that are
         ``keyed`` already, and no runner sees that if the call hits."""
-        paths = self._paths_of(call)
+        try:
+            paths = self._paths_of(call)
+        except Exception:  # it needs the values of futures, for which `key_of` has waited
+            values = [(at, x.result()) for at, x in future_arguments.find_futures(call).items()]
+            paths = self._paths_of(future_arguments.replace(call, values))
 
         def check(future: _core.Future[Any]) -> None:
             if future.state == "succeeded" and not future.attempt:

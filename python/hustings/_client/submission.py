@@ -421,7 +421,12 @@ class BaseCluster:
             self._earlier_work,
             self._client,
             self._local_runners if self._inline is None else LocalRunners(),
+            self._how_to_keep_cache(),
         )
+
+    def _how_to_keep_cache(self) -> str:
+        """Return a remedy if the cache ends with this object."""
+        return ""
 
     def _report_cache(self) -> None:
         if "_project_code" in vars(self):

@@ -40,6 +40,10 @@ class Deployment:
         """True if the nodes end when the cluster is closed."""
         return False
 
+    def how_to_keep_data(self) -> str:
+        """Return a remedy if the data of the cluster ends when it is closed."""
+        return "give data_dir=" if self.owns_nodes and self.data_dir is None else ""
+
     def local_nodes(self) -> list[LocalNode]:
         """Return the nodes that ``Cluster.local`` and ``add_node`` have started."""
         return []
@@ -76,6 +80,9 @@ class LaunchedDeployment(Deployment):
     @property
     def owns_nodes(self) -> bool:
         return self.attachment.is_owner
+
+    def how_to_keep_data(self) -> str:
+        return "give keep=True; they then last until `hustings down`" if self.owns_nodes else ""
 
     def why_lost(self) -> str:
         # Missing answers are no reason to give up: this machine may be the one that is offline.

@@ -141,6 +141,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         if self._is_local and self._deployment.data_dir is not None:
             self._earlier_work = self._shutdown.report_earlier_work()
 
+    def _how_to_keep_cache(self) -> str:
+        return self._deployment.how_to_keep_data()
+
     def _use(self, deployment: Deployment, on_exit: str) -> None:
         """Make all that belongs to one process."""
         self._pid = os.getpid()

@@ -8,6 +8,7 @@ pub(crate) mod async_runtime;
 mod async_tasks;
 pub(crate) mod background;
 pub(crate) mod boot_time;
+pub mod file_events;
 pub(crate) mod files;
 pub(crate) mod forks;
 pub(crate) mod freeze;

@@ -10,8 +10,10 @@ import hustings as hs
 import reader_tasks
 from clusters import local_cluster
 from harness import eventually
+from hustings._client import cache
 from hustings._runner.recording.inputs import MAX_FILES
-from hustings._serialization.caching.dependencies import MAX_NAMED
+from hustings._serialization.caching import files
+from hustings._serialization.caching.dependencies import MAX_NAMED, Scanner
 from hustings._serialization.caching.files import MAX_DIGESTED_BYTES, is_settled, stamp_of
 from sample_tasks import pass_gate
 
@@ -245,3 +247,63 @@ def test_an_old_value_of_a_functools_cache_gets_no_new_key(one, tmp_path, data, 
         keyed.submit(*call).result(30)
     one.restart_runners()
     assert keyed.submit(*call).result(30) == "new"
+
+
+@pytest.mark.parametrize("choose", [lambda stem: stem + "-data", lambda stem: f"{stem}-data"])
+def test_a_path_may_arrive_as_a_future(one, data, choose):
+    cached = one.options(cache=True, depends_on=choose)
+    for text, attempts in ("old", 1), ("new", 1), ("new", 0):
+        written = one.submit(data.write_text, text)
+        stem = one.options(after=[written]).submit(str, data.parent / "a")
+        future = cached.submit(reader_tasks.opened, stem)
+        assert (future.result(30), future.attempt) == (text, attempts)
+    failed = cached.submit(reader_tasks.opened, one.submit(int, "no number"))
+    assert failed.exception(30) is not None
+
+
+def test_a_submit_waits_for_no_future_that_its_files_do_not_need(one, data, gate):
+    cached = one.options(cache=True, depends_on=lambda path, _: f"{path}-data")
+    waiting = one.submit(pass_gate, gate.path)
+    future = cached.submit(reader_tasks.by_per_runner, str(data.parent / "a"), waiting)
+    gate.open()
+    assert future.result(30) == "old"
+
+
+def test_a_hit_names_a_file_that_only_the_nodes_have(tmp_path, data, monkeypatch):
+    (tmp_path / "script").mkdir()
+    monkeypatch.chdir(tmp_path)
+    with hs.Cluster.local(1, slots=1) as nodes:
+        monkeypatch.chdir(tmp_path / "script")
+        address = nodes.nodes[0].address
+        with hs.Cluster.connect(address, allow_pickle=True, ship_code=False) as cluster:
+            cached = cluster.options(cache="v1")
+            assert cached.submit(reader_tasks.opened, "a").result(30) == "old"
+            with pytest.warns(hs.HustingsWarning, match="cannot see whether a-data") as caught:
+                hs.gather([cached.submit(reader_tasks.opened, "a") for _ in range(3)])
+    assert ["depends_on" in str(x.message) for x in caught] == [False]
+
+
+@pytest.mark.parametrize("size", [3, MAX_DIGESTED_BYTES + 1])
+def test_a_rewrite_within_a_second_changes_the_key_where_times_are_coarse(data, monkeypatch, size):
+    def in_seconds(path):
+        found = stamp_of(path)
+        times = {x: getattr(found, x) // 10**9 * 10**9 for x in ("modified_ns", "changed_ns")}
+        return found._replace(**times)
+
+    monkeypatch.setattr(files, "stamp_of", in_seconds)
+    scanner, digests = Scanner(os.getcwd, None), set()
+    for text in "old", "new":
+        data.write_text(text)
+        os.truncate(data, size)
+        time.sleep(2 * files.CLOCK_TICK_NS / 1e9)
+        digests.add(scanner.scan((str(data),), None).digest)
+    assert len(digests) == 2
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+def test_a_cache_that_ends_with_its_cluster_is_told_of_once(tmp_path, monkeypatch, capfd, is_kept):
+    monkeypatch.setattr(cache, "_told", set())
+    with hs.Cluster.local(1, slots=1, data_dir=tmp_path / "state" if is_kept else None) as cluster:
+        for fn in abs, str:
+            cluster.options(cache=True).submit(fn, 1).result(30)
+    assert capfd.readouterr().err.count("To keep them, give data_dir=") == (not is_kept)

@@ -15,7 +15,7 @@ from reader_tasks import fan_out
 from sample_tasks import pass_gate
 
 KEYED = "plots.py", "`RATE`", "`scale`", "its code", "command line", "a.txt", "b.txt"
-RECORDED = "model.txt", "MODE", "getcontext().prec"
+RECORDED = "model.txt", "MODE", "getcontext().prec", "tables/part-1", "tables/part-2"
 
 
 def run(folder, *arguments, **variables):
@@ -32,7 +32,8 @@ def run_version(folder, state):
         text = text.replace(f"{before}0", f"{before}{state[part]}")
     (folder / "job.py").write_text("\n" * state["blank lines"] + text)
     (folder / "plots.py").write_text(f"CAPTION = {state['plots.py']}")
-    for name in "a.txt", "b.txt", "model.txt":
+    (folder / "tables").mkdir(exist_ok=True)
+    for name in "a.txt", "b.txt", "model.txt", *RECORDED[3:]:
         (folder / name).write_text(str(state[name]))
     done = run(folder, str(state["command line"]), MODE=str(state["MODE"]))
     return json.loads(done.stdout), done.stderr

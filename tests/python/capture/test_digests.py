@@ -117,6 +117,47 @@ def test_different_values_have_different_digests():
     )
 
 
+FIELDS = "[('a', 'i1'), ('b', 'i4')]"
+DAYS = "pandas.date_range('2024-01-01', periods=2, freq=pandas.offsets.%s)"
+TIMES = "pyarrow.array([N], pyarrow.time64('ns'))"
+MAPS = "pyarrow.array([[('k', N)]], pyarrow.map_('string', pyarrow.time64('ns')))"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"numpy.dtype({FIELDS}, align=bool(N))",
+        f"numpy.zeros(1, numpy.dtype({FIELDS}, align=bool(N)))[0]",
+        f"numpy.dtype(([numpy.void, numpy.record][N], {FIELDS}))",
+        "numpy.dtype({'names': ['a'], 'formats': ['i1'], 'offsets': [N], 'itemsize': 2})",
+        "numpy.dtype({'names': ['a'], 'formats': ['i1'], 'itemsize': 2 + N})",
+        "numpy.dtype([(('title N', 'a'), 'i1')])",
+        "numpy.zeros(2, numpy.dtype('i4', metadata={'unit': N}))",
+        "numpy.ma.array([1, 2], mask=[0, 1], hard_mask=bool(N))",
+        DAYS % "CustomBusinessDay(holidays=['2024-05-1N'])",
+        DAYS % "CustomBusinessDay(weekmask='11N0000')",
+        DAYS % "BDay(normalize=bool(N))",
+        "pandas.DataFrame({'a': [1]}).set_flags(allows_duplicate_labels=bool(N))",
+        "pandas.arrays.SparseArray([0, 1], kind=['block', 'integer'][N])",
+        f"pandas.Index(pandas.arrays.ArrowExtensionArray({TIMES}))",
+        MAPS,
+        f"pyarrow.table([{MAPS}], ['a']).to_pandas(types_mapper=pandas.ArrowDtype)",
+        f"pyarrow.RunEndEncodedArray.from_arrays([1], {TIMES})",
+    ],
+)
+def test_values_that_a_description_takes_for_equal_share_no_cache_key(text):
+    values = (evaluate(text.replace("N", x)) for x in "001")
+    first, again, other = (content_digests(x, Code.NAMED) for x in values)
+    assert first == again
+    assert set(first).isdisjoint(other)
+
+
+def test_a_key_that_dtypes_have_shared_is_not_asked_for_again():
+    """The result under it may be that of the aligned dtype."""
+    found = content_digests(evaluate(f"numpy.dtype({FIELDS})"), Code.NAMED)
+    assert bytes.fromhex("65048e420b6ca4afd9f297b3a143ba94") not in found
+
+
 @pytest.mark.parametrize(
     ("one", "other"),
     [

@@ -9,6 +9,8 @@ from __future__ import annotations
 import array
 import importlib
 import marshal
+import pickle
+import re
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -20,6 +22,7 @@ from .released.layout import array_parts
 Parts = list[Any] | None
 _ROWS = 1 << 16
 """Values of a column that are converted at once."""
+_INEXACT = re.compile(r"\[ns|_union<")
 
 
 def describe(value: Any) -> Parts:
@@ -155,6 +158,69 @@ TABLE: dict[str, Callable[[Any, Any], Parts]] = {
     "pyarrow": _of_arrow,
     "torch": lambda _, value: array_parts(value),
 }
+
+
+def omitted(value: Any, *, is_stable: bool) -> Parts:
+    """Return what the stable or the released description of a value leaves out, for cache keys.
+
+    ``None`` keeps the stored digest of a value. Where a whole kind of values has shared digests,
+    each has parts here, since the result under its former key may be that of another.
+    """
+    package = package_of(type(value))
+    if package == "numpy":
+        return _omitted_of_numpy(sys.modules[package], value, is_stable=is_stable)
+    if package == "pandas":
+        return _omitted_of_pandas(sys.modules[package], value, is_stable=is_stable)
+    if package == "pyarrow" and is_stable:
+        return _omitted_of_arrow(sys.modules[package], value)
+    return None
+
+
+def _omitted_of_numpy(numpy: Any, value: Any, *, is_stable: bool) -> Parts:
+    if type(value).__name__ == "MaskedArray":
+        return ["hard mask"] if value.hardmask else None
+    if not is_stable:
+        if type(value) in (numpy.ndarray, numpy.memmap):
+            return _metadata_in(value.dtype) or None
+        is_described = isinstance(value, numpy.dtype) and value.metadata is None
+        return (_metadata_in(value) or None) if is_described else None
+    if not isinstance(value, numpy.dtype) or value.names is None:
+        return None
+    places = [value.fields[name][1:] for name in value.names]
+    return [value.str, value.type.__name__, value.isalignedstruct, places]
+
+
+def _metadata_in(dtype: Any) -> list[Any]:
+    inner = [dtype.base] if dtype.subdtype else [dtype[name] for name in dtype.names or ()]
+    found = list(map(_metadata_in, inner))
+    return [dict(dtype.metadata or {}), found] if dtype.metadata or any(found) else []
+
+
+def _omitted_of_pandas(pandas: Any, value: Any, *, is_stable: bool) -> Parts:
+    if type(value) in (pandas.DataFrame, pandas.Series):
+        return None if value.flags.allows_duplicate_labels else ["unique labels"]
+    if isinstance(value, pandas.Index) and (step := getattr(value, "freq", None)) is not None:
+        # Only a custom step has a calendar, which has its holidays and its days of the week.
+        if (calendar := getattr(step, "calendar", None)) is not None:
+            return [calendar.weekmask, calendar.holidays, step.normalize]
+        return ["normalized"] if step.normalize else None
+    if type(value) is pandas.arrays.SparseArray and value.kind != "integer":
+        return [value.kind]
+    if type(value).__name__ == "ArrowExtensionArray" and not is_stable:
+        return [value.__arrow_array__()] if str(value.dtype).startswith("time64[ns]") else None
+    return None
+
+
+def _omitted_of_arrow(arrow: Any, value: Any) -> Parts:
+    if not isinstance(value, arrow.Array):
+        return None
+    kind = value.type
+    is_converted = arrow.types.is_map(kind) or str(kind).startswith("run_end_encoded")
+    # Python's objects have no nanoseconds, and do not tell the members of a union apart.
+    if arrow.types.is_union(kind) or (is_converted and _INEXACT.search(str(kind))):
+        return [_core.fingerprint(pickle.dumps(arrow.concat_arrays([value]), 5))]
+    metadata = [kind.field(at).metadata for at in range(kind.num_fields)]
+    return metadata if any(metadata) else None
 
 
 def released_or_exact(value: Any) -> Parts:

@@ -14,7 +14,6 @@ from typing import Any, cast
 from ..._base.attempt import Attempt
 from .. import messages, running
 from ..interpreter import environment
-from ..script_process import ScriptFollower
 from . import keyed
 from .inputs import Inputs as Inputs
 from .memos import MemoUse
@@ -35,12 +34,11 @@ def current() -> Inputs | None:
 
 def begin(attempt: Attempt, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
     """Record a cached call from now on."""
-    inputs = _inputs_of(fn, args, kwargs)
+    inputs = _inputs_of(fn, args, kwargs, observes=True)
     for earlier in _of_initializers.values():
         inputs.add(earlier)
     if attempt.keyed_files:
-        is_local = ScriptFollower in map(type, sys.meta_path)
-        for name in keyed.compare(attempt.keyed_files, is_local=is_local):
+        for name in keyed.compare(attempt.keyed_files):
             inputs.doubt(
                 f"{attempt.name} finds another version of {name} than its key stands for: the file "
                 "has changed since the submit, or its node has another"
@@ -52,8 +50,10 @@ def begin(attempt: Attempt, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
 def nested(fn: Any, args: Any, kwargs: dict[str, Any]) -> Iterator[Inputs | None]:
     """Record a call whose value later tasks use. The caller closes the result."""
     # A script's own process gets no hooks unless it runs cached calls.
-    is_wanted = messages.is_runner() or current() is not None
-    token = _nested.set(inputs := _inputs_of(fn, args, kwargs) if is_wanted else None)
+    user = current()
+    is_wanted, observes = messages.is_runner() or user is not None, bool(user and user.observes)
+    inputs = _inputs_of(fn, args, kwargs, observes=observes) if is_wanted else None
+    token = _nested.set(inputs)
     try:
         yield inputs
     finally:
@@ -69,13 +69,16 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
         _of_initializers[owner] = inputs
 
 
-def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any]) -> Inputs:
-    inputs = Inputs(_install())
+def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) -> Inputs:
+    """Only cached calls take watches, of which the system has few."""
+    inputs, watched = Inputs(_install()), []
     with contextlib.suppress(Exception):  # such as a library's path that has no local form
-        paths, inputs.folders, caches = named_paths(fn, args, kwargs)
+        paths, inputs.folders, watched, caches = named_paths(fn, args, kwargs)
         inputs.memos = list(map(MemoUse, caches))
         for path in paths:
             inputs.note_file(path, is_opened=False)
+    if observes:
+        inputs.observe(watched)
     return inputs
 
 

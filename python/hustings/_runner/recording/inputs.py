@@ -14,7 +14,6 @@ from ..._inspect.modules import is_installed_path
 from ..._platform import OS_FOLDERS
 from ..._serialization.caching import record
 from ..._serialization.caching.files import (
-    CLOCK_TICK_NS,
     MAX_DIGESTED_BYTES,
     MAX_REMEMBERED,
     Stamp,
@@ -23,8 +22,9 @@ from ..._serialization.caching.files import (
     stamp_of,
 )
 from ..._serialization.caching.record import File, Record
+from .. import messages
 from ..running import STARTED_NS
-from . import keyed
+from . import keyed, watches
 from .memos import MemoUse
 
 MAX_FILES = 2_000
@@ -33,7 +33,11 @@ MAX_IN_FOLDER = 200
 """A named folder with more entries is not searched."""
 MAX_DIGESTED_TOTAL = 64 << 20
 """Bytes that are read for the digests of one call. Further files count by size and time."""
+MAX_DIGESTED_OBSERVED = 8
+"""Of more observed files none is read: most may be those of other calls, which would observe these
+reads in turn."""
 _CODE = (".py", ".pyc", ".so", ".pyd")
+_VERSIONING = "Pass a version of the data as an argument"
 _last_opened: dict[str, File] = {}
 """The version that this process may still have in memory."""
 
@@ -54,7 +58,11 @@ class Inputs:
         self.folders: list[str] = []
         """Native code may read any file in them."""
         self.memos: list[MemoUse] = []
-        self.is_closed = False
+        self.observes = self.is_closed = False
+        self._observation: tuple[watches.Watches, watches.Observation] | None = None
+        self._absolute: list[watches.Root] = []
+        """Folders that the call names by their absolute paths."""
+        self._has_missed_opens = False
         self.is_doubtful = False
         """The call may have used another version of a file than its key has."""
 
@@ -66,20 +74,52 @@ class Inputs:
     def _path_of(self, name: str) -> str:
         return os.path.join(self._folder, name)
 
+    def observe(self, folders: list[tuple[str, bool]]) -> None:
+        """Learn of the files that are opened below the working folder, and in these folders."""
+        self.observes = True
+        if (watching := watches.of_process()) is not None:
+            roots = [watches.root_of(self._folder, True)]
+            if folders:
+                self._absolute = [watches.root_of(*x) for x in folders if os.path.isabs(x[0])]
+                roots += [watches.root_of(self._path_of(x), is_deep) for x, is_deep in folders]
+            self._observation = watching, watching.begin(roots)
+
+    def _observed_files(self) -> dict[str, File]:
+        """End the observation. Return the files that nothing else tells of, without the outputs."""
+        if self._observation is None:
+            return {}
+        (watching, observation), self._observation = self._observation, None
+        watching.end(observation)
+        self._has_missed_opens = not observation.is_complete
+        if not observation.paths:
+            return {}
+        names = *self._files, *self._inherited, *self._written
+        known, found = {os.path.normpath(self._path_of(x)) for x in names}, {}
+        for path, kinds in observation.paths.items():
+            if path in known or "added" in kinds or not _is_data(path):
+                continue
+            if (stamp := stamp_of(path)) is None:
+                continue
+            slack_ns = stamp.tick_ns() if "written" in kinds and stamp.is_coarse() else 0
+            if not self._began_ns - slack_ns <= stamp.changed_ns <= time.time_ns():
+                is_named = any(root.has(path) for root in self._absolute)
+                name = path if is_named else path.removeprefix(observation.roots[0].prefix)
+                found[name] = File(stamp, "", False, _seen_ns(path, stamp), True)
+        return found
+
     def note_file(self, path: str, *, is_opened: bool) -> None:
         """Note the present version of a file, if it has data."""
         if path.endswith(_CODE) or len(self._files) > MAX_FILES or not (stamp := stamp_of(path)):
             return
         whole = self._path_of(name := self._name_of(path))
-        if whole.startswith(OS_FOLDERS) or is_installed_path(whole) or "__pycache__" in name:
+        if not _is_data(whole):
             return
         for memo in self.memos if is_opened else ():
             memo.note_open(name)
         if is_opened and self._began_ns <= stamp.changed_ns <= time.time_ns():
             self._written.add(name)  # by native code or by a program
         elif name not in self._files or is_opened > self._files[name].is_opened:
-            is_old = is_settled(stamp, now := time.time_ns())
-            self._files[name] = File(stamp, "", is_opened, _seen(whole, stamp) if is_old else now)
+            self._files[name] = File(stamp, "", is_opened, _seen_ns(whole, stamp))
 
     def note_write(self, path: str) -> None:
         """Note a file that is no input."""
@@ -132,7 +172,7 @@ class Inputs:
         """Note all files of a small folder, unless the call has changed any of it."""
         found = [folder]
         for path in found:
-            if os.stat(path).st_ctime_ns >= self._began_ns - CLOCK_TICK_NS:
+            if not is_settled(Stamp.of(os.stat(path)), self._began_ns):
                 return
             if os.path.isdir(path):
                 with os.scandir(path) as listed:
@@ -150,9 +190,10 @@ class Inputs:
             if not self._has_below(folder, [self._folder, *self._written]):
                 with contextlib.suppress(OSError):
                     self._note_folder(folder)
+        observed = self._observed_files()
         if len(_last_opened) > MAX_REMEMBERED:
             _last_opened.clear()
-        for name, file in (self._files | self._inherited).items():
+        for name, file in self._merged(observed).items():
             if name in self._written or self._has_changed_unseen(name, file):
                 self._written.add(name)
                 _last_opened.pop(self._path_of(name), None)
@@ -160,7 +201,8 @@ class Inputs:
                     other._files.pop(name, None)
                 continue
             path, size = self._path_of(name), file.stamp.size
-            if not file.digest and size <= min(left, MAX_DIGESTED_BYTES):
+            is_wanted = name not in observed or len(observed) <= MAX_DIGESTED_OBSERVED
+            if is_wanted and not file.digest and size <= min(left, MAX_DIGESTED_BYTES):
                 file, left = file._replace(digest=digest_of(path, file.stamp)), left - size
             if file.is_opened:
                 _last_opened[path] = file
@@ -168,6 +210,13 @@ class Inputs:
         self._files = files
         for memo in self.memos:
             memo.end(files)
+
+    def _merged(self, observed: dict[str, File]) -> dict[str, File]:
+        """Return all files. The observed ones replace none, and are the first to be left out."""
+        files = self._files | {k: x for k, x in self._inherited.items() if not x.is_observed}
+        if len(files) < len(self._files) + len(self._inherited):
+            files |= {k: x for k, x in self._inherited.items() if k not in files}
+        return files | observed
 
     def _inherit_from_memos(self, function: str, keyed_files: str) -> None:
         paths = {os.path.normpath(self._path_of(x)): x for x in json.loads(keyed_files or "{}")}
@@ -204,42 +253,71 @@ class Inputs:
         if self.memos:
             self._inherit_from_memos(function, keyed_files)
         # A task that is seen to pick its files from a folder does not depend on the others.
-        seen = [*self._files, *self._inherited]
-        self.folders = [x for x in self.folders if not self._has_below(x, seen)]
+        if self.folders:
+            seen = [*self._files, *(k for k, x in self._inherited.items() if not x.is_observed)]
+            self.folders = [x for x in self.folders if not self._has_below(x, seen)]
         for name in [name for name, file in self._files.items() if file.is_opened]:
             keyed.forget(name)
         self.close()
         self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
         script, count = record.top_statements(), MAX_FILES
+        if not (self._files or self._written or self.variables or self._has_missed_opens):
+            return record.without_inputs(function, *script)
+        in_key, folder = list(json.loads(keyed_files or "{}")), self._folder if self._files else ""
         while True:
             files = dict(itertools.islice(self._files.items(), count))
             written = sorted(self._written)[: count // 20]
-            encoded = Record(function, files, written, self.variables, *script).encode()
+            made = Record(function, files, written, self.variables, *script, in_key, folder)
+            encoded = made.encode()
             if len(encoded) <= record.MAX_BYTES or not count:
                 break
             count //= 2
-        if len(self._files) > count and not has_keyed_files:
-            names.here.warnings += (
-                f"{function} reads more than {count} files, so a later hit cannot warn of changes "
-                "to all of them. Give their folder in depends_on=",
-            )
+        if (len(self._files) > count or self._has_missed_opens) and not has_keyed_files:
+            self._warn_of_count(function, count)
         is_empty = not (files or written or self.variables or script[0])
         return b"" if is_empty or len(encoded) > record.MAX_BYTES else encoded
 
+    def _warn_of_count(self, function: str, count: int) -> None:
+        what = f"too many files were opened on its machine while {function} ran"
+        if sum(not x.is_observed for x in self._files.values()) > count:
+            what = f"{function} reads more than {count} files"
+        remedy = "Give their folder in depends_on=" if _script_has_files() else _VERSIONING
+        names.here.warnings += (
+            f"{what}, so a later hit cannot warn of changes to all of them. {remedy}",
+        )
+
     def _warn_of_loaded(self, function: str, *, has_keyed_files: bool) -> None:
         """A global, an initializer or a native library may have kept an earlier version."""
+        has_named_observed = False  # they may be many, and of other calls
         for name, file in self._files.items():
+            if file.is_observed and (has_named_observed or name not in self._inherited):
+                continue
             path = self._path_of(name)
             loaded = file if file.is_opened or name in self._inherited else _last_opened.get(path)
             if loaded is not None and _differs(path, loaded):
                 self.is_doubtful |= has_keyed_files and loaded.is_opened
                 if name in self._of_children:  # the hit of that child has warned
                     continue
+                has_named_observed |= file.is_observed
                 names.here.warnings += (
                     f"{name} has changed since a runner of {function} found it, so the result may "
                     "be of the old file. Call restart_runners(), or load it in a function with "
-                    "@hs.per_runner and give it in depends_on=",
+                    f"@hs.per_runner{' and give it in depends_on=' if _script_has_files() else ''}",
                 )
+
+
+def _script_has_files() -> bool:
+    """Return True if ``depends_on`` is known to find the files of this process."""
+    return keyed.is_local() or not messages.is_runner()
+
+
+def _is_data(path: str) -> bool:
+    is_code = path.endswith(_CODE) or "__pycache__" in path
+    return not (is_code or path.startswith(OS_FOLDERS) or is_installed_path(path))
+
+
+def _seen_ns(path: str, stamp: Stamp) -> int:
+    return _seen(path, stamp) if is_settled(stamp, now := time.time_ns()) else now
 
 
 def _differs(path: str, file: File) -> bool:

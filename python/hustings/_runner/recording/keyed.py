@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import sys
 import time
 
 from ..._serialization.caching.files import MAX_REMEMBERED, stamp_of, version_of
+from ..script_process import ScriptFollower
 
 _versions: dict[str, str] = {}
 changed_ns = 0
@@ -13,19 +15,24 @@ changed_ns = 0
 the earlier one unseen."""
 
 
-def compare(encoded: str, *, is_local: bool) -> list[str]:
+def is_local() -> bool:
+    """Return True in a runner of a local cluster, whose script sees the same files."""
+    return ScriptFollower in map(type, sys.meta_path)
+
+
+def compare(encoded: str) -> list[str]:
     """Note the files of a call, and return those that have another version here."""
     global changed_ns
     if len(_versions) > MAX_REMEMBERED:
         _versions.clear()
-    others = []
+    others, has_same_files = [], is_local()
     for name, version in json.loads(encoded).items():
         if _versions.setdefault(name, version) != version:
             _versions[name], changed_ns = version, time.time_ns()
         if (stamp := stamp_of(name)) is not None:
             both = version, version_of(name, stamp)
             # A copy on another machine has a time of its own.
-            if len({x if is_local else x.partition("@")[0] for x in both}) > 1:
+            if len({x if has_same_files else x.partition("@")[0] for x in both}) > 1:
                 others.append(name)
     return others
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import functools
 import itertools
 import os
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import PurePath
 from types import FunctionType, MethodType
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..._inspect.code import cell_value
 from ..._inspect.kinds import CACHED
@@ -20,15 +21,26 @@ MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS = 1_000, 200
 MAX_JOINED = 16
 """Texts that are tried as a folder, and as the name of a file in it."""
 _MAX_PATH, _MAX_ANALYSED = 1024, 256
+_PLACEHOLDER = re.compile(r"[*?\[{]")
 _analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
 
 
-def named_paths(
-    fn: Any, args: Any, kwargs: dict[str, Any]
-) -> tuple[list[str], list[str], list[Any]]:
-    """Return texts that may be paths, the folders that are an argument or a global, and the globals
-    with ``functools.cache``. A folder inside of a larger value, such as the settings of a run, is
-    more often an output."""
+class Named(NamedTuple):
+    """What the arguments and globals of a call name."""
+
+    paths: list[str]
+    """Texts that may be paths."""
+    folders: list[str]
+    """Those that are an argument or a global. A folder inside of a larger value, such as the
+    settings of a run, is more often an output."""
+    watched: list[tuple[str, bool]]
+    """Folders in which the call may open files, and whether also in the folders below."""
+    caches: list[Any]
+    """The globals with ``functools.cache``."""
+
+
+def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
+    """Look at the first objects of a call."""
     given = [fn, *args, *kwargs.values()]
     entries = entries_in(given, 1, 12)
     if (known := _analysed.get(key := tuple(entries))) is None or not known[0].is_current():
@@ -44,12 +56,23 @@ def named_paths(
         list(_texts_in(known[2], MAX_GLOBAL_VISITS)),
     ]
     first = [text for texts in groups for text in texts[:MAX_JOINED]]
+    caches = [x for x in values if type(x) is CACHED]
+    if not first:
+        return Named([], [], [], caches)
     folders = list(filter(os.path.isdir, first))
     joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
     direct = [x for x in (*given, *values) if issubclass(type(x), (str, PurePath))]
     whole = [x for x in map(os.fspath, direct) if x in folders]
-    caches = [x for x in values if type(x) is CACHED]
-    return list(dict.fromkeys(itertools.chain(*groups, joined))), whole, caches
+    around = (_folder_of(x) for x in first if os.sep in x and x not in folders)
+    watched = dict.fromkeys([*((x, True) for x in folders), *around])
+    paths = list(dict.fromkeys(itertools.chain(*groups, joined)))
+    return Named(paths, whole, [x for x in watched if x[0].strip(os.sep)], caches)
+
+
+def _folder_of(text: str) -> tuple[str, bool]:
+    """Return the folder of a file, a pattern or a template, and whether deeper files may match."""
+    folder = os.path.dirname(_PLACEHOLDER.split(text, maxsplit=1)[0])
+    return os.path.expanduser(folder), folder != os.path.dirname(text) or "**" in text
 
 
 def _texts_in(values: Iterable[Any], visits: int) -> Iterator[str]:

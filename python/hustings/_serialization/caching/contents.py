@@ -92,9 +92,13 @@ class _Pass:
             return None
         if self.is_stable:
             # A task can tell the texts of pandas from an array of objects.
-            return (found := libraries.describe(value)) and [package, *found]
-        self.needs_stable |= type(value).__name__ not in ("ndarray", "memmap")
-        return libraries.released_or_exact(value)
+            found = (found := libraries.describe(value)) and [package, *found]
+        else:
+            self.needs_stable |= type(value).__name__ not in ("ndarray", "memmap")
+            found = libraries.released_or_exact(value)
+        if (more := libraries.omitted(value, is_stable=self.is_stable)) is None:
+            return found
+        return [found or libraries.describe(value), more]
 
 
 def _described(*description: Any) -> tuple[Any, ...]:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ..._inspect.digests.hashing import hash_of
 from ...errors import ConfigError
-from .files import stamp_of, version_of
+from .files import stamp_for_key, version_of
 from .parts import Parts, brief
 
 MAX_NAMED = 64
@@ -60,6 +60,10 @@ class Scanner:
             parts = {f"{entries[0]} or another file of depends_on": brief(digest)}
         return Files(digest, parts, [x for files in found for x in files.paths[:MAX_NAMED]])
 
+    def forget(self) -> None:
+        """A task may have written files since the last scans."""
+        self._scans.clear()
+
     def _of_entry(self, entry: str, series: object) -> Files:
         folder, began = self._folder(), time.monotonic()
         known = self._scans.pop((folder, entry), None)
@@ -77,11 +81,16 @@ class Scanner:
         if not os.path.exists(os.path.join(folder, entry)):
             roots = glob.glob(entry, root_dir=folder, recursive=True)
         if not roots:
-            raise ConfigError(f"depends_on: there is no {entry!r}, seen from {folder}")
+            raise ConfigError(
+                f"depends_on: there is no {entry!r}, seen from {folder}. The script reads these "
+                "files when it submits; for one that only the nodes have, pass its version as an "
+                "argument instead"
+            )
         versions, paths = {}, []
         for name in sorted({name for root in roots for name in _walk(folder, root, set())}):
             path = os.path.normpath(os.path.join(folder, name))
-            if not (self._data_dir and path.startswith(self._data_dir)) and (at := stamp_of(path)):
+            is_own = self._data_dir and path.startswith(self._data_dir)
+            if not is_own and (at := stamp_for_key(path)):
                 versions[name] = version_of(path, at)
                 paths.append(path)
         digest = hash_of("entry", [ascii(versions).encode()])

@@ -8,6 +8,7 @@ import hashlib
 import json
 import os
 import zlib
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from ..capture.main_guard import as_imported
@@ -28,9 +29,11 @@ class File(NamedTuple):
     digest: str
     """Empty if it is not known."""
     is_opened: bool
-    """False if only an argument or a global names it. Native code opens files unseen."""
+    """By Python code of the task. False if an argument or a global names it, or it is observed."""
     seen_ns: int
     """When its runner first found this version."""
+    is_observed: bool = False
+    """All that is known is that some process has opened it while the task ran."""
 
     def differs_from(self, path: str, now: Stamp) -> bool:
         """Compare with the present version. A file that was written again alike does not differ."""
@@ -52,6 +55,10 @@ class Record(NamedTuple):
     script: str
     statements: dict[str, str]
     """See ``top_statements``."""
+    keyed: Sequence[str] = ()
+    """The files of ``depends_on``."""
+    folder: str = ""
+    """The working folder, which may be a copy of the script's. Empty without files."""
 
     def encode(self) -> bytes:
         """Return compressed JSON."""
@@ -61,7 +68,18 @@ class Record(NamedTuple):
     def decode(cls, encoded: bytes) -> Record:
         """A later release may add fields."""
         function, files, *rest = json.loads(zlib.decompress(encoded))[: len(cls._fields)]
-        return cls(function, {k: File(Stamp(*x[0]), *x[1:4]) for k, x in files.items()}, *rest)
+        return cls(function, {k: File(Stamp(*x[0]), *x[1:5]) for k, x in files.items()}, *rest)
+
+
+def without_inputs(function: str, script: str, statements: dict[str, str]) -> bytes:
+    """Return the encoded record of a call that has used no file and no variable."""
+    return _without_inputs(function, script, *statements.items()) if script else b""
+
+
+@functools.lru_cache(maxsize=16)
+def _without_inputs(function: str, script: str, *statements: tuple[str, str]) -> bytes:
+    encoded = Record(function, {}, [], {}, script, dict(statements)).encode()
+    return encoded if len(encoded) <= MAX_BYTES else b""
 
 
 @functools.lru_cache(maxsize=1)

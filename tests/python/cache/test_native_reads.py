@@ -1,0 +1,131 @@
+"""Hits whose files were read by native code, for which ``cat`` stands, and their watches."""
+
+import os
+import time
+from pathlib import Path
+
+import pytest
+
+import hustings as hs
+import reader_tasks
+from harness import eventually
+from hustings._platform import IS_LINUX
+from hustings._runner.recording import watches
+from hustings._serialization.caching.files import is_settled, stamp_of
+
+pytestmark = [
+    pytest.mark.filterwarnings("error::hustings.HustingsWarning"),
+    pytest.mark.skipif(not IS_LINUX, reason="platform: only Linux has inotify"),
+]
+
+
+@pytest.fixture
+def work(tmp_path, monkeypatch):
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    return tmp_path / "work"
+
+
+def write(path, text):
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(text)
+    eventually(lambda: is_settled(stamp_of(path), time.time_ns()))
+
+
+def test_a_hit_warns_of_files_below_the_working_folder_and_in_named_ones(work):
+    far = work.parent / "far"
+    write(far / "linked" / "3", "old")
+    write(far / "single", "old")
+    (work / "link").symlink_to(far / "linked")
+    (work / "file-4").symlink_to(far / "single")
+    calls = [("in", "put-1"), ("made/later/", "2"), ("link/", "3"), ("file-", "4")]
+    calls += [(str(far / "stem"), "-5"), (str(far / "tree"), "/deep/", "6")]
+    with hs.Cluster.local(1, slots=1) as cluster:
+        for words in calls:
+            cached = hs.task(reader_tasks.computed, cache=True, name=f"read-{words[-1]}")
+            write(path := "".join(words), "old")
+            for _ in range(2):
+                assert cluster.submit(cached, *words).result(30) == "old"
+                write(path, "old")
+            write(path, "new")
+            with pytest.warns(hs.HustingsWarning, match=f": {path} changed"):
+                assert cluster.submit(cached, *words).result(30) == "old"
+
+
+def test_a_native_output_causes_no_warning(work):
+    with hs.Cluster.local(1, slots=1) as cluster:
+        for attempts in 1, 0:
+            future = cluster.options(cache=True).submit(reader_tasks.writes_natively, "ou", "t")
+            assert (future.result(30) > 0, future.attempt) == (True, attempts)
+            write("out", "other")
+
+
+def test_the_files_of_other_calls_change_no_result_and_are_excused_by_their_keys(work, gate):
+    for name in "a1", "b1":
+        write(name, "old")
+    cached = hs.task(reader_tasks.beside, cache=True, depends_on=lambda _, *words: "".join(words))
+    with hs.Cluster.local(1, slots=2, data_dir=work.parent / "state"):
+        slow = cached.submit(gate.path, "a", "1")
+        eventually(lambda: os.path.exists(gate.path + "-reached"))
+        Path("b1").read_text()
+        gate.open()
+        assert hs.gather(slow, cached.submit(gate.path, "b", "1")) == ["old", "old"]
+    write("b1", "new")
+    with hs.Cluster.local(1, slots=2, data_dir=work.parent / "state"):
+        for name, wanted in ("a", ("old", 0)), ("b", ("new", 1)):
+            future = cached.submit(gate.path, name, "1")
+            assert (future.result(30), future.attempt) == wanted
+
+
+def opened_during(watching, roots, action):
+    observation = watching.begin([watches.root_of(str(x), True) for x in roots])
+    action()
+    watching.end(observation)
+    return set(observation.paths)
+
+
+def test_a_call_gets_only_the_events_of_its_time_and_its_folders(tmp_path):
+    one, other, watching = tmp_path / "one" / "x", tmp_path / "other" / "x", watches.Watches()
+    for path in one, other:
+        write(path, "")
+    assert opened_during(watching, [one.parent, other.parent], other.read_text) == {str(other)}
+    one.read_text()
+    assert opened_during(watching, [one.parent], other.read_text) == set()
+
+
+@pytest.mark.parametrize("how", ["removed", "moved"])
+def test_a_folder_that_was_replaced_is_watched_again(tmp_path, how):
+    path, watching = tmp_path / "data" / "deep" / "x", watches.Watches()
+    for number in range(3):
+        write(path, "")
+        assert opened_during(watching, [tmp_path], path.read_text) == {str(path)}
+        if how == "moved":
+            (tmp_path / "data").rename(tmp_path / f"former-{number}")
+        else:
+            path.unlink()
+            path.parent.rmdir()
+
+
+def test_the_watches_are_bounded_and_make_room_for_new_folders(tmp_path, monkeypatch):
+    monkeypatch.setattr(watches, "MAX_WATCHES", 10)
+    monkeypatch.setattr(watches, "MAX_PER_ROOT", 5)
+    for number in range(64):
+        (tmp_path / str(number // 8) / str(number)).mkdir(parents=True)
+    watching = watches.Watches()
+    for number in range(8):
+        (path := tmp_path / str(number) / "x").touch()
+        assert opened_during(watching, [tmp_path / "0", path.parent], path.read_text) == {str(path)}
+        assert len(watching._paths) <= 10
+
+
+def test_lost_events_are_known(tmp_path):
+    paths, watching = [tmp_path / "a", tmp_path / "b"], watches.Watches()
+    for path in paths:
+        path.touch()
+    observation = watching.begin([watches.root_of(str(tmp_path), True)])
+    for number in range(
+        min(int(Path("/proc/sys/fs/inotify/max_queued_events").read_text()), 1 << 16) + 1
+    ):
+        os.close(os.open(paths[number % 2], os.O_RDONLY))
+    watching.end(observation)
+    assert not observation.is_complete
