@@ -45,13 +45,15 @@ class CacheReports:
         """A function, a file that it writes or has in its keys, and ``File.is_opened``."""
         self._keyed: set[tuple[str, str]] = set()
         """A function, and a file in the key of one of its stored results."""
+        self._digests: dict[tuple[str, Stamp], str] = {}
+        """Of the versions in all records, since an observed file may lack its own."""
         self._looked_up: set[tuple[str, str, Stamp]] = set()
         report = weakref.WeakMethod(self.report)
         client.watch_cache(lambda: (report() or bool)())
 
     def note_call(self, described: Description, keyed: Collection[str]) -> None:
         """Note the parts of a call that this process makes, and its files of ``depends_on``."""
-        for known in (self._submitted, self._excused, self._keyed):
+        for known in (self._submitted, self._excused, self._keyed, self._digests):
             if len(known) > MAX_REMEMBERED:
                 known.clear()
         self._submitted.update((described.function, *x) for x in described.parts.items())
@@ -114,7 +116,7 @@ class CacheReports:
 
     def _report_hits(self, records: list[Record]) -> None:
         found: dict[tuple[str, str], dict[Hashable, str]] = defaultdict(dict)
-        self._excuse_outputs(records)
+        self._learn_from(records)
         unchecked: dict[str, dict[Hashable, str]] = defaultdict(dict)
         present = functools.cache(stamp_of)
         files = {(x.function, x.folder, *f) for x in records for f in x.files.items()}
@@ -129,11 +131,12 @@ class CacheReports:
                 if (now := present(path)) is None:
                     unchecked[function][name] = name
                     continue
-            if self._has_changed(path, file, now):
+            compared = name, path, file, now
+            if self._has_changed(*compared):
                 self._look_up(function, path, now)
                 if file.is_observed and not self._is_excused(function, path, file):
                     self._look_up(function, path, file.stamp)
-                if not self._is_excused(function, path, file):
+                if not self._is_excused(function, path, file) and self._has_changed(*compared):
                     found[function, _OBSERVED if file.is_observed else _KEYING][path, now] = name
         for one in records:
             for remedy, cause, text in self._other_changes(one):
@@ -157,11 +160,12 @@ class CacheReports:
                     f"they were computed. {remedy} clear_cache({_short(function)!r})"
                 )
 
-    def _excuse_outputs(self, records: list[Record]) -> None:
+    def _learn_from(self, records: list[Record]) -> None:
         for one in records:
             paths = map(self._path_of, one.written)
             self._excused.update((one.function, x, way) for x in paths for way in (False, True))
             self._keyed.update((one.function, self._path_of(x)) for x in one.keyed)
+            self._digests.update(((k, x.stamp), x.digest) for k, x in one.files.items() if x.digest)
 
     def _is_excused(self, function: str, path: str, file: File) -> bool:
         is_of_other_call = file.is_observed and (function, path) in self._keyed
@@ -175,12 +179,12 @@ class CacheReports:
             since_ms = max(1, (stamp.changed_ns - CLOCK_TICK_NS) // 1_000_000)
             with suppress(HustingsError):  # then the script is warned
                 found = self._client.records_since(function, since_ms, _LOOKUP_S)
-                self._excuse_outputs(list(map(Record.decode, set(found))))
+                self._learn_from(list(map(Record.decode, set(found))))
 
     def _path_of(self, name: str) -> str:
         return os.path.normpath(os.path.join(self._folder(), name))
 
-    def _has_changed(self, path: str, file: File, now: Stamp) -> bool:
+    def _has_changed(self, name: str, path: str, file: File, now: Stamp) -> bool:
         """On another machine a path may mean another file, so only a change after the task's read
         counts."""
         if self._own_variables is None:
@@ -188,6 +192,8 @@ class CacheReports:
                 changed_ns = max(now.changed_ns, now.modified_ns, os.lstat(path).st_ctime_ns)
                 if changed_ns + (now.tick_ns() if now.is_coarse() else 0) < file.seen_ns:
                     return False
+        if not file.digest and (digest := self._digests.get((name, file.stamp))):
+            file = file._replace(digest=digest)
         return file.differs_from(path, now)
 
     def _other_changes(self, one: Record) -> Iterator[tuple[str, Hashable, str]]:

@@ -11,6 +11,7 @@ import reader_tasks
 from harness import eventually
 from hustings._platform import IS_LINUX
 from hustings._runner.recording import watches
+from hustings._runner.recording.inputs import MAX_DIGESTED_OBSERVED
 from hustings._serialization.caching.files import is_settled, stamp_of
 
 pytestmark = [
@@ -75,6 +76,28 @@ def test_the_files_of_other_calls_change_no_result_and_are_excused_by_their_keys
         for name, wanted in ("a", ("old", 0)), ("b", ("new", 1)):
             future = cached.submit(gate.path, name, "1")
             assert (future.result(30), future.attempt) == wanted
+
+
+def test_the_files_of_other_calls_may_be_written_again_alike_and_warn_once(work, gate):
+    stems = [str(x) for x in range(2 * MAX_DIGESTED_OBSERVED)]
+    for name in "a1", *(f"{x}-data" for x in stems):
+        write(name, "old")
+    with hs.Cluster.local(1, slots=2) as cluster:
+        cached = cluster.options(cache=True)
+        slow = cached.submit(reader_tasks.beside, gate.path, "a", "1")
+        eventually(lambda: os.path.exists(gate.path + "-reached"))
+        list(cached.map(reader_tasks.opened, stems))
+        gate.open()
+        assert (slow.result(30), len(cluster.cached())) == ("old", len(stems) + 1)
+        for stem in stems:
+            write(f"{stem}-data", "old")
+        assert set(cached.map(reader_tasks.opened, stems)) == {"old"}
+        assert cached.submit(reader_tasks.beside, gate.path, "a", "1").result(30) == "old"
+        for stem in stems:
+            write(f"{stem}-data", "new")
+        with pytest.warns(hs.HustingsWarning, match="another program at the same time") as caught:
+            cached.submit(reader_tasks.beside, gate.path, "a", "1").result(30)
+        assert len(caught) == 1
 
 
 def opened_during(watching, roots, action):

@@ -71,7 +71,8 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
 
 def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) -> Inputs:
     """Only cached calls take watches, of which the system has few."""
-    inputs, watched = Inputs(_install()), []
+    inputs = Inputs(_install())
+    watched: list[tuple[str, bool]] = []
     with contextlib.suppress(Exception):  # such as a library's path that has no local form
         paths, inputs.folders, watched, caches = named_paths(fn, args, kwargs)
         inputs.memos = list(map(MemoUse, caches))

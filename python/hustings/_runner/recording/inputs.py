@@ -191,6 +191,8 @@ class Inputs:
                 with contextlib.suppress(OSError):
                     self._note_folder(folder)
         observed = self._observed_files()
+        if not (observed or self._files or self._inherited or self.memos):
+            return
         if len(_last_opened) > MAX_REMEMBERED:
             _last_opened.clear()
         for name, file in self._merged(observed).items():
@@ -259,10 +261,10 @@ class Inputs:
         for name in [name for name, file in self._files.items() if file.is_opened]:
             keyed.forget(name)
         self.close()
-        self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
         script, count = record.top_statements(), MAX_FILES
         if not (self._files or self._written or self.variables or self._has_missed_opens):
             return record.without_inputs(function, *script)
+        self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
         in_key, folder = list(json.loads(keyed_files or "{}")), self._folder if self._files else ""
         while True:
             files = dict(itertools.islice(self._files.items(), count))

@@ -48,12 +48,13 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
             _analysed.clear()
         reads = Reads(entries)
         constants = sorted(x for x in reads.words if "." in x and " " not in x)
-        known = _analysed[key] = reads, sorted(reads.places, key=repr), constants
+        texts = list(_texts_in(constants, MAX_GLOBAL_VISITS))
+        known = _analysed[key] = reads, sorted(reads.places, key=repr), texts
     values = list(map(look_up, known[1]))
     groups = [
         list(_texts_in(given, MAX_ARGUMENT_VISITS)),
-        list(_texts_in(values, MAX_GLOBAL_VISITS)),
-        list(_texts_in(known[2], MAX_GLOBAL_VISITS)),
+        list(_texts_in(values, MAX_GLOBAL_VISITS)) if values else [],
+        known[2],
     ]
     first = [text for texts in groups for text in texts[:MAX_JOINED]]
     caches = [x for x in values if type(x) is CACHED]
@@ -61,10 +62,10 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
         return Named([], [], [], caches)
     folders = list(filter(os.path.isdir, first))
     joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
-    direct = [x for x in (*given, *values) if issubclass(type(x), (str, PurePath))]
-    whole = [x for x in map(os.fspath, direct) if x in folders]
-    around = (_folder_of(x) for x in first if os.sep in x and x not in folders)
-    watched = dict.fromkeys([*((x, True) for x in folders), *around])
+    direct = (x for x in (*given, *values) if issubclass(type(x), (str, PurePath)))
+    whole = [x for x in map(os.fspath, direct) if x in folders] if folders else []
+    watched = [(x, True) if x in folders else _folder_of(x) for x in first if os.sep in x]
+    watched += [(x, True) for x in folders if os.sep not in x]
     paths = list(dict.fromkeys(itertools.chain(*groups, joined)))
     return Named(paths, whole, [x for x in watched if x[0].strip(os.sep)], caches)
 

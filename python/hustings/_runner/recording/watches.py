@@ -86,7 +86,8 @@ class Watches:
         """Observe these folders from now on. The first is the working folder."""
         observation = Observation(roots)
         with self._lock:
-            self._open = [x for x in self._open if x() is not None]
+            if self._open:
+                self._open = [x for x in self._open if x() is not None]
             self._read()
             self._open.append(weakref.ref(observation))
             for root in roots:
