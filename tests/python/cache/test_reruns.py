@@ -11,11 +11,13 @@ import pytest
 
 import hustings as hs
 from harness import SUPPORT, eventually
+from hustings._platform import IS_LINUX
 from reader_tasks import fan_out
 from sample_tasks import pass_gate
 
 KEYED = "plots.py", "`RATE`", "`scale`", "its code", "command line", "a.txt", "b.txt"
-RECORDED = "model.txt", "MODE", "getcontext().prec", "tables/part-1", "tables/part-2"
+NATIVE = "tables/part-1", "tables/part-2"
+RECORDED = "model.txt", "MODE", "getcontext().prec", *NATIVE
 
 
 def run(folder, *arguments, **variables):
@@ -33,7 +35,7 @@ def run_version(folder, state):
     (folder / "job.py").write_text("\n" * state["blank lines"] + text)
     (folder / "plots.py").write_text(f"CAPTION = {state['plots.py']}")
     (folder / "tables").mkdir(exist_ok=True)
-    for name in "a.txt", "b.txt", "model.txt", *RECORDED[3:]:
+    for name in "a.txt", "b.txt", "model.txt", *NATIVE:
         (folder / name).write_text(str(state[name]))
     done = run(folder, str(state["command line"]), MODE=str(state["MODE"]))
     return json.loads(done.stdout), done.stderr
@@ -47,7 +49,8 @@ def test_under_random_edits_each_result_is_right_or_warned_of_and_each_miss_has_
 ):
     state = dict.fromkeys([*KEYED, *RECORDED, "blank lines", "nothing"], 0)
     assert run_version(tmp_path, state)[1] == ""
-    for part in random.Random(seed).sample(list(state), len(state)):
+    edited = [x for x in state if IS_LINUX or x not in NATIVE]
+    for part in random.Random(seed).sample(edited, len(edited)):
         state[part] += 1
         rows, said = run_version(tmp_path, state)
         computed = [part in KEYED and part != other for other in ("b.txt", "a.txt")]
