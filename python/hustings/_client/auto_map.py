@@ -25,6 +25,7 @@ from .lazy_source import SourceWatch
 from .map_results import Results
 from .room import pause_for
 from .timed_chunk import Frozen, TimedChunk, thaw
+from .tiny_calls import CopyCost
 from .waiting import Arrivals, mark_refusals_seen
 
 R = TypeVar("R")
@@ -42,6 +43,8 @@ class Copier:
         self.needs = parts.Needs()
         self.sample: tuple[Any, ...] = ()
         """The user's classes in the first call, whose methods may read state of the script."""
+        self.is_too_large = False
+        """The first call has futures or large values; else it may be impossible to pickle."""
 
     def freeze(self, call: tuple[Any, ...]) -> tuple[Frozen, int]:
         """Return a copy of the call, and its bytes. With ``LARGE_BYTES`` or more it is no copy: the
@@ -83,6 +86,7 @@ class Copier:
         except TypeError:
             body = b""
         if parts.take() or not 0 < len(body) < LARGE_BYTES - _CALL_BYTES:
+            self.is_too_large = bool(body or find_futures((first, {})))
             return None
         self.sample = tuple(type(x) for x in first if is_own(type(x).__module__))
         return chunk_task(TimedChunk(fn, None if is_plain else self.freeze((fn,))[0]), inner)
@@ -99,6 +103,7 @@ class AutoResults(Results[R]):
         bar: CallsBar,
         source: SourceWatch | None,
         submit_single: Callable[[tuple[Any, ...]], Future[Any]],
+        cost: CopyCost,
     ) -> ChunkFeeder:
         """Submit the first chunks. ``slots`` has a way to count them, and their present number."""
         send, self._bar, self._copies = self._try_submit, bar, map(copier.freeze, calls)
@@ -109,6 +114,7 @@ class AutoResults(Results[R]):
             ),
             *slots,
             bar.advance,
+            cost.add,
         )
         self._source_error: Exception | None = None
         """With ``buffersize``, it is raised after the results of the calls before it."""

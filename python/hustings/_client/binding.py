@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .. import _core
 from .._base.tracing import carrying
+from .._inspect.names import is_sent_by_value
 from .._serialization import input_classes, typed
 from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of, stable_digest
 from .._serialization.portable import PortableFunction
@@ -125,7 +126,11 @@ class Bound:
         function = packer = shipping = None
         if isinstance(call, Task):
             function, shipping = call._function, cluster._shipping
-            if cluster._allow_pickle and (codec == "pickle" or call.reference() is None):
+            if cluster._allow_pickle and (
+                codec == "pickle"
+                or call.reference() is None
+                or is_sent_by_value(function.__module__)
+            ):
                 packer = call.packer
             if codec == "safe":
                 typed.declare(call.name, function)

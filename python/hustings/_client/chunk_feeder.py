@@ -54,7 +54,9 @@ class ChunkFeeder:
         count_slots: Callable[[], int],
         slots: int,
         on_progress: Callable[[int], None],
+        on_copies: Callable[[int, float, float, float], None],
     ) -> None:
+        self._on_copies = on_copies
         self._submit, self._count_slots, self._on_progress = submit, count_slots, on_progress
         self._slots, self._counted_at = slots, time.monotonic()
         self.lock = threading.RLock()
@@ -125,8 +127,10 @@ class ChunkFeeder:
                 return
             first, copies, sizes = self.running.pop(future)
             if future.state == "succeeded":
-                results, seconds = future.result()
+                results, seconds, *of_copies = future.result()
                 count = len(results)
+                if of_copies:  # nodes of earlier releases measure none
+                    self._on_copies(count, seconds, *of_copies)
                 self._calls = self._calls * _DECAY + count
                 self._seconds = self._seconds * _DECAY + seconds
             else:

@@ -206,10 +206,13 @@ class BaseCluster:
         if grouped:
             assert isinstance(called, Task)
             called, calls = chunked(called, size), chunks(calls, size)
-        # The children of a task must be the same in each of its attempts.
-        may_adapt = may_group and not (grouped or self._is_nested or self._inline)
+        obstacle = tiny_calls.obstacle_to_chunks(
+            called, allows_pickle=self._allow_pickle, is_nested=self._is_nested
+        )
         on_end = None
-        if may_adapt and isinstance(called, Task) and tiny_calls.allows_chunks(called):
+        if obstacle and is_auto and not self._inline:
+            tiny_calls.say_single_tasks(called.name, obstacle)
+        elif isinstance(called, Task) and not (obstacle or grouped or self._inline):
             if not is_auto:
                 on_end = functools.partial(
                     tiny_calls.suggest_chunks, self._client, called.name, began
@@ -265,11 +268,15 @@ class BaseCluster:
         """Return ``None``, before any call is read, if they must be single tasks."""
         from .auto_map import AutoResults, Copier
         from .lazy_source import SourceWatch
-        from .tiny_calls import count_slots
+        from .tiny_calls import LARGE_CALL, CopyCost, count_slots, say_single_tasks
 
         self._check_open()
         copier, count = Copier(), functools.partial(count_slots, self._client)
-        if (task := copier.task_for(inner, first)) is None or not (slots := count()):
+        if (task := copier.task_for(inner, first)) is None:
+            if copier.is_too_large:
+                say_single_tasks(inner.name, LARGE_CALL)
+            return None
+        if not (slots := count()):
             return None
         # All chunks get the globals of the first, whatever the script does while they are sent.
         series, trace = Series((), how["buffersize"]), current() or ""
@@ -295,7 +302,8 @@ class BaseCluster:
             **how,
         )
         source = SourceWatch(inner) if is_lazy else None
-        feeder = results.start(calls, copier, (count, slots), bar, source, submit_single)
+        cost = CopyCost(inner.name)
+        feeder = results.start(calls, copier, (count, slots), bar, source, submit_single, cost)
         if how["buffersize"] is None:
             self._feeders.add(feeder)
         return results

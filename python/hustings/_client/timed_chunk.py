@@ -23,22 +23,31 @@ Frozen = tuple[Any, ...] | bytes
 class TimedChunk:
     """Runs calls until a time is over."""
 
+    times_copies = False
+    """False in chunks of earlier releases, whose scripts expect a result of two parts."""
+
     def __init__(self, function: Callable[..., Any], pickled: Frozen | None) -> None:
         """``pickled``: the function, if it has a state of which each call needs a copy."""
         self.function, self.pickled = function, pickled
+        self.times_copies = pickled is not None
 
     def __call__(
         self, calls: list[Frozen], first: tuple[str, int], limit_s: float, *_: object
     ) -> Any:
-        """Return the results of at least one call, and their seconds. ``first`` has the id of the
-        map and the index of the first call."""
+        """Return the results of at least one call, and their seconds; with ``times_copies`` also
+        the seconds of the function's copies, and the processor time of all. ``first`` has the id
+        of the map and the index of the first call."""
         results: list[Frozen] = []
         attempt, began = parent.task.attempt(), time.perf_counter()
+        function, copying_s, processor_began = self.function, 0.0, time.thread_time()
         try:
             for index, call in enumerate(calls, first[1]):
                 if attempt is not None:
                     attempt.first_id = f"{first[0]}-{index}"  # the call's `idempotency_key`
-                function = self.function if self.pickled is None else thaw(self.pickled)[0]
+                if self.pickled is not None:
+                    before = time.perf_counter()
+                    function = thaw(self.pickled)[0]
+                    copying_s += time.perf_counter() - before
                 result = function(*(call if type(call) is tuple else thaw(call)))
                 if type(result) is CoroutineType:
                     return _end_with(result, results, began)
@@ -48,7 +57,10 @@ class TimedChunk:
         except (Exception, SystemExit) as error:
             vars(error)[INDEX_IN_CHUNK] = len(results)
             raise
-        return results, time.perf_counter() - began
+        seconds = time.perf_counter() - began
+        if self.times_copies:
+            return results, seconds, copying_s, time.thread_time() - processor_began
+        return results, seconds
 
 
 async def _end_with(last: Awaitable[Any], results: list[Frozen], began: float) -> Any:

@@ -8,7 +8,7 @@ import pickle
 import re
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Set as AbstractSet
 from contextlib import suppress
 from types import ModuleType
 from typing import Any
@@ -40,6 +40,10 @@ NUMBERS = (int, type(None), float, bool)
 """Scalar types whose values are nearly always small."""
 WORKFLOW_MARK = "_hustings_workflow"
 """Attribute of a workflow's function, with its options as JSON, for calls by name."""
+
+CLOUDPICKLE, REGISTRY = "cloudpickle.cloudpickle", "_PICKLE_BY_VALUE_MODULES"
+"""Where cloudpickle lists the modules that it sends by value. Each submit looks there itself, which
+needs neither an import nor a call of a Python function."""
 
 _TRICKS = "\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
 """Characters that move the cursor, end a line, turn the writing direction, or are none."""
@@ -99,6 +103,20 @@ def can_be_imported(module: str) -> bool:
     top = module.partition(".")[0]
     finders = (getattr(finder, "find_spec", None) for finder in sys.meta_path)
     return any(find is not None and find(top, None) is not None for find in finders)
+
+
+def registered_by_value() -> AbstractSet[str]:
+    """Returns the modules that were given to ``cloudpickle.register_pickle_by_value``."""
+    return frozenset(getattr(sys.modules.get(CLOUDPICKLE), REGISTRY, ()))
+
+
+def is_sent_by_value(module: object) -> bool:
+    """Returns True for the name of a registered module, or of one inside a registered package."""
+    names = registered_by_value()
+    # The script has rules of its own, and hustings must be imported to load anything.
+    if not names or type(module) is not str or module.partition(".")[0] in ("__main__", "hustings"):
+        return False
+    return any(module == name or module.startswith(f"{name}.") for name in names)
 
 
 def class_names(cls: type) -> tuple[str, ...]:

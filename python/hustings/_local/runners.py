@@ -16,7 +16,7 @@ from typing import Any
 from .._base import around
 from .._base.logs import levels_for_runners
 from .._client.registry import search_folder
-from .._inspect.names import reference_of, unwrap
+from .._inspect.names import is_sent_by_value, reference_of, unwrap
 from .._platform import HAS_PROCESSES, require_processes
 from .._platform.files import TemporaryPath
 from .._serialization import initializers, parts
@@ -138,7 +138,8 @@ def pack_initializer(
         raise NotSerializableError(f"initializer: {error}") from error
     finally:
         buffers = parts.take()
-    function: object = reference_of(fn)
+    is_carried = is_sent_by_value(getattr(fn, "__module__", None))
+    function: object = None if is_carried else reference_of(fn)
     if taken is not None and (with_script or function is None or taken.function.definitions):
         function = taken.whole()
     body = pickle.dumps((function or reference_of(call_carried), arguments, buffers), 5)

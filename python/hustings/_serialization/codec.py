@@ -7,6 +7,7 @@ import functools
 import json
 import math
 import pickle
+import sys
 from collections.abc import Callable, Mapping
 from concurrent import futures
 from types import FunctionType, MethodType
@@ -15,7 +16,7 @@ from typing import Any
 from .. import _core
 from .._base.pinning import pin_module
 from .._base.tracebacks import with_source
-from .._inspect.names import SCALARS, here
+from .._inspect.names import CLOUDPICKLE, REGISTRY, SCALARS, here
 from .._platform import HAS_PROCESSES
 from .._platform.references import explain_foreign_path, mentions_os
 from ..errors import (
@@ -129,6 +130,9 @@ def is_plain_pickle(body: bytes) -> bool:
         return False
     if len(body) > _GENERATOR_BYTES and any(_core.mentions(body, x) for x in _GENERATORS):
         return False
+    for module in getattr(sys.modules.get(CLOUDPICKLE), REGISTRY, ()):
+        if _core.mentions(body, module.encode()):
+            return False
     return HAS_PROCESSES or not mentions_os(body)
 
 

@@ -12,7 +12,7 @@ import weakref
 import zlib
 from collections import ChainMap
 from collections.abc import Callable, Iterable, Mapping
-from types import CellType, CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CellType, CodeType, FunctionType, ModuleType
 from typing import Any, ClassVar
 
 import cloudpickle  # type: ignore[import-untyped,unused-ignore]
@@ -27,6 +27,7 @@ from .._inspect.names import (
     data_of_task,
     find,
     here,
+    is_sent_by_value,
     is_task,
     named,
     sentinel_name,
@@ -36,6 +37,7 @@ from .._inspect.signatures import annotations_of
 from .._platform import HAS_PROCESSES
 from .._platform.references import name_in_os
 from . import exceptions, typing_objects, unpickling
+from .state.values import is_generator
 
 DEFINITION_BYTES = 64 << 10
 """Largest definition of a class that is sent along with results, for readers without the script."""
@@ -45,6 +47,8 @@ IN_TEXT = "@"
 """Precedes a name in ``Pickler.needs`` that only a string has, and that may be no global at all."""
 _SENTINEL = getattr(builtins, "sentinel", None)  # Python 3.15
 _PLAIN = (bool, int, float, str)
+_ON_EVERY_NODE = sys.stdlib_module_names | {"hustings"}
+_OF_THE_IMPORT = ("__builtins__", "__loader__", "__spec__")
 
 
 def _reduce_code(code: CodeType) -> tuple[Any, ...]:
@@ -115,6 +119,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         """Globals of the script that must exist where the pickle is loaded."""
         self._globals: dict[int, Any] = {}
         self._special = here.reduce
+        self.has_registered = False
+        """True once a part of a module that is registered with cloudpickle was pickled."""
 
     def continue_after(self, other: Pickler) -> None:
         """Takes over what another pickler knows besides its memo."""
@@ -131,6 +137,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         if reduce is None:
             if issubclass(kind, type):
                 reduce = type(self)._reduce_class
+            elif kind is ModuleType and (self._is_registered(obj.__name__) or _is_copy(obj)):
+                return self._reduce_module(obj)
             elif is_task(obj):
                 reduce = _reduce_task
             elif self._special and (reduced := self._special(obj)) is not NotImplemented:
@@ -155,11 +163,27 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
             if found is None or unwrap(found) is not unwrap(obj):
                 return reduce(self, obj)
             self.needs[obj.__qualname__.partition(".")[0]] = None
-        elif found is None or not can_be_imported(module):
+        elif self._is_registered(module) or found is None or not can_be_imported(module):
             return reduce(self, obj)
         if found is obj:
             return NotImplemented
         return (unwrap, (found,)) if unwrap(found) is obj else reduce(self, obj)
+
+    def _is_registered(self, module: str) -> bool:
+        """Returns True if cloudpickle was told to send this module by value."""
+        is_registered = is_sent_by_value(module)
+        self.has_registered |= is_registered
+        return is_registered
+
+    def _reduce_module(self, module: ModuleType) -> Any:
+        # Unlike cloudpickle's, its content comes later, so that modules may refer to each other.
+        held = {k: x for k, x in vars(module).items() if k not in _OF_THE_IMPORT}
+        state = held if _is_copy(module) else self._to_send(module.__name__, held)
+        return ModuleType, (module.__name__,), state, None, None, unpickling.fill_object
+
+    def _to_send(self, module: str, values: dict[str, Any]) -> dict[str, Any]:
+        """Leaves the globals that cannot be pickled, such as locks, to an import of the module."""
+        return {k: x if _can_be_pickled(x) else _Imported(module, k) for k, x in values.items()}
 
     def _reduce_sentinel(self, obj: object) -> Any:
         """Pickles a global such as ``MISSING = object()`` by name, so that ``is`` works."""
@@ -167,6 +191,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         if found is None:
             return NotImplemented
         module, name = found
+        if self._is_registered(module):
+            return NotImplemented
         if module != "__main__":
             return unpickling.global_value, (module, name)
         self.needs[name] = None
@@ -229,24 +255,65 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         kind = self._globals.get(id(fn.__globals__))
         if kind is None:
             kind = self._globals[id(fn.__globals__)] = self._kind_of(fn.__globals__)
-        if isinstance(kind, _Globals):
-            if kind.name is None:
-                # Also those that are missing: the script may define them later.
-                self.needs.update(dict.fromkeys(used))
-                self.needs.update(dict.fromkeys(IN_TEXT + x for x in _named_in_text(fn)))
+        if isinstance(kind, _Globals) and kind.name is None:
+            # Also those that are missing: the script may define them later.
+            self.needs.update(dict.fromkeys(used))
+            self.needs.update(dict.fromkeys(IN_TEXT + x for x in _named_in_text(fn)))
+            return kind, {}
+        if isinstance(kind, _Globals) and kind.name.partition(".")[0] in _ON_EVERY_NODE:
             return kind, {}
         used += tuple(x for x in _named_in_text(fn) if type(fn.__globals__.get(x, fn)) in _PLAIN)
-        return kind, {name: fn.__globals__[name] for name in used if name in fn.__globals__}
+        values = {name: fn.__globals__[name] for name in used if name in fn.__globals__}
+        if isinstance(kind, _Globals):
+            return self._of_installed(fn, kind, values)
+        module = kind.get("__name__", "")
+        is_importable = self._is_registered(module) and can_be_imported(module)
+        return kind, self._to_send(module, values) if is_importable else values
+
+    def _of_installed(
+        self, fn: FunctionType, kind: _Globals, values: dict[str, Any]
+    ) -> tuple[Any, dict[str, Any]]:
+        """Like ``_globals_of``, for a function of an installed package. If it reads nothing that
+        could be sent, it gets the globals of the node's module, whose state it may set."""
+        module, assigned = str(kind.name), scan(fn.__code__).assigned
+        # Copies of a random generator would all give the same numbers.
+        sent = self._to_send(module, {k: x for k, x in values.items() if not is_generator(x)})
+        if all(k in assigned or _comes_with_import(k, x) for k, x in sent.items()):
+            return kind, {}
+        kind.copy = kind.copy or _bare_globals(fn.__globals__)
+        return kind.copy, {name: _Imported(module, name) for name in values} | sent
 
     def _kind_of(self, names: dict[str, Any]) -> Any:
         if names is unpickling.script_globals():
             return _Globals(None)
         module = sys.modules.get(names.get("__name__", ""))
-        if module is not None and vars(module) is names and is_installed(module):
-            return _Globals(module.__name__)
+        is_there = module is not None and vars(module) is names and is_installed(module)
+        if is_there and not self._is_registered(names["__name__"]):
+            return _Globals(names["__name__"])
         # Nodes may lack the user's module, so the function brings the globals that it uses.
-        own = ("__name__", "__package__", "__path__", "__file__")
-        return {name: names[name] for name in own if name in names}
+        return _bare_globals(names)
+
+
+def _is_copy(module: ModuleType) -> bool:
+    """Returns True for a module that came by value, or was made by hand."""
+    name = module.__name__
+    is_apart = sys.modules.get(name) is not module and name not in ("__main__", "__mp_main__")
+    return is_apart and vars(module).get("__spec__") is None
+
+
+def _bare_globals(names: dict[str, Any]) -> dict[str, Any]:
+    own = ("__name__", "__package__", "__path__", "__file__")
+    return {name: names[name] for name in own if name in names}
+
+
+def _comes_with_import(name: str, value: Any) -> bool:
+    """Returns True for a module, a function or class under its own name, or an unsent global."""
+    if issubclass(type(value), (ModuleType, _Imported)):
+        return not is_sent_by_value(getattr(value, "__name__", None))
+    is_code = issubclass(type(value), (type, FunctionType, BuiltinFunctionType))
+    if not is_code or value.__module__ == "__main__" or is_sent_by_value(value.__module__):
+        return False
+    return value.__name__ == name and named(value) is value
 
 
 def _named_in_text(fn: FunctionType) -> list[str]:
@@ -270,11 +337,53 @@ class _Globals:
     def __init__(self, name: str | None) -> None:
         self.name = name
         """``None`` stands for the main module of the script."""
+        self.copy: dict[str, Any] | None = None
+        """The globals that those of its functions share which bring their values."""
 
     def __reduce__(self) -> Any:
         if self.name is None:
             return unpickling.script_globals, ()
         return unpickling.module_globals, (self.name,)
+
+
+class _Imported:
+    """Stands for a global as the import of its module makes it where a function is loaded."""
+
+    def __init__(self, module: str, name: str) -> None:
+        self._place = module, name
+
+    def __reduce__(self) -> Any:
+        return unpickling.global_value, self._place
+
+
+class _Discard(io.BytesIO):
+    """A file that keeps nothing."""
+
+    def write(self, _: Any) -> int:
+        return 0
+
+
+class _Trial(Pickler):
+    """Tries a value. The globals of functions within it get trials of their own."""
+
+    def _to_send(self, module: str, values: dict[str, Any]) -> dict[str, Any]:
+        return {}
+
+
+def _can_be_pickled(value: Any) -> bool:
+    try:
+        if type(value) not in _PLAIN:
+            _Trial(_Discard(), lambda _: False).dump(value)
+    except Exception:
+        return False
+    return True
+
+
+def holds_registered(value: Any) -> bool:
+    """Returns True if a global of the script brings parts of a module that is sent by value."""
+    pickler = GlobalsPickler(_Discard())
+    pickler.dump(value)
+    return pickler.has_registered
 
 
 class GlobalsPickler(Pickler):
@@ -401,7 +510,7 @@ def _submodules(fn: FunctionType, values: Iterable[str]) -> list[str]:
     """Returns modules that a function reaches through a package, as in ``os.path``."""
     used = used_globals(fn.__code__, fn.__globals__)
     packages = [x for x in map(fn.__globals__.get, used) if isinstance(x, ModuleType)]
-    packages = [x for x in packages if hasattr(x, "__path__")]
+    packages = [x for x in packages if hasattr(x, "__path__") and not is_sent_by_value(x.__name__)]
     if not packages:
         return []
     words = scan(fn.__code__).words

@@ -7,7 +7,7 @@ import sys
 import typing
 from typing import Any
 
-from .._inspect.names import can_be_imported
+from .._inspect.names import can_be_imported, is_sent_by_value
 from .._inspect.signatures import annotations_of
 from . import unpickling
 
@@ -23,7 +23,12 @@ def reduce(value: Any) -> Any:
         return NotImplemented
     module, name = value.__module__, value.__name__
     is_found = getattr(sys.modules.get(module), name, None) is value
-    if is_found and module != "__main__" and can_be_imported(module):
+    if (
+        is_found
+        and module != "__main__"
+        and can_be_imported(module)
+        and not is_sent_by_value(module)
+    ):
         return NotImplemented
     if kind == "NewType":
         return type(value), (name, value.__supertype__), {"__module__": module}

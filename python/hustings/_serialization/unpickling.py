@@ -16,7 +16,7 @@ import sys
 import threading
 import weakref
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import contextmanager
 from types import CellType, CodeType, FunctionType
 from typing import Any
@@ -288,6 +288,13 @@ def identity_of(cls: type) -> str:
         identity = os.urandom(16).hex()
         _identities[cls], _classes[identity] = (identity, now), cls
     return identity
+
+
+def renew_identities(modules: Container[str]) -> None:
+    """Gives the classes of these modules new ids, since the globals of their methods changed."""
+    for cls, (identity, held) in list(_identities.items()):
+        if held is not None and cls.__module__ in modules:
+            _identities[cls] = identity, ()
 
 
 def make_class(identity: str, make: Callable[..., type], *args: Any) -> type:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import re
@@ -44,12 +45,16 @@ from ..testing import InlineCluster
 try:
     from django.tasks import base, signals
     from django.tasks.backends.base import BaseTaskBackend
-    from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+    from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
     from django.utils.json import normalize_json
 except ImportError:
     from django_tasks import base, signals
     from django_tasks.backends.base import BaseTaskBackend
-    from django_tasks.exceptions import InvalidTaskError as InvalidTask, TaskResultDoesNotExist
+    from django_tasks.exceptions import (
+        InvalidTaskError as InvalidTask,
+        TaskResultDoesNotExist,
+        TaskResultMismatch,
+    )
     from django_tasks.utils import normalize_json
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -201,10 +206,11 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
 
         Args:
             result_id: Its id.
-            task: Whose call it is, as the cluster does not tell. Nor does it tell the arguments.
+            task: Whose call it must be. The result has no arguments.
 
         Raises:
             TaskResultDoesNotExist: There is no such task, or its outcome is not kept any more.
+            TaskResultMismatch: It is a call of another task.
             NoQuorumError: Nobody can say.
         """
         cluster = self._cluster()
@@ -217,6 +223,10 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
             raise NoQuorumError(told["sentence"])
         if kind == "unknown":
             raise TaskResultDoesNotExist(f"{result_id}: {told['sentence']}")
+        if task is not None:
+            name = self._function_of(cluster, result_id, is_finished=kind == "finished")
+            if name != task.module_path:
+                raise TaskResultMismatch(f"Task does not match (received {name!r})")
         result = self._result(self._unknown() if task is None else task, id=result_id)
         change(result, **read_history(history if kind != "assigned" else history[:-1]))
         change(result, errors=errors_of(result_id, history, {}))
@@ -226,6 +236,17 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
             change(result, finished_at=time_of(history[-1]))
             self._read_outcome(cluster, result, history)
         return result
+
+    def _function_of(self, cluster: Cluster, result_id: str, *, is_finished: bool) -> str:
+        """The name under which a task was enqueued."""
+        client, task_id = cluster._client, cluster._id_bytes(result_id)
+        # A description would wait for the node of a running task, which may be gone.
+        if not is_finished and (stored := client.stored(task_id, 0, self._timeout)) is not None:
+            return stored.heading()[1]
+        try:
+            return str(json.loads(client.describe(task_id, 0, False, self._timeout))["function"])
+        except TaskNotFoundError as error:
+            raise TaskResultDoesNotExist(str(error)) from error
 
     def _read_outcome(self, cluster: Cluster, result: Any, history: History) -> None:
         future = cluster.future(result.id)

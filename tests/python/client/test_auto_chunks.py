@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import itertools
 import os
 import queue
@@ -149,6 +150,73 @@ def test_a_long_map_of_tiny_calls_names_the_remedy_once(cluster, monkeypatch, ca
     for calls, notices in ((49, 0), (50, 1), (50, 1)):
         list(cluster.map(abs, range(calls)))
         assert caplog.text.count('chunksize="auto"') == notices
+
+
+@pytest.fixture
+def notices(monkeypatch, caplog):
+    monkeypatch.setattr(tiny_calls, "_said", set())
+    return lambda: [x for x in caplog.messages if x.startswith('map: chunksize="auto"')]
+
+
+@pytest.mark.parametrize(
+    ("options", "item", "words"),
+    [
+        ({"retries": 1}, "a", "its own retries=. Give a number"),
+        ({"timeout": 60, "cache": True}, "a", "its own timeout=, cache=. Let each call"),
+        ({"codec": "json"}, "a", "need pickle"),
+        ({}, bytes(70_000), "64 KiB"),
+    ],
+    ids=["retries", "cache", "codec", "large"],
+)
+def test_what_prevents_chunks_is_said_once(cluster, notices, options, item, words):
+    via = cluster.options(**options)
+    assert (list(via.map(len, [item])), notices()) == ([len(item)], [])
+    for _ in range(2):
+        assert list(via.map(len, [item], **AUTO)) == [len(item)]
+    (notice,) = notices()
+    assert words in notice
+
+
+def test_slow_copies_are_reported_once_and_each_call_keeps_its_own(cluster, notices, monkeypatch):
+    class Slow(list):
+        def __setstate__(self, _):
+            end = time.thread_time() + 0.02
+            while time.thread_time() < end:
+                pass
+
+    def grow(items, x):
+        items.append(x)
+        return len(items)
+
+    seen, items = [], Slow()
+    items.has_state = True
+    add = tiny_calls.CopyCost.add
+    # With these times no stall of the runner decides.
+    monkeypatch.setattr(
+        tiny_calls.CopyCost, "add", lambda cost, *x: seen.append(x) or add(cost, x[0], 1, 0.9, 1)
+    )
+    assert list(cluster.map(functools.partial(grow, items), range(8), **AUTO)) == [1] * 8
+    assert sum(copying_s for _, _, copying_s, _ in seen) > 0.05
+    (notice,) = notices()
+    assert "make them globals" in notice
+
+
+@pytest.mark.parametrize(
+    ("calls", "seconds", "copying_s", "processor_s", "count"),
+    [
+        (1000, 0.25, 0.2, 0.25, 1),
+        (1000, 0.25, 0.1, 0.25, 0),  # the calls take longer
+        (1000, 0.25, 0.2, 0.01, 0),  # the runner waited for a processor
+        (100_000, 0.25, 0.2, 0.25, 0),  # each copy is cheap
+    ],
+)
+def test_only_copies_that_take_most_of_the_time_are_reported(
+    notices, calls, seconds, copying_s, processor_s, count
+):
+    cost = tiny_calls.CopyCost("f")
+    for _ in range(20):
+        cost.add(calls, seconds, copying_s, processor_s)
+    assert len(notices()) == count
 
 
 @pytest.mark.slow

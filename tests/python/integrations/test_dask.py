@@ -83,6 +83,31 @@ def test_a_failure_is_the_tasks_own(cluster: hs.Cluster) -> None:
     assert compute(cluster, dask.delayed(abs)(-3), options={"retries": 1}) == 3
 
 
+def test_each_task_is_one_of_the_cluster_unless_chunks_are_asked_for(cluster: hs.Cluster) -> None:
+    ids = [dask.delayed(lambda _: hs.get_context().task_id)(x) for x in range(6)]
+    assert len(set(compute(cluster, ids))) == 6
+    assert len(set(compute(cluster, ids, chunksize=6))) == 1
+    with dask.config.set(chunksize=6):
+        assert len(set(compute(cluster, ids))) == 1
+
+
+def test_tasks_are_retried_and_keep_their_last_exception(cluster: hs.Cluster) -> None:
+    class LateError(Exception):
+        pass
+
+    @dask.delayed
+    def third_time() -> int:
+        if (attempt := hs.get_context().attempt) < 3:
+            raise LateError(f"attempt {attempt}")
+        return attempt
+
+    assert compute(cluster, third_time(), options={"retries": 2, "backoff": 0}) == 3
+    with pytest.raises(LateError, match="attempt 2"):
+        compute(cluster, third_time(), options={"retries": 1, "backoff": 0})
+    with pytest.raises(LateError, match="attempt 1"):
+        compute(cluster, third_time(), options={"retries": 2, "retry_on": OSError})
+
+
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("tests", "least"),

@@ -71,6 +71,10 @@ async def count_rows():
     return [await outbox.Outbox.objects.acount(), hs.get_context().attempt]
 
 @task
+def fail_once():
+    raise OwnError
+
+@task
 def nap():
     hs.get_context().sleep(5)
 
@@ -212,6 +216,25 @@ for unknown in ("no id", "00000000-0000-4000-8000-000000000001"):
 """
     )
     assert said.split() == ["refused", "refused", "unknown", "unknown"]
+
+
+def test_the_id_of_another_task_is_refused(shop: Run) -> None:
+    check = """
+import asyncio, datetime
+from django.utils import timezone
+from django.tasks.exceptions import TaskResultMismatch
+waiting = add.using(run_after=timezone.now() + datetime.timedelta(days=9)).enqueue(1, 1)
+for result in (end(add.enqueue(1, 2)), waiting, end(fail_once.enqueue())):
+    assert result.task.using(priority=3).get_result(result.id).status == result.status
+    for get in (note.get_result, lambda id: asyncio.run(note.aget_result(id))):
+        try:
+            get(result.id)
+        except TaskResultMismatch as error:
+            print(result.task.module_path in str(error))
+"""
+    inline = 'hs.testing.inline(tasks=["hustings.integrations.django_node"], allow_pickle=False)'
+    assert shop(check).split() == ["True"] * 6
+    assert shop(f"{inline}.__enter__()" + check).split() == ["True"] * 6
 
 
 CRASH = """

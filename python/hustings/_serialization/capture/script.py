@@ -34,7 +34,15 @@ from ..._inspect.digests import structure
 from ..._inspect.digests.released import digest
 from ..._inspect.digests.released.layout import digest_by_value
 from ..._inspect.modules import is_installed, own_files
-from ..._inspect.names import here, is_named, main_module, reference_of
+from ..._inspect.names import (
+    CLOUDPICKLE,
+    REGISTRY,
+    here,
+    is_named,
+    is_sent_by_value,
+    main_module,
+    reference_of,
+)
 from ...errors import ConfigError, HustingsError, NotSerializableError, PayloadTooLargeError
 from .. import codec, parts, unpickling
 from ..portable import PortableFunction, Script, submitter
@@ -42,6 +50,7 @@ from ..repeated import Pickled, pickle_whole
 from . import aliases, changes, lazy
 from .main_guard import Imported, as_imported
 from .reach import globals_behind
+from .registered import registered
 from .watch import ABSENT, GlobalsWatch, begin_loop
 
 MAX_IMPORTED_BYTES = 1 << 30
@@ -233,7 +242,7 @@ class FunctionSnapshot:
         return sorted(found - self._taken.keys())
 
     def _pickle(self, roots: Iterable[str], first: Sequence[str] | None) -> None:
-        from ..pickling import IN_TEXT
+        from ..pickling import IN_TEXT, holds_registered
 
         waiting = deque(roots)
         while waiting:
@@ -260,6 +269,10 @@ class FunctionSnapshot:
                 continue
             try:
                 self._dump(name, value)
+                if self._pickler.has_registered and holds_registered(value):
+                    self._definitions.update(
+                        {k: registered.version_of(x) for k, x in found.items()}
+                    )
             except Exception as error:
                 raise _LeftOutError(name, value) from error
             for path in [path for path in found if path != name]:
@@ -507,6 +520,8 @@ class CallPacker:
 
     def _find(self) -> _Way:
         fn = self._fn
+        if is_sent_by_value(getattr(fn, "__module__", None)):
+            return _Way(("call", None), {})
         if (reference := reference_of(fn)) is not None:
             return _Way(("import", reference), {})
         if getattr(fn, "__module__", None) == "__main__" and is_named(fn):
@@ -558,6 +573,8 @@ class CallPacker:
                 begin_loop()
             if checked is not None:
                 begin_loop()
+            if getattr(sys.modules.get(CLOUDPICKLE), REGISTRY, None) or registered.names:
+                reloads.count += registered.update()
             if not (held is None and not reloads.count if taken is None else taken.looks_current()):
                 way = None
         if way is None or (must_check and way.outer is not None and not way.outer.is_all_same()):
@@ -589,6 +606,7 @@ class CallPacker:
 
     def pack_function(self) -> FunctionSnapshot:
         """Returns the fully serialized function, for calls whose payload can only hold data."""
+        reloads.count += registered.update()
         way = self._find()
         if way.target[0] in ("import", "name"):
             return take_snapshot(self._what, way.target, way.roots, MAX_INLINE_BYTES)
@@ -612,6 +630,7 @@ class Reloads:
 
     def __init__(self) -> None:
         self.count = 0
+        """Also grows when a module that is sent by value changes. It ends all snapshots."""
         self._modules: dict[str, tuple[int, str]] = {}
         """Source of each reloaded module, with the number of its last reload."""
         self.cell = 0

@@ -9,7 +9,7 @@ from typing import Any
 from ..._base.seeds import process_generator_name
 from ..._inspect.code import Path, name_of, words_in
 from ..._inspect.kinds import CACHED
-from ..._inspect.names import can_be_imported, data_of_task, is_task
+from ..._inspect.names import can_be_imported, data_of_task, is_sent_by_value, is_task
 from ..capture.script import reloads
 from ..unpickling import PROCESS
 from .ledger import count_clears, ledger, seeded_by_imports, seeded_by_script, stored_by_script
@@ -170,8 +170,9 @@ class Analysis:
         generators = self._generators and list(filter(_is_repeated, self._generators))
         now, last = (self._digests, clears, generators, self._variables), self._last
         if now != last[0]:
-            values = [x for x in self._values if self._is_suspect(x, self._is_remote)]
-            varying = [x for x in self._values if x not in values and self._may_vary(x)]
+            imported = [x for x in self._values if not is_sent_by_value(x.place[0])]
+            values = [x for x in imported if self._is_suspect(x, self._is_remote)]
+            varying = [x for x in imported if x not in values and self._may_vary(x)]
             made = Expected(
                 process="",
                 values=[(x.place, x.digest, x.checksum) for x in values],
