@@ -49,7 +49,8 @@ def a_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     folder = tmp_path_factory.getbasetemp()
     with separate_nodes(folder) as made, pytest.MonkeyPatch.context() as patch:
         patch.setattr(tempfile, "tempdir", str(folder))
-        with dask.config.set(scheduler=on_hustings.get):
+        # Their graphs have many tiny tasks, which take three times as long one by one.
+        with dask.config.set(scheduler=on_hustings.get, chunksize=6):
             yield made
         # All of it would be worth nothing if another scheduler had done the work.
         print(f"tasks done by the cluster: {made.metrics()['succeeded']}")
