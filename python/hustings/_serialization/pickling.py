@@ -47,7 +47,7 @@ IN_TEXT = "@"
 """Precedes a name in ``Pickler.needs`` that only a string has, and that may be no global at all."""
 _SENTINEL = getattr(builtins, "sentinel", None)  # Python 3.15
 _PLAIN = (bool, int, float, str)
-_ON_EVERY_NODE = sys.stdlib_module_names | {"hustings"}
+ON_EVERY_NODE = sys.stdlib_module_names | {"hustings"}
 _OF_THE_IMPORT = ("__builtins__", "__loader__", "__spec__")
 
 
@@ -260,7 +260,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
             self.needs.update(dict.fromkeys(used))
             self.needs.update(dict.fromkeys(IN_TEXT + x for x in _named_in_text(fn)))
             return kind, {}
-        if isinstance(kind, _Globals) and str(kind.name).partition(".")[0] in _ON_EVERY_NODE:
+        if isinstance(kind, _Globals) and str(kind.name).partition(".")[0] in ON_EVERY_NODE:
             return kind, {}
         used += tuple(x for x in _named_in_text(fn) if type(fn.__globals__.get(x, fn)) in _PLAIN)
         values = {name: fn.__globals__[name] for name in used if name in fn.__globals__}

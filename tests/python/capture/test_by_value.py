@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from hustings._serialization.caching.contents import Code, content_digest
 from hustings._serialization.pickling import dumps
 
 PACKAGE = """
@@ -48,6 +49,14 @@ def test_a_lambda_of_an_installed_package_brings_its_globals(installed):
     scaled, locked, own = pickle.loads(body)
     assert (scaled(2), own(), installed.SCALE) == (20, 1, 1)
     assert locked() == (10, installed.LOCK, installed.RANDOM)
+
+
+def test_the_cache_key_of_such_a_lambda_has_the_data_that_it_brings(installed):
+    first = content_digest(installed.locked(), Code.SENT)
+    installed.RANDOM.random()
+    assert content_digest(installed.locked(), Code.SENT) == first
+    installed.SCALE = 10
+    assert content_digest(installed.locked(), Code.SENT) != first
 
 
 def test_a_closure_that_only_sets_a_global_sets_that_of_the_module(installed):

@@ -8,6 +8,7 @@ varies between processes.
 from __future__ import annotations
 
 import enum
+import marshal
 import re
 import sys
 import threading
@@ -25,7 +26,7 @@ from ..._inspect.modules import is_installed
 from ..._inspect.names import can_be_imported, data_of_task, is_task, named, sentinel_name, unwrap
 from ..._inspect.signatures import annotations_of
 from .. import parts
-from ..pickling import Pickler
+from ..pickling import ON_EVERY_NODE, Pickler
 from ..unpickling import script_globals
 
 _AS_PICKLED = frozenset({type(None), bool, int, float, list, dict})
@@ -227,13 +228,24 @@ class _KeyPickler(Pickler):
     def _globals_for(self, fn: FunctionType) -> dict[str, Any]:
         names = fn.__globals__
         module = sys.modules.get(names.get("__name__", ""))
-        if names.get("__name__") == "__main__":
-            if self._code is Code.SENT and names is script_globals():
-                return {}
-        elif module is not None and vars(module) is names and is_installed(module):
+        is_main = names.get("__name__") == "__main__"
+        if is_main and self._code is Code.SENT and names is script_globals():
             return {}
         used = [*used_globals(fn.__code__, fn.__globals__), *globals_in_texts(fn.__code__, names)]
-        return {name: names[name] for name in sorted(used) if name in names}
+        found = {name: names[name] for name in sorted(used) if name in names}
+        if is_main or module is None or vars(module) is not names or not is_installed(module):
+            return found
+        # A library's other objects come with its version, and may vary between processes.
+        is_sent = module.__name__.partition(".")[0] not in ON_EVERY_NODE
+        return {name: x for name, x in found.items() if is_sent and _is_plain_data(x)}
+
+
+def _is_plain_data(value: Any) -> bool:
+    try:
+        marshal.dumps(value)
+    except ValueError:
+        return False
+    return True
 
 
 def _of_class(cls: type) -> list[Any]:
