@@ -9,11 +9,12 @@ import functools
 import json
 import math
 import pickle
+import sys
 from typing import Any
 
 from .. import _core
 from ..errors import PayloadTooLargeError
-from . import exceptions, mapped_pickle
+from . import arrow_slices, exceptions, mapped_pickle
 from .portable import load
 
 MAX_JSON_DEPTH = 200
@@ -83,8 +84,9 @@ def pickle_result(value: Any, limit: int) -> Body:
 
 def pickle_value(value: Any, buffers: mapped_pickle.LargeBuffers | None = None) -> bytes:
     """Protocol 5; what other processes cannot import travels by value."""
+    callback = arrow_slices.refusing(buffers) if arrow_slices.MODULE in sys.modules else buffers
     try:
-        body = pickle.dumps(value, 5, buffer_callback=buffers)
+        body = pickle.dumps(value, 5, buffer_callback=callback)
     except Exception:  # PicklingError, AttributeError, TypeError: "not by reference"
         pass
     else:

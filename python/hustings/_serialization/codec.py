@@ -41,7 +41,7 @@ from ..errors import (
     TaskNotRegisteredError,
     TaskTimeoutError,
 )
-from . import exceptions, mapped_pickle, typed
+from . import arrow_slices, exceptions, mapped_pickle, typed
 
 CODECS = ("safe", "json", "pickle")
 MAX_SAFE = (1 << 32) - 1
@@ -103,18 +103,19 @@ def encode_pickle(
     try:
         if here.reduce is not None:
             raise LookupError("only our own pickler calls it")
-        body = pickle.dumps((args, kwargs), 5, buffer_callback=share)
+        callback = arrow_slices.refusing(share) if arrow_slices.MODULE in sys.modules else share
+        body = pickle.dumps((args, kwargs), 5, buffer_callback=callback)
     except Exception:
         pass
     else:
         if (not kwargs and SCALARS.issuperset(map(type, args))) or is_plain_pickle(body):
             return body, _NO_NAMES
-    from .pickling import dumps
+    from .pickling import ValuePickler, dumps
 
     if reset is not None:
         reset()
     try:
-        return dumps((args, kwargs), share)
+        return dumps((args, kwargs), share, ValuePickler)
     except Exception as error:
         if carried is not None and not _picklable(carried[1]):
             raise NotSerializableError(explain(*carried, error)) from error

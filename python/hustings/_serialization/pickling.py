@@ -36,7 +36,7 @@ from .._inspect.names import (
 from .._inspect.signatures import annotations_of
 from .._platform import HAS_PROCESSES
 from .._platform.references import name_in_os
-from . import exceptions, typing_objects, unpickling
+from . import arrow_slices, exceptions, typing_objects, unpickling
 from .state.values import is_generator
 
 DEFINITION_BYTES = 64 << 10
@@ -112,6 +112,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
     )
 
     _reducers: Mapping[type, Callable[[Any, Any], Any]]
+    _arrow: arrow_slices.Reducer | None = None
 
     def __init__(self, file: io.BytesIO, share: Any = None) -> None:
         super().__init__(file, protocol=5, buffer_callback=share)
@@ -145,6 +146,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
                 return reduced
             elif kind.__module__ in ("typing", "annotationlib"):
                 return typing_objects.reduce(obj)
+            elif self._arrow and isinstance(obj, self._arrow.kinds):
+                return self._arrow.reduce(obj)
             elif kind.__module__ == "dataclasses":
                 return _reduce_marker(obj)
             elif generator := process_generator_name(obj):
@@ -425,7 +428,16 @@ class GlobalsPickler(Pickler):
         return *made, state, None, None, unpickling.fill
 
 
-class ResultPickler(Pickler):
+class ValuePickler(Pickler):
+    """Pickles arguments and results. Keys and hashes of functions need the bytes of its base."""
+
+    def __init__(self, file: io.BytesIO, share: Any = None) -> None:
+        super().__init__(file, share)
+        if arrow := sys.modules.get(arrow_slices.MODULE):
+            self._arrow = arrow_slices.Reducer(arrow)
+
+
+class ResultPickler(ValuePickler):
     """Pickles results, also for readers that do not have the script's classes."""
 
     def reducer_override(self, obj: Any) -> Any:
@@ -531,11 +543,13 @@ def dumps_result(value: Any, share: Any = None) -> bytes:
         return file.getvalue()
 
 
-def dumps(value: Any, share: Any = None) -> tuple[bytes, dict[str, None]]:
+def dumps(
+    value: Any, share: Any = None, kind: type[Pickler] = Pickler
+) -> tuple[bytes, dict[str, None]]:
     """Pickles a value. Also returns the globals of the script that it refers to. ``share``: as the
     ``buffer_callback`` of pickle."""
     with io.BytesIO() as file:
-        pickler = Pickler(file, share)
+        pickler = kind(file, share)
         pickler.dump(value)
         return file.getvalue(), pickler.needs
 

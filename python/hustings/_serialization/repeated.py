@@ -22,7 +22,7 @@ from .. import _core
 from .._inspect.names import NUMBERS, here, is_task
 from .._platform.allocator import reuse_large_blocks
 from ..errors import NotSerializableError
-from . import codec, parts
+from . import arrow_slices, codec, parts
 from .portable import load
 from .unpickling import variables_of
 
@@ -72,7 +72,9 @@ class _Prefix:
         """Return the pickle that continues this one with a value, and its pickler."""
         if here.reduce is None and type(self.pickler) in (pickle.Pickler, type(None)):
             file = io.BytesIO()
-            pickler = pickle.Pickler(file, 5, buffer_callback=parts.set_aside)
+            pickler = pickle.Pickler(
+                file, 5, buffer_callback=arrow_slices.refusing(parts.set_aside)
+            )
             try:
                 body = self._dump_with(pickler, file, value)
             except NotSerializableError:
@@ -80,11 +82,11 @@ class _Prefix:
             else:
                 if codec.is_plain_pickle(body):
                     return body, pickler
-        from .pickling import Pickler
+        from .pickling import ValuePickler
 
         file = io.BytesIO()
-        own = Pickler(file, parts.set_aside)
-        if isinstance(self.pickler, Pickler):
+        own = ValuePickler(file, parts.set_aside)
+        if isinstance(self.pickler, ValuePickler):
             own.continue_after(self.pickler)
         return self._dump_with(own, file, value), own
 
