@@ -10,6 +10,8 @@ import urllib.request
 from processes import free_ports, wait_until
 
 KEY, SECRET, BUCKET = "key-of-the-tests", "secret-of-the-tests", "values"
+NEW_KEYS = {"AWS_ACCESS_KEY_ID": "second-key", "AWS_SECRET_ACCESS_KEY": "second-secret"}
+"""They work too."""
 
 
 class S3Server:
@@ -18,7 +20,7 @@ class S3Server:
     def __init__(self, program, folder, host="127.0.0.1"):
         names = [f"{x}.port{y}" for x in ("master", "volume", "filer", "s3") for y in ("", ".grpc")]
         ports = dict(zip(names, free_ports(len(names)), strict=True))
-        keys = [{"accessKey": KEY, "secretKey": SECRET}]
+        keys = [{"accessKey": k, "secretKey": x} for k, x in ((KEY, SECRET), NEW_KEYS.values())]
         user = {"name": "tests", "credentials": keys, "actions": ["Admin"]}
         (folder / "s3.json").write_text(json.dumps({"identities": [user]}))
         self._command = [program, "server", "-s3", *(f"-{k}={x}" for k, x in ports.items())]

@@ -39,6 +39,7 @@ READY = "ready"
 """The file that a node makes in its folder once it listens."""
 _VARIABLE = "HUSTINGS_LAUNCHED"
 """Has the node's folder, in the environment of the node and of all that it starts."""
+KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 _PORTS = range(20_000, 32_000)
 _EXIT_S = 10.0
 """How long a node may take to exit after its grace period."""
@@ -188,6 +189,20 @@ def check(path: list[str]) -> None:
     _run([sys.executable, "-c", f"import {NODE_MODULE}"], _environment(path, {}))
 
 
+def has_other_keys(node: str, env: dict[str, str]) -> bool:
+    """Return True if the node runs, and would get other AWS keys at a start now."""
+    pid, given = _node_process(_folder(node)), os.environ | env
+    if pid is None or KEYS[0] not in given:
+        return False
+    return not all(has_entry(pid, f"{name}={given[name]}") for name in KEYS if name in given)
+
+
+def check_store(url: str, path: list[str], env: dict[str, str]) -> None:
+    """Raise ``HostError`` unless a node with these variables can use the external store."""
+    code = f"import sys, {NODE_MODULE} as node; node.check_store(sys.argv[1])"
+    _run([sys.executable, "-c", code, url], _environment(path, env))
+
+
 def unpack(key: list[str], content: bytes) -> str:
     """Install a copy of hustings, if it works here."""
 
@@ -243,7 +258,8 @@ def start(node: str, options: dict[str, Any], path: list[str], env: dict[str, st
     folder, run = _folder(node), _run_folder(node)
     run.mkdir(mode=0o700, parents=True, exist_ok=True)
     _write_private(folder / "node.json", json.dumps(options))
-    (folder / READY).unlink(missing_ok=True)
+    for name in (READY, "grace"):
+        (folder / name).unlink(missing_ok=True)
     safe = ["-P"] if sys.version_info >= (3, 11) else []
     with (run / "node.log").open("ab") as file:
         process = subprocess.Popen(
@@ -275,8 +291,8 @@ def runs(node: str) -> bool:
     return _node_process(_folder(node)) is not None
 
 
-def stop(node: str, grace: float) -> bool:
-    """End the node and all that it has started, and remove its data. Returns True if it ran."""
+def halt(node: str, grace: float) -> bool:
+    """End the node and all that it has started, and keep its data. Returns True if it ran."""
     folder = _folder(node)
     pid = _node_process(folder)
     if pid is not None:
@@ -292,10 +308,16 @@ def stop(node: str, grace: float) -> bool:
         for other in left:
             _signal(other, signal.SIGKILL)
         time.sleep(_POLL_S)
+    return pid is not None
+
+
+def stop(node: str, grace: float) -> bool:
+    """Like :func:`halt`, but remove its data."""
+    folder, has_run = _folder(node), halt(node, grace)
     if (folder / "node.log").exists():  # an earlier release has started it
         os.renames(folder / "node.log", _run_folder(node) / "earlier.log")
     shutil.rmtree(folder, ignore_errors=True)
-    return pid is not None
+    return has_run
 
 
 def reports(node: str, offsets: dict[str, int], age_s: float) -> tuple[Page, bool]:
@@ -335,7 +357,7 @@ def _signal(pid: int, *numbers: int) -> None:
 
 _REQUESTS: list[Callable[..., Any]] = [
     *(describe, find, check, unpack, install, renew, start, log, runs, stop),
-    *(reports, outputs, read_piece, clean_up),
+    *(reports, outputs, read_piece, clean_up, has_other_keys, check_store, halt),
 ]
 
 

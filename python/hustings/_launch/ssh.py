@@ -36,6 +36,8 @@ _PROBE_S = 0.5
 _ABORT_S = 0.01
 _REOPEN_S = 5.0
 """Least time between two attempts to reach a voter."""
+_RESTART_GRACE_S = 5.0
+"""For the running tasks of a node that gets new keys. Those that need the old ones cannot end."""
 
 
 class SshLauncher(Launcher):
@@ -65,8 +67,8 @@ class SshLauncher(Launcher):
     def comparable(
         cls, known: dict[str, Any], plan: dict[str, Any]
     ) -> tuple[dict[str, Any], dict[str, Any]]:
-        """More hosts become workers."""
-        return ssh_plan.extend(known["plan"], plan, known["addresses"])
+        """More hosts become workers, and new AWS keys replace the old ones."""
+        return ssh_plan.extend(ssh_plan.with_keys_of(plan, known["plan"]), plan, known["addresses"])
 
     @property
     def authority(self) -> Path:
@@ -153,6 +155,7 @@ class SshLauncher(Launcher):
     def start(self, timeout: float) -> None:
         """Start the nodes that do not run. A new cluster needs the hosts of all voters."""
         is_new = not self._addresses
+        self._renew_keys(timeout)
         failures = self._start_nodes(list(self._hosts), timeout, is_new=is_new)
         self._awaited = self._hosts.keys() - failures.keys()
         self._restarts = {} if self.known["keep"] else {x: Backoff() for x in self._awaited}
@@ -163,6 +166,42 @@ class SshLauncher(Launcher):
             if not has_majority or (is_new and not self._awaited.issuperset(self._voters)):
                 raise LaunchError(text)
             warn(f"{text}. The cluster runs without them")
+
+    def _renew_keys(self, timeout: float) -> None:
+        """Restart the nodes that have other AWS keys: voters one by one, with their data."""
+
+        def is_outdated(name: str) -> bool:
+            own = self._options(name)
+            # `setup=` may fetch other keys at each login, which must not make scripts restart.
+            is_meant = ssh_plan.has_keys(own) or not self.reports.is_script
+            return is_meant and self._ask(name, "has_other_keys", timeout, env=own["env"] or {})
+
+        def check(name: str) -> None:
+            own, session = self._options(name), self._login(name).session(timeout)
+            host = self._ask(name, "describe", timeout, port=None, last_port=None)
+            path = software.provide(session, host["platform"], own)
+            session.ask("check_store", timeout, url=url, path=path, env=own["env"] or {})
+
+        found = self._on_each(list(self._addresses), is_outdated)[0]
+        if not (names := [name for name in self._hosts if found.get(name)]):
+            return
+        software = Software(self.plan.get("requirements", {}), timeout)
+        url = self.plan["nodes"]["settings"].get("external_store")
+        if url and (failures := self._on_each(names, check)[1]):
+            raise LaunchError(
+                f"the new AWS keys do not work; the nodes keep theirs. {self._describe(failures)}"
+            )
+        self.record.write(self.known)
+        say(f"the AWS keys have changed; restarting {some(names)}, whose tasks are kept")
+        halt = partial(self._ask, request="halt", timeout=_ANSWER_S, grace=_RESTART_GRACE_S)
+        workers = [name for name in names if name not in self._voters]
+        for group in [*([name] for name in names if name in self._voters), workers]:
+            failures = self._on_each(group, halt)[1]
+            if failures := failures | self._start_nodes(group, timeout, is_new=False):
+                raise LaunchError(
+                    f"not all nodes have the new AWS keys; try again. {self._describe(failures)}"
+                )
+        say(f"the new AWS keys are in use on {some(names)}")
 
     def _start_nodes(self, names: list[str], timeout: float, *, is_new: bool) -> dict[str, str]:
         """Returns the reasons of failures."""

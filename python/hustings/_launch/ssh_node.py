@@ -10,6 +10,7 @@ from pathlib import Path
 
 from .._base import relay, written_files
 from .._platform.signals import SignalWaiter
+from ..node import Node
 from .claims import Claim
 from .host_agent import READY
 from .host_node import make_node, prepare_process
@@ -53,6 +54,13 @@ def main(folder: Path) -> None:
         node.stop(grace)
     claim.release()
     waiter.finish()
+
+
+def check_store(url: str) -> None:
+    """Raise ``ConfigError`` if a node with this environment cannot use the external store."""
+    node = Node("check", slots=0, external_store=url)
+    node.bind()
+    node.abort()
 
 
 if __name__ == "__main__":

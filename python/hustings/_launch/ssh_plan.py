@@ -14,6 +14,7 @@ from ..errors import ConfigError
 from ..options import check_labels, check_resources
 from . import requirements
 from .environment import check_env, check_setup
+from .host_agent import KEYS
 from .node_options import check_words
 from .software import check_packages, wheel_contents
 from .ssh_session import check_host
@@ -133,6 +134,27 @@ def extend(
     wanted = new["host_options"] | {host: x for host, x in options.items() if host not in now}
     new = new | {"hosts": hosts, "voters": voters, "host_options": wanted}
     return old | {"hosts": hosts, "host_options": options}, new
+
+
+def has_keys(options: Mapping[str, Any]) -> bool:
+    """Return True if ``env=`` of these options has AWS keys."""
+    return KEYS[0] in (options.get("env") or {})
+
+
+def with_keys_of(new: Mapping[str, Any], old: dict[str, Any]) -> dict[str, Any]:
+    """Return the old plan with the AWS keys that the new one gives to all hosts or to one."""
+    hosts = {
+        host: _with_keys(new["host_options"].get(host, {}), own)
+        for host, own in old.get("host_options", {}).items()
+    }
+    return _with_keys(new, old) | {"host_options": hosts}
+
+
+def _with_keys(new: Mapping[str, Any], old: dict[str, Any]) -> dict[str, Any]:
+    if not has_keys(new):
+        return old
+    others = {name: x for name, x in (old.get("env") or {}).items() if name not in KEYS}
+    return old | {"env": others | {name: x for name, x in new["env"].items() if name in KEYS}}
 
 
 def name_nodes(hosts: Sequence[str]) -> dict[str, str]:
