@@ -1,13 +1,26 @@
-"""Adds to the interrupt of a wait that the tasks continue, and how to cancel them."""
+"""Recognises Ctrl-C, and adds to its exception that the tasks continue, and how to cancel them."""
 
 from __future__ import annotations
 
 import contextlib
+import signal
+import sys
 from collections.abc import Iterator
 
 _REMEDY = "cluster.cancel_all(client=cluster.client_name, kill=True) cancels all of this script"
 WAIT = f"the wait has cancelled no task; {_REMEDY}"
 MAP = f"map has cancelled its own calls, but no other task; {_REMEDY}"
+
+
+def is_handled(*, at_exit: bool = False) -> bool:
+    """Return True in the ``except``, ``finally`` or ``__exit__`` of a Ctrl-C. ``at_exit``: also if
+    one has ended the script."""
+    # `asyncio.run` turns Ctrl-C into a cancellation, and only its signal handler knows the cause.
+    runner = getattr(getattr(signal.getsignal(signal.SIGINT), "func", None), "__self__", None)
+    if getattr(runner, "_interrupt_count", 0):
+        return True
+    last = getattr(sys, "last_value", None) if at_exit else None
+    return isinstance(sys.exc_info()[1] or last, KeyboardInterrupt)
 
 
 def explain(error: BaseException, text: str = WAIT) -> None:

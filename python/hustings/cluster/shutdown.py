@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .._base.warning import say
-from .._client import current
+from .._client import current, interrupts
 from .._client.callbacks import after_callbacks
 from .._client.earlier_work import EarlierWork
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
@@ -43,6 +43,8 @@ _LAST_LOOK_S = 1.0
 """Timeout of each request for the last state."""
 _PATIENCE_S = 3.0
 """Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
+_INTERRUPTED_S = 2.0
+"""Replaces ``close_timeout`` after Ctrl-C."""
 _UNREAD_S = 5.0
 """A generator whose items nobody takes for so long at the end of a ``with`` is cancelled."""
 
@@ -97,7 +99,11 @@ class Shutdown:
         with self._closing:
             if not self._cluster._open:
                 return
-            self._finish_maps(self._close_timeout if timeout is None else timeout)
+            if timeout is None:
+                timeout = self._close_timeout
+                if interrupts.is_handled(at_exit=self._is_script_over):
+                    timeout = min(timeout, _INTERRUPTED_S)
+            self._finish_maps(timeout)
             self._cluster._open = False
             current.kept.discard(self._cluster)
             with current.lock:
@@ -110,7 +116,7 @@ class Shutdown:
                     if reports and self._on_exit != "cancel":
                         self._report("by close()", _count_accepted(self.last_status), "dropped")
                 else:
-                    self._flush_last(self._close_timeout if timeout is None else timeout)
+                    self._flush_last(timeout)
                 self._cluster._report_cache()
             finally:
                 try:
