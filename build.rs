@@ -34,6 +34,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         "Blob",
         "Parent",
         "SharedPart",
+        "BundleData",
         "Schedule",
         "Input",
         "Payload",
@@ -69,9 +70,12 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
             .field_attribute(format!("{prefix}_UNSPECIFIED"), r#"#[strum(serialize = "unknown")]"#)
     });
     // Few tasks have these, and each task is moved many times.
-    let messages = ["blob", "bundle", "needs", "parent", "limit", "lineage", "cache"]
-        .iter()
-        .fold(messages, |messages, field| messages.boxed(format!(".hustings.v1.TaskSpec.{field}")));
+    let messages =
+        ["blob", "bundle", "bundle_data", "needs", "parent", "limit", "lineage", "cache"]
+            .iter()
+            .fold(messages, |messages, field| {
+                messages.boxed(format!(".hustings.v1.TaskSpec.{field}"))
+            });
     let messages = messages.boxed(".hustings.v1.Submit.task");
     let messages = messages.boxed(".hustings.v1.Payload.reads");
     let messages = messages.boxed(".hustings.v1.Report.progress");

@@ -30,6 +30,7 @@ OPTIMISED: bool
 """False in a build without optimisation, such as that of ``make demo``."""
 SYSTEM: str
 """``"linux"``, ``"macos"`` or ``"windows"``: whose implementations are used."""
+MAX_BUNDLE_DATA: int
 FEATURE_LEVELS: dict[str, int]
 """The level of each feature that the Python package asks for."""
 MAX_ACTION_BYTES: int
@@ -539,6 +540,9 @@ class SharedPart:
     def view(self) -> Any:
         """The content as a writable buffer. Changes of it do not reach the part."""
     @property
+    def name(self) -> str:
+        """Its id in the cluster, which is a hash of the content."""
+    @property
     def size(self) -> int:
         """Its bytes."""
 
@@ -616,8 +620,12 @@ class Client:
         ``pinned``: stay with the first reachable address instead of moving to the leader. ``door``:
         for a task, the socket of its node, through which all is reached.
         """
-    def share_later(self, buffer: Any) -> SharedPart:
-        """Like ``share``, but uploaded only when the cluster refuses a task for lack of it."""
+    def share_later(self, buffer: Any, has_files: bool = False) -> SharedPart:
+        """Like ``share``, but uploaded only when the cluster refuses a task for lack of it.
+        ``has_files``: the cluster caches it for later runs."""
+
+    def put_part(self, part: SharedPart) -> None:
+        """Uploads a part of ``share_later`` now, unless the cluster has it."""
 
     def share(
         self,
@@ -645,7 +653,7 @@ class Client:
         hash: bytes | None,
         codec: str,
         options: str = "{}",
-        shipped: tuple[SharedPart | None, bytes | None] = ...,
+        shipped: tuple[list[SharedPart] | None, bytes | None] = ...,
     ) -> Call:
         """A function with its options, to be submitted with one payload after the other.
         ``options`` are fields of ``TaskSpec`` in ``proto/``, as JSON. ``shipped``: the files that

@@ -84,6 +84,8 @@ pub enum Feature {
     Deploys,
     /// A task keeps the text that its id was derived from.
     TextIds,
+    /// Data files travel beside the archive of a bundle.
+    BundleData,
 }
 
 impl Feature {
@@ -108,7 +110,7 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
-            Clients | UnstartedAttempts | Deploys | TextIds => 19,
+            Clients | UnstartedAttempts | Deploys | TextIds | BundleData => 19,
         }
     }
 

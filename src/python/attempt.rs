@@ -43,7 +43,7 @@ impl<'py> Attempt<'py> {
                 Role::Input(codec) => Buffer::of_result(py, (codec, Some(blob)), content),
             },
         )?;
-        if let Some(bundle) = &spec.bundle {
+        if let Some(bundle) = spec.bundle.as_ref().map(|bundle| &bundle.archive) {
             let content = Buffer::read_only(py, bundle.content.clone())?;
             attempt.info.setattr(intern!(py, "bundle"), (bundle.blob.id.to_string(), content))?;
         }

@@ -249,7 +249,8 @@ impl Client {
     }
 
     /// A function with its options, which can be submitted many times with different arguments. `options` are fields of
-    /// `TaskSpec` in `proto/`, as JSON. `shipped`: the files that the tasks need, and the plain hash of the function.
+    /// `TaskSpec` in `proto/`, as JSON. `shipped`: the data and then the archive of the bundle, and the plain hash of
+    /// the function.
     #[pyo3(signature = (name, hash, codec, options="{}", shipped=(None, None)))]
     fn call(
         &self,
@@ -257,7 +258,7 @@ impl Client {
         hash: Option<&[u8]>,
         codec: &str,
         options: &str,
-        shipped: (Option<Py<Part>>, Option<Bytes>),
+        shipped: (Option<Vec<Py<Part>>>, Option<Bytes>),
     ) -> PyResult<Call> {
         self.own()?;
         let codec = parse_codec(codec)?;
@@ -272,9 +273,12 @@ impl Client {
         task.checksummed_result = true;
         let id = std::mem::take(&mut task.task_id);
         let id = (!id.is_empty()).then(|| parse_id(&id)).transpose()?;
-        let bundle = shipped.0.map(|part| part.get().part.clone());
+        let bundle = Vec::from_iter(shipped.0.iter().flatten().map(|part| part.get().part.clone()));
         task.plain_function_hash = shipped.1.unwrap_or_default();
-        task.bundle = bundle.as_ref().map(|part| part.upload.blob.to_proto().into());
+        let mut blobs = Vec::from_iter(bundle.iter().map(|part| part.upload.blob.to_proto()));
+        task.bundle = blobs.pop().map(Box::new);
+        task.bundle_data =
+            (!blobs.is_empty()).then(|| hustings_core::proto::BundleData { blobs }.into());
         Ok(Call { home: self.home.clone(), task, id, bundle })
     }
 
@@ -292,8 +296,16 @@ impl Client {
     }
 
     /// Like `share`, but the buffer is uploaded only when the cluster refuses a task for lack of it.
-    fn share_later(&self, buffer: &Bound<'_, PyAny>) -> PyResult<Part> {
-        parts::defer(self.own()?, buffer)
+    /// `has_files`: the cluster caches it for later runs.
+    #[pyo3(signature = (buffer, has_files=false))]
+    fn share_later(&self, buffer: &Bound<'_, PyAny>, has_files: bool) -> PyResult<Part> {
+        parts::defer(self.own()?, buffer, has_files)
+    }
+
+    /// Uploads a part of `share_later` now, unless the cluster has it.
+    fn put_part(&self, part: &Part) -> PyResult<()> {
+        let part = part.part.clone();
+        self.own()?.client.ask(|client| async move { client.put_part(&part).await })
     }
 
     /// A future for a task that any client submitted earlier.
@@ -834,7 +846,7 @@ pub(super) struct Call {
     home: Arc<Home>,
     task: TaskSpec,
     id: Option<TaskId>,
-    bundle: Option<Arc<client::SharedPart>>,
+    bundle: Vec<Arc<client::SharedPart>>,
 }
 
 impl Call {
@@ -847,7 +859,7 @@ impl Call {
         is_schedule: bool,
     ) -> PyResult<()> {
         let py = payload.py();
-        attachments.parts.extend(self.bundle.clone());
+        attachments.parts.extend_from_slice(&self.bundle);
         if !payload.is_exact_instance_of::<PyBytes>() {
             for part in payload.getattr(intern!(py, "parts"))?.extract::<Vec<Py<Part>>>()? {
                 task.shared.push(part.get().to_proto());

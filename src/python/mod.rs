@@ -108,6 +108,7 @@ mod _core {
         module.add("VIEW_QUESTIONS", hustings_node::dashboard::QUESTIONS)?;
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
         module.add("MAX_ACTION_BYTES", hustings_node::dashboard::MAX_ACTION_BYTES)?;
+        module.add("MAX_BUNDLE_DATA", hustings_core::task::Bundle::MAX_DATA)?;
         let features = [
             Feature::Schedules,
             Feature::ManyParts,
@@ -115,6 +116,7 @@ mod _core {
             Feature::SharedGlobals,
             Feature::ExplicitFields,
             Feature::Bundles,
+            Feature::BundleData,
             Feature::Workflows,
             Feature::Deploys,
         ];

@@ -36,6 +36,12 @@ impl Part {
         Buffer::writable(py, Some(self.part.upload.blob), &self.part.upload.content)
     }
 
+    /// Its id in the cluster, which is a hash of the content.
+    #[getter]
+    fn name(&self) -> String {
+        self.part.upload.blob.id.to_string()
+    }
+
     #[getter]
     fn size(&self) -> u64 {
         self.part.upload.blob.size
@@ -50,10 +56,15 @@ fn copy_of(content: &[u8]) -> Upload {
 }
 
 /// Makes a part that is uploaded only when the cluster refuses a task for lack of it.
-pub(super) fn defer(home: &Arc<Home>, buffer: &Bound<'_, PyAny>) -> PyResult<Part> {
+pub(super) fn defer(
+    home: &Arc<Home>,
+    buffer: &Bound<'_, PyAny>,
+    has_files: bool,
+) -> PyResult<Part> {
     let content = contiguous(buffer)?;
     let upload = buffer.py().detach(|| copy_of(memory(&content)));
-    Ok(Part { part: SharedPart::local(upload), home: home.clone(), digest: 0 })
+    let part = if has_files { SharedPart::of_files(upload) } else { SharedPart::local(upload) };
+    Ok(Part { part, home: home.clone(), digest: 0 })
 }
 
 /// Uploads a contiguous buffer as a part. Reuses a part from `known`, which maps addresses to parts, if the content is

@@ -172,8 +172,8 @@ struct RunnerLoop<'py> {
     batch: Option<RunnerEnd>,
     /// The frame of the next run, if it was taken from a batch.
     next: Option<Vec<u8>>,
-    /// The name and the content of the bundle that all attempts of this runner have.
-    bundle: Option<(String, Bound<'py, PyAny>)>,
+    /// The name of the bundle that all attempts of this runner have, and its data followed by its archive.
+    bundle: Option<(String, Vec<Bound<'py, PyAny>>)>,
     /// The client or parent task for which the files of the bundle were last prepared.
     submitter: Option<u128>,
     /// The number of slots of the last attempt, which sets the number of threads for libraries.
@@ -201,9 +201,10 @@ impl<'py> RunnerLoop<'py> {
         let Received { seq, hash, assignment, payload, gpus } = run;
         let spec = &assignment.spec;
         if let Some(blob) = spec.bundle_blob().filter(|_| self.bundle.is_none()) {
-            let last = spec.blobs().count() as u64 - 1;
-            let content = runner_values::fetch(py, &self.line, (seq, last), blob, false)?;
-            self.bundle = Some((blob.id.to_string(), content));
+            let fetch =
+                |(index, part)| runner_values::fetch(py, &self.line, (seq, index), part, false);
+            let parts = (spec.argument_blobs() as u64..).zip(spec.bundle_blobs()).map(fetch);
+            self.bundle = Some((blob.id.to_string(), parts.collect::<PyResult<_>>()?));
         }
         let mut count = 0;
         let attempt = &Attempt::with_values(py, &assignment, payload, &gpus, |blob, _, role| {
@@ -285,10 +286,10 @@ impl<'py> RunnerLoop<'py> {
         if is_timed {
             self.line.send(py, &Frame::Loading { seq, is_over: false })?;
         }
-        if let Some((name, content)) = unprepared {
+        if let Some((name, parts)) = unprepared {
             let client = spec.parent.is_none().then_some(submitter);
             py.import("hustings._runner.loading")?
-                .call_method1("use_bundle", (name, content, client))?;
+                .call_method1("use_bundle", (name, parts, client))?;
             self.submitter = Some(submitter);
         }
         let callable = match function {

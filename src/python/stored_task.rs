@@ -86,8 +86,7 @@ impl StoredTask {
     #[getter]
     fn large_bytes(&self) -> u64 {
         let spec = &self.assignment.spec;
-        let own =
-            spec.blobs().filter(|blob| Some(*blob) != spec.bundle_blob()).map(|blob| blob.size);
+        let own = spec.blobs().take(spec.argument_blobs()).map(|blob| blob.size);
         match self.stored.function.as_ref().and_then(|it| it.source.as_ref()) {
             Some(Source::Stored(blob)) => own.sum::<u64>() + blob.size,
             _ => own.sum(),

@@ -11,7 +11,7 @@ use hustings_core::state::command::{
     Codec, Failure, Function, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,
 };
 use hustings_core::state::inputs::BECAUSE;
-use hustings_core::task::{Input, Limit, SharedPart};
+use hustings_core::task::{Bundle, Input, Limit};
 use hustings_node::content::naming::{Naming, name};
 use hustings_node::registry::OwnFunctions;
 use std::sync::Arc;
@@ -210,20 +210,27 @@ pub(crate) fn enlarged(spec: &TaskSpec, size: u64) -> Arc<TaskSpec> {
     Arc::new(TaskSpec {
         function: shipped().to_ref().into(),
         payload: Bytes::copy_from_slice(&size.to_le_bytes()),
-        bundle: Some(Arc::new(SharedPart { blob, content: Bytes::new() })),
+        bundle: Some(Arc::new(bundle_of(size))),
         ..spec
     })
 }
 
-/// The large value that a client uploads for the task.
-pub(crate) fn upload_of(spec: &TaskSpec) -> Option<BlobRef> {
-    spec.own_blob().or(spec.bundle_blob())
+/// Every other bundle has data beside its archive.
+fn bundle_of(size: u64) -> Bundle {
+    let has_data = !(size / LARGE / BUNDLED).is_multiple_of(2);
+    Bundle::new(name(&argument(size)), has_data.then(|| name(&argument(LARGE))))
+}
+
+/// The large values that a client uploads for the task.
+pub(crate) fn uploads_of(spec: &TaskSpec) -> impl Iterator<Item = BlobRef> {
+    spec.own_blob().into_iter().chain(spec.bundle_blobs())
 }
 
 /// True if the task has the bundle that its client gave it, or none if it gave none.
 pub(crate) fn has_its_bundle(spec: &TaskSpec) -> bool {
     let size = spec.payload.first_chunk().filter(|_| spec.function.name == shipped().name);
-    spec.bundle_blob() == size.map(|size| name(&argument(u64::from_le_bytes(*size))))
+    let given = size.map(|size| bundle_of(u64::from_le_bytes(*size)));
+    spec.bundle_blobs().eq(given.iter().flat_map(Bundle::parts).map(|part| part.blob))
 }
 
 pub(crate) fn is_intact(blob: BlobRef, content: &[u8]) -> bool {

@@ -71,8 +71,8 @@ class Shipping(Protocol):
     def note(self, fn: Callable[..., Any] | None) -> None:
         """Prepare for the tasks of this function."""
 
-    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
-        """Return the bundle for the next task."""
+    def part_at(self, client: _core.Client) -> list[_core.SharedPart] | None:
+        """Return the parts of the bundle for the next task."""
 
     def describer_at(
         self, client: _core.Client
@@ -165,7 +165,9 @@ class Bound:
         self._shipping = shipping
         self._by_name = None if cluster._allow_pickle else function
         """The function, if the nodes run their registered copy of it."""
-        self._sent: tuple[object, _core.SharedPart | None, Expected | None, Send] | None = None
+        self._sent: tuple[object, list[_core.SharedPart] | None, Expected | None, Send] | None = (
+            None
+        )
         """The identity of the last call's snapshot, its bundle and state, and its send function."""
 
     def pack(
@@ -293,7 +295,7 @@ def _sender(
     call: Task[..., Any] | NamedCall,
     codec: str,
     snapshot: FunctionSnapshot | None,
-    bundle: _core.SharedPart | None,
+    bundle: list[_core.SharedPart] | None,
     expected: Expected | None,
     digest: bytes = b"",
     lineage: Mapping[str, Any] = {},

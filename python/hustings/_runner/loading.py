@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from .shipped import Finder
 
 bundle: Any = None
-"""The content of the bundle that this process uses. The tasks that it submits get it too."""
+"""The pieces and the archive of this process's bundle. The tasks that it submits get them too."""
 finder: Finder | None = None
 initializers: list[str] = []
 """They register the hooks and prepare this process; ``pack_initializer`` has written them."""
@@ -68,14 +68,14 @@ def load_function(name: str, reference: str | None, pickled: bytes | None) -> Ca
         process_state.keep()
 
 
-def use_bundle(name: str, content: Any, client: int | None) -> None:
+def use_bundle(name: str, parts: list[Any], client: int | None) -> None:
     """Prepare the bundle that all tasks of this process have for a task of this client."""
     global bundle, finder
     if finder is None:
         from . import shipped
 
-        finder, has_dropped = shipped.install(name, content, client)
-        bundle = content
+        finder, has_dropped = shipped.install(name, parts, client)
+        bundle = parts
         if has_dropped:
             set_up.cache_clear()
     finder.enter(client)

@@ -15,14 +15,14 @@ class _Inherited:
 
     def __init__(self, client: _core.Client) -> None:
         # The cluster has it already, because the parent refers to it.
-        self._part = client.share_later(loading.bundle)
+        self._parts = [client.share_later(part) for part in loading.bundle]
 
     def note(self, fn: object) -> None:
         """The bundle never changes."""
 
-    def part_at(self, client: _core.Client) -> _core.SharedPart:
+    def part_at(self, client: _core.Client) -> list[_core.SharedPart]:
         """Return the bundle."""
-        return self._part
+        return self._parts
 
     def describer_at(self, client: _core.Client) -> None:
         """This node's packages are not those of the script."""

@@ -104,13 +104,14 @@ class Finder:
         return os.path.relpath(here, self.root / self.manifest.folder) if is_shipped else None
 
 
-def install(name: str, content: Any, client: int | None) -> tuple[Finder, bool]:
+def install(name: str, parts: list[Any], client: int | None) -> tuple[Finder, bool]:
     """Unpack a bundle and use it from now on.
 
     Also returns True if modules were dropped that this process has imported,
     because the script has other versions of them.
     """
-    bundle = Bundle(memoryview(content))
+    *pieces, archive = (memoryview(part) for part in parts)
+    bundle = Bundle(archive, pieces)
     manifest, copy = bundle.manifest, UnpackedCopy(name, bundle)
     copy.prepare(client)
     tops = {module.partition(".")[0] for module in manifest.modules} - manifest.namespaces.keys()

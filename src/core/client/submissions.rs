@@ -216,5 +216,6 @@ fn size_of(task: &TaskSpec) -> usize {
         + task.plain_function_hash.len()
         + task.cache.as_ref().map_or(0, |call| call.modules.len() + 24)
         + (task.shared.len() + usize::from(task.bundle.is_some())) * 48
+        + task.bundle_data.as_ref().map_or(0, |data| data.blobs.len() * 48)
         + 64
 }

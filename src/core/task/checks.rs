@@ -1,7 +1,7 @@
 //! The bounds of a task, which are checked at its submission.
 
 use super::shares::MAX_CONCURRENCY;
-use super::{Codec, RetryRules, TaskSpec};
+use super::{Bundle, Codec, RetryRules, TaskSpec};
 use crate::config::Limits;
 use crate::ids::TaskId;
 use crate::proto as pb;
@@ -48,6 +48,9 @@ impl TaskSpec {
         if self.inputs.len() > MAX_INPUTS {
             let most = format!("at most {MAX_INPUTS}; have some tasks gather the others first");
             return Err(invalid(format!("it waits for {} tasks, {most}", self.inputs.len())));
+        }
+        if self.bundle_data().len() > Bundle::MAX_DATA {
+            return Err(invalid(format!("bundle_data: at most {} blobs", Bundle::MAX_DATA)));
         }
         if self.retries > MAX_RETRIES {
             let bounds = format!("out of bounds; it must lie in [0, {MAX_RETRIES}]");

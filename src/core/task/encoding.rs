@@ -1,8 +1,8 @@
 //! Converts a task and its ids from and to protobuf.
 
 use super::{
-    CachedCall, Codec, DEFAULT_PRIORITY, DedupKey, FunctionRef, GivenId, Input, Invalid, KeyParts,
-    Lineage, OnDuplicate, Parent, RetryRules, SharedPart, TaskSpec, Timing,
+    Bundle, CachedCall, Codec, DEFAULT_PRIORITY, DedupKey, FunctionRef, GivenId, Input, Invalid,
+    KeyParts, Lineage, OnDuplicate, Parent, RetryRules, SharedPart, TaskSpec, Timing,
 };
 use crate::convert::Convert;
 use crate::ids::{BlobId, BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 record! {
     TaskSpec = pb::TaskSpec {
         task_id as id, codec, payload, retries, timeout_ms, backoff_ms, idempotent, in_thread,
-        keep_ms, drop_arguments, own_options, inputs, memory, parent, shared, limit, blob, bundle,
+        keep_ms, drop_arguments, own_options, inputs, memory, parent, shared, limit, blob,
         checksummed_result, lineage, plain_function_hash as plain_function, cache, reserves_outcome,
         workflow, concurrency, reduced_concurrency, is_coroutine, client, in_order
     }
@@ -34,6 +34,11 @@ record! {
         key: part(&it.dedup_key, |dedup| dedup.key.clone()),
         on_duplicate: part(&it.dedup_key, |dedup| dedup.on_duplicate.write()),
         needs: it.needs.write(),
+        bundle: it.bundle_blob().map(|blob| blob.to_proto().into()),
+        bundle_data: (!it.bundle_data().is_empty()).then(|| {
+            let blobs = it.bundle_data().iter().map(|part| part.blob.to_proto()).collect();
+            Box::new(pb::BundleData { blobs })
+        }),
         explicit_fields: it.explicit.names(),
         stable_digest: part(&it.given_id, |given| given.stable.write()),
         call_digest: part(&it.given_id, |given| given.call.write()),
@@ -47,6 +52,7 @@ record! {
     }
     read(it, keep) {
         given_id: GivenId::from_proto(&it)?,
+        bundle: it.bundle.map(|archive| read_bundle(&archive, it.bundle_data)).transpose()?,
         session: SessionId::from_bytes(&it.session_id).unwrap_or_default(),
         function: Arc::new(FunctionRef {
             hash: read!(function_hash, it.function_hash, keep),
@@ -107,9 +113,15 @@ convert!(Option<TaskId> = Bytes, |it| it.map_or_else(Bytes::new, |id| id.write()
 // Empty bytes mean hash 0: the function that nodes registered under the name.
 convert!(FunctionHash = Bytes, |it| it.0.write(), |it, _| digest("hash", &it).map(FunctionHash));
 message!(BlobRef = pb::Blob, |it| it.to_proto(), |it, _| BlobRef::from_proto(&it));
-convert!(SharedPart = Box<pb::Blob>, |it| it.blob.write(), |it, _| {
-    Ok(SharedPart { blob: BlobRef::from_proto(&it)?, content: Bytes::new() })
-});
+
+fn read_bundle(
+    archive: &pb::Blob,
+    data: Option<Box<pb::BundleData>>,
+) -> Result<Arc<Bundle>, String> {
+    let read = |blob| BlobRef::from_proto(blob).map_err(|text| format!("bundle: {text}"));
+    let data = data.iter().flat_map(|data| &data.blobs).map(read);
+    Ok(Arc::new(Bundle::new(read(archive)?, data.collect::<Result<Vec<_>, _>>()?)))
+}
 
 pub fn id_bytes(id: [u8; 16]) -> Bytes {
     Bytes::copy_from_slice(&id)

@@ -1,6 +1,6 @@
 //! Lets decoded tasks share their equal parts. The labels of one task alone take more memory than the rest of it.
 
-use super::{Client, FunctionRef, Limit, SharedPart, TaskSpec};
+use super::{Bundle, Client, FunctionRef, Limit, TaskSpec};
 use crate::state::needs::Needs;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub struct Interner {
     functions: BTreeSet<Arc<FunctionRef>>,
     needs: BTreeSet<Arc<Needs>>,
     limits: BTreeSet<Arc<Limit>>,
-    bundles: BTreeSet<Arc<SharedPart>>,
+    bundles: BTreeSet<Arc<Bundle>>,
     clients: BTreeSet<Arc<Client>>,
     limit_keys: BTreeSet<Arc<str>>,
 }

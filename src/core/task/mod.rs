@@ -33,7 +33,8 @@ pub use payload::{Codec, Marks, Payload, Reads};
 pub use retries::{Retry, RetryRules, TOO_LARGE_CLASSES};
 pub use rows::OptionValue;
 pub use spec::{
-    CachedCall, FunctionRef, GivenId, Input, KeyParts, Lineage, Parent, SharedPart, TaskSpec,
+    Bundle, CachedCall, FunctionRef, GivenId, Input, KeyParts, Lineage, Parent, SharedPart,
+    TaskSpec,
 };
 pub use spec::{DEFAULT_PRIORITY, mapped_function};
 pub use text_id::TextId;

@@ -68,8 +68,8 @@ pub struct TaskSpec {
     pub checksummed_result: bool,
     /// Set by nodes. Boxed, because most tasks have none; see [`TaskSpec::lineage`].
     pub lineage: Option<Box<Lineage>>,
-    /// An archive with source and data files of the client. A runner serves the tasks of one bundle only.
-    pub bundle: Option<Arc<SharedPart>>,
+    /// The source and data files of the client. A runner serves the tasks of one bundle only.
+    pub bundle: Option<Arc<Bundle>>,
     /// The hash of the function without its description of the client; 0 if it has none.
     pub plain_function: FunctionHash,
     /// See [`crate::state::cache`].
@@ -151,6 +151,34 @@ pub struct SharedPart {
     pub content: Bytes,
 }
 
+/// The files of a client.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Bundle {
+    /// Has the modules, and names `data`. So it identifies the bundle.
+    pub archive: SharedPart,
+    /// The contents of large data files. They stay the same values when other files change.
+    pub data: Vec<SharedPart>,
+}
+
+impl Bundle {
+    /// Maximum length of `data`. Each task has these references in the log.
+    pub const MAX_DATA: usize = 16;
+
+    pub fn new(archive: BlobRef, data: impl IntoIterator<Item = BlobRef>) -> Self {
+        let part = |blob| SharedPart { blob, content: Bytes::new() };
+        Bundle { archive: part(archive), data: data.into_iter().map(part).collect() }
+    }
+
+    /// The data, and then the archive.
+    pub fn parts(&self) -> impl Iterator<Item = &SharedPart> {
+        self.data.iter().chain([&self.archive])
+    }
+
+    pub fn parts_mut(&mut self) -> impl Iterator<Item = &mut SharedPart> {
+        self.data.iter_mut().chain([&mut self.archive])
+    }
+}
+
 /// A task that submitted another one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parent {
@@ -218,7 +246,7 @@ impl TaskSpec {
     pub fn blobs(&self) -> impl Iterator<Item = BlobRef> {
         let inputs = self.inputs.iter().filter_map(|input| input.value.as_ref()?.blob);
         let parts = self.shared.iter().map(|part| part.blob);
-        self.own_blob().into_iter().chain(parts).chain(inputs).chain(self.bundle_blob())
+        self.own_blob().into_iter().chain(parts).chain(inputs).chain(self.bundle_blobs())
     }
 
     /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields
@@ -228,8 +256,8 @@ impl TaskSpec {
         let parts = self.shared.iter_mut().map(|part| (part.blob, &mut part.content));
         let values = self.inputs.iter_mut().filter_map(|input| input.value.as_mut());
         let inputs = values.filter_map(|value| Some((value.blob?, &mut value.body)));
-        let bundle =
-            self.bundle.as_mut().map(Arc::make_mut).map(|part| (part.blob, &mut part.content));
+        let bundle = self.bundle.iter_mut().flat_map(|bundle| Arc::make_mut(bundle).parts_mut());
+        let bundle = bundle.map(|part| (part.blob, &mut part.content));
         own.into_iter().chain(parts).chain(inputs).chain(bundle)
     }
 
@@ -239,7 +267,7 @@ impl TaskSpec {
         let parts = self.shared.iter().map(|part| (part.blob, &part.content));
         let values = self.inputs.iter().filter_map(|input| input.value.as_ref());
         let inputs = values.filter_map(|value| Some((value.blob?, &value.body)));
-        let bundle = self.bundle.as_deref().map(|part| (part.blob, &part.content));
+        let bundle = self.bundle_parts().map(|part| (part.blob, &part.content));
         own.into_iter().chain(parts).chain(inputs).chain(bundle)
     }
 
@@ -261,8 +289,26 @@ impl TaskSpec {
         self.own_blob().map_or(self.payload.len() as u64, |blob| blob.size)
     }
 
+    /// The blob that identifies the bundle.
     pub fn bundle_blob(&self) -> Option<BlobRef> {
-        self.bundle.as_ref().map(|part| part.blob)
+        self.bundle.as_ref().map(|bundle| bundle.archive.blob)
+    }
+
+    pub fn bundle_blobs(&self) -> impl Iterator<Item = BlobRef> {
+        self.bundle_parts().map(|part| part.blob)
+    }
+
+    fn bundle_parts(&self) -> impl Iterator<Item = &SharedPart> {
+        self.bundle.iter().flat_map(|bundle| bundle.parts())
+    }
+
+    pub(crate) fn bundle_data(&self) -> &[SharedPart] {
+        self.bundle.as_ref().map_or(&[], |bundle| &bundle.data)
+    }
+
+    /// How many of [`TaskSpec::blobs`] come before those of the bundle.
+    pub fn argument_blobs(&self) -> usize {
+        self.blobs().count() - self.bundle_blobs().count()
     }
 
     pub fn has_blobs(&self) -> bool {

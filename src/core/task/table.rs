@@ -71,6 +71,7 @@ impl TaskSpec {
         self.features_of_rows(&mut need);
         let (parent, lineage) = (self.parent.as_deref(), self.lineage.as_deref());
         need(self.bundle.is_some(), Bundles, "code that travels with its tasks");
+        need(!self.bundle_data().is_empty(), BundleData, "large files=");
         need(!self.inputs.is_empty(), TaskOptions, "waiting for other tasks");
         need(self.retry_rules.is_some(), TaskOptions, "retry_on=, no_retry_on= or max_backoff=");
         need(self.backoff_ms > DEFAULT_MAX_BACKOFF_MS, TaskOptions, "backoff= of more than 30 s");

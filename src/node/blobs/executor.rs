@@ -13,7 +13,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hustings_core::ids::{BlobRef, FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Ended, Event, Progress};
 use hustings_core::state::command::{Failure, Function, Payload, Report};
-use hustings_core::task::SharedPart;
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::{Denial, Purpose};
 use std::collections::BTreeMap;
@@ -104,9 +103,9 @@ impl BlobExecutor {
         let in_use = self.values.cache.reserve(Vec::from_iter(cached));
         lock(&self.in_use).insert(token, in_use);
         let fetch = async move {
-            let (this, bundle) = (&this, assignment.spec.bundle_blob());
+            let (this, bundle) = (&this, &Vec::from_iter(assignment.spec.bundle_blobs()));
             let fetch = |blob| async move {
-                match (Some(blob) == bundle).then(|| this.runners.bundle(blob)).flatten() {
+                match bundle.contains(&blob).then(|| this.runners.bundle(blob)).flatten() {
                     Some(content) => Ok(content),
                     None => this.fetch(blob).await,
                 }
@@ -130,11 +129,13 @@ impl BlobExecutor {
         if assignment.spec.has_large_arguments() {
             return false;
         }
-        let Some(blob) = assignment.spec.bundle_blob() else { return true };
-        let Some(content) = self.runners.bundle(blob).or_else(|| self.values.peek(blob)) else {
-            return false;
-        };
-        Arc::make_mut(&mut assignment.spec).bundle = Some(Arc::new(SharedPart { blob, content }));
+        let Some(mut bundle) = assignment.spec.bundle.as_deref().cloned() else { return true };
+        for part in bundle.parts_mut() {
+            let found = self.runners.bundle(part.blob).or_else(|| self.values.peek(part.blob));
+            let Some(content) = found else { return false };
+            part.content = content;
+        }
+        Arc::make_mut(&mut assignment.spec).bundle = Some(Arc::new(bundle));
         true
     }
 

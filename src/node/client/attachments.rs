@@ -3,7 +3,7 @@
 
 use super::blobs::{PATIENCE, Upload};
 use super::handle::Handle;
-use super::parts::{CACHED, SharedPart};
+use super::parts::SharedPart;
 use super::{Client, Shared};
 use crate::content::naming::name;
 use crate::platform::lock;
@@ -64,7 +64,7 @@ impl Shared {
         let parts = attachments
             .parts
             .iter()
-            .map(|part| (part.upload.clone(), Lease { cache_ms: CACHED.cache_ms, ..AGAIN }));
+            .map(|part| (part.upload.clone(), Lease { cache_ms: part.lease.cache_ms, ..AGAIN }));
         values.map(|value| (value, AGAIN)).chain(parts).collect()
     }
 

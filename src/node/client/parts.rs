@@ -17,7 +17,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The cluster caches a part for 15 minutes after its last use, which matters if the script is killed.
-pub(super) const CACHED: Lease = Lease { claim_ms: 0, cache_ms: 900_000 };
+const CACHED: Lease = Lease { claim_ms: 0, cache_ms: 900_000 };
+/// It caches data files for two days, also after the script's end, since the next run usually has the same.
+const FILES: Lease = Lease { claim_ms: 0, cache_ms: 2 * 24 * 3_600_000 };
 /// Parts that are dropped within this time share a message.
 const GATHER: Duration = Duration::from_millis(100);
 /// Parts in one message.
@@ -27,6 +29,7 @@ const PER_MESSAGE: usize = 4_096;
 #[derive(Debug)]
 pub struct SharedPart {
     pub upload: Upload,
+    pub(super) lease: Lease,
     owner: Weak<Parts>,
 }
 
@@ -42,7 +45,12 @@ pub(super) struct Parts {
 impl SharedPart {
     /// A part that no cluster caches.
     pub fn local(upload: Upload) -> Arc<Self> {
-        Arc::new(SharedPart { upload, owner: Weak::new() })
+        Arc::new(SharedPart { upload, lease: CACHED, owner: Weak::new() })
+    }
+
+    /// A part with data files. It stays cached when it is dropped.
+    pub fn of_files(upload: Upload) -> Arc<Self> {
+        Arc::new(SharedPart { upload, lease: FILES, owner: Weak::new() })
     }
 }
 
@@ -68,7 +76,16 @@ impl Client {
         }
         self.put_blob(&upload, Purpose::Argument, CACHED).await?;
         *lock(&self.shared.parts.uses).entry(upload.blob).or_default() += 1;
-        Ok(Some(Arc::new(SharedPart { upload, owner: Arc::downgrade(&self.shared.parts) })))
+        Ok(Some(Arc::new(SharedPart {
+            upload,
+            lease: CACHED,
+            owner: Arc::downgrade(&self.shared.parts),
+        })))
+    }
+
+    /// Uploads a part before its first task, unless the cluster has it.
+    pub async fn put_part(&self, part: &SharedPart) -> Result<()> {
+        self.put_blob(&part.upload, Purpose::Argument, part.lease).await
     }
 
     /// True if all nodes support shared parts. That never changes back.

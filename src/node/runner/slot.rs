@@ -17,7 +17,7 @@ use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
 use hustings_core::messages::{Assignment, Ended};
 use hustings_core::proto::Message;
 use hustings_core::state::command::{Failure, Function, Report};
-use hustings_core::task::{SharedPart, TOO_LARGE_CLASSES};
+use hustings_core::task::{Bundle, TOO_LARGE_CLASSES};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,7 +111,7 @@ pub(super) struct Slot {
     /// The GPUs in the environment of the process. They cannot change after its first attempt.
     pub(super) gpus: String,
     /// The bundle of its first attempt. All later ones must have the same.
-    pub(super) bundle: Option<Arc<SharedPart>>,
+    pub(super) bundle: Option<Arc<Bundle>>,
     pub(super) loaded: BTreeSet<FunctionHash>,
     kept: Kept,
 }
@@ -233,7 +233,7 @@ impl Slot {
 
     /// True if this process has the code of the attempt, or can still get it.
     pub(super) fn has_code_of(&self, job: &Job) -> bool {
-        let own = self.bundle.as_ref().map(|part| part.blob);
+        let own = self.bundle.as_ref().map(|bundle| bundle.archive.blob);
         self.begun == 0 || own == job.assignment.spec.bundle_blob()
     }
 

@@ -7,7 +7,6 @@ use crate::proto as pb;
 use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
 use hustings_core::feature::Feature;
-use hustings_core::ids::BlobRef;
 use hustings_core::scheduler::extensions::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
 use hustings_core::state::schedules::Schedule;
@@ -74,13 +73,12 @@ fn is_written(state: &ClusterState, change: &ScheduleChange) -> bool {
         ScheduleChange::Put(wanted, _) => schedules.get(&wanted.name).is_some_and(|known| {
             let known = &known.schedule;
             // The leader removes the bundle of a registered function.
-            let is_kept = |blob: &BlobRef| {
-                known.task.bundle.is_some() || Some(*blob) != wanted.task.bundle_blob()
-            };
+            let kept =
+                if known.task.bundle.is_some() { usize::MAX } else { wanted.task.argument_blobs() };
             known.pace == wanted.pace
                 && (known.catch_up, known.overlap) == (wanted.catch_up, wanted.overlap)
                 && known.task.payload == wanted.task.payload
-                && known.task.blobs().eq(wanted.task.blobs().filter(is_kept))
+                && known.task.blobs().eq(wanted.task.blobs().take(kept))
                 && known.task.function.name == wanted.task.function.name
         }),
         ScheduleChange::Remove(name) => !schedules.contains_key(name),

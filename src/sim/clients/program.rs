@@ -117,7 +117,7 @@ impl Program {
         self.crowd.unfinished.fetch_add(1, SeqCst);
         self.open.insert(spec.id, Open { spec: spec.clone(), future: None });
         let upload =
-            work::upload_of(&spec).map(|blob| Upload { blob, content: work::argument(blob.size) });
+            work::uploads_of(&spec).map(|blob| Upload { blob, content: work::argument(blob.size) });
         let attachments = Attachments { values: Vec::from_iter(upload), inputs, parts: Vec::new() };
         Some(Call { spec, attachments })
     }

@@ -348,10 +348,13 @@ def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(
 
 
 @pytest.mark.slow
-def test_a_bundle_reaches_the_next_leader_and_is_dropped_with_its_last_task(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("size", "kept_bytes"), [(1 << 19, 0), (3 << 20, 3 << 20)])
+def test_a_bundle_reaches_the_next_leader_and_only_its_pieces_outlast_its_last_task(
+    tmp_path, monkeypatch, size, kept_bytes
+):
     monkeypatch.delenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", raising=False)  # only the bundle is large
     monkeypatch.chdir(tmp_path)
-    Path("data.bin").write_bytes(os.urandom(3 << 20))
+    Path("data.bin").write_bytes(os.urandom(size))
     with hs.Cluster.local(3, config=hs.Config.ci(), slots=1) as local:
         addresses = [node.address for node in local.nodes]
         with hs.Cluster.connect(
@@ -361,8 +364,8 @@ def test_a_bundle_reaches_the_next_leader_and_is_dropped_with_its_last_task(tmp_
             waiting = c.options(delay=0.5).submit(os.path.getsize, "data.bin")
             waiting.accepted(30)
             local.kill(local.wait_leader())
-            assert waiting.result(60) == 3 << 20
-        eventually(lambda: local._client.status()["store"]["values"] == 0)
+            assert waiting.result(60) == size
+        eventually(lambda: local._client.status()["store"]["bytes"] == kept_bytes)
 
 
 def test_files_that_cannot_be_sent_are_refused_before_connecting(tmp_path, monkeypatch):

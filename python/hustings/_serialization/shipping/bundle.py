@@ -3,6 +3,9 @@
 All files keep their places relative to each other and to the script's working folder. The same
 files always give the same bytes, and so the same name in the cluster. For a launched cluster, the
 archive's comment also says where they came from; earlier releases do not read it.
+
+Large data files travel beside the archive, as pieces that stay the same values in the cluster when
+other files change. Their entries are empty, and have the place of the content as their comment.
 """
 
 from __future__ import annotations
@@ -20,12 +23,17 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO
 
+from ... import _core
 from ...errors import ConfigError, PayloadTooLargeError
 
 MAX_FILES = 100_000
 """Files and folders in one bundle."""
 MAX_BYTES = 2 << 30
 """Their size, unpacked."""
+
+PIECE_BYTES = 1 << 20
+"""A data file of this size is a piece by itself, and so are smaller ones together. A client
+asks before it sends a value of this size."""
 
 _MANIFEST = "manifest.json"
 _TREE = "tree/"
@@ -36,6 +44,10 @@ Modules = Mapping[str, tuple[str, bytes]]
 """Path and source, by name."""
 Contents = dict[str, tuple[int, bytes]]
 """Mode and content, by absolute path."""
+
+
+Place = tuple[int, str, int, int]
+"""The index and the name of a piece, and the offset and the size of a file in it."""
 
 
 @dataclass(frozen=True)
@@ -110,6 +122,14 @@ class DataFiles:
         except OSError as error:
             raise ConfigError(f"files: {error.filename}: {error.strerror}") from None
 
+    def pieces(self) -> list[dict[str, bytes]]:
+        """Return the files of each piece. Sources stay in the archive, since they change often."""
+        files = {k: x for k, (_, x) in sorted(self.contents.items()) if x and not k.endswith(".py")}
+        large = [path for path, content in files.items() if len(content) >= PIECE_BYTES]
+        large.sort(key=lambda path: -len(files[path]))
+        pieces = [{path: files.pop(path)} for path in large[: _core.MAX_BUNDLE_DATA - 1]]
+        return [*pieces, files] if sum(map(len, files.values())) >= PIECE_BYTES else pieces
+
 
 def _is_path(value: object) -> bool:
     return (
@@ -143,9 +163,13 @@ def _check_limits(what: str, count: int, size: int) -> None:
 
 
 def pack(
-    modules: Modules, data: DataFiles, of_packages: tuple[Contents, dict[str, bytes]] | None = None
+    modules: Modules,
+    data: DataFiles,
+    of_packages: tuple[Contents, dict[str, bytes]] | None,
+    places: Mapping[str, Place],
 ) -> memoryview:
-    """Return the archive. ``of_packages``: their data and metadata, for a launched cluster."""
+    """Return the archive. ``of_packages``: their data and metadata, for a launched cluster.
+    ``places``: of the files that travel in pieces."""
     package_data, metadata = of_packages or ({}, {})
     sources = {path: (stat.S_IFREG, source) for path, source in modules.values()}
     contents = package_data | data.contents | sources
@@ -183,6 +207,8 @@ def pack(
             ending = "/" if stat.S_ISDIR(mode) else ""
             entry = zipfile.ZipInfo(_TREE + relative(path) + ending)
             entry.external_attr = (mode & stat.S_IXUSR) << 16
+            if path in places:
+                entry.comment, content = json.dumps(places[path]).encode(), b""
             # Data may be large, and compressing it would take longer than sending it.
             how = zipfile.ZIP_DEFLATED if path in sources else zipfile.ZIP_STORED
             archive.writestr(entry, content, how)
@@ -231,14 +257,16 @@ class _Reader(io.RawIOBase):
 class Bundle:
     """An archive that a node has received."""
 
-    def __init__(self, content: memoryview) -> None:
-        """Raises ``ValueError`` if a path leads outside, or the archive is beyond the limits."""
+    def __init__(self, content: memoryview, pieces: Sequence[memoryview] = ()) -> None:
+        """Only :meth:`unpack` needs the pieces. Raises ``ValueError`` if a path leads outside, or
+        the archive is beyond the limits."""
+        self._pieces = pieces
         file: IO[bytes] = io.BufferedReader(_Reader(content))
         self._archive = zipfile.ZipFile(file)
         entries = self._archive.infolist()
         self._entries = [entry for entry in entries if entry.filename != _MANIFEST]
         # `zipfile` returns no more of an entry than this size.
-        size = sum(entry.file_size for entry in self._entries)
+        size = sum(map(_size_of, self._entries))
         size = max(size, self._archive.getinfo(_MANIFEST).file_size)
         _check_limits("in the files of the task", len(self._entries), size)
         self.manifest = found = Manifest(**json.loads(self._archive.read(_MANIFEST)))
@@ -256,7 +284,7 @@ class Bundle:
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each file, by its path."""
-        return {_path_of(entry): entry.file_size for entry in self._entries if not entry.is_dir()}
+        return {_path_of(entry): _size_of(entry) for entry in self._entries if not entry.is_dir()}
 
     def unpack(self, root: Path, time: int) -> None:
         """Write its files and folders below ``root``, and make no links. The files get this time of
@@ -269,16 +297,26 @@ class Bundle:
                 continue
             with suppress(FileNotFoundError):
                 found = path.lstat()
-                if (found.st_size, found.st_mtime) == (entry.file_size, time):
+                if (found.st_size, found.st_mtime) == (_size_of(entry), time):
                     continue
             # Tasks of other clients may be reading the file.
             fresh = path.with_name(f".{os.urandom(8).hex()}")
-            with self._archive.open(entry) as source, fresh.open("xb") as target:
+            with self._open(entry) as source, fresh.open("xb") as target:
                 shutil.copyfileobj(source, target, 1 << 20)
             if entry.external_attr >> 16 & stat.S_IXUSR:
                 fresh.chmod(0o700)
             os.utime(fresh, (time, time))
             fresh.replace(path)
+
+    def _open(self, entry: zipfile.ZipInfo) -> IO[bytes]:
+        if not entry.comment:
+            return self._archive.open(entry)
+        index, _, offset, size = json.loads(entry.comment)
+        return io.BufferedReader(_Reader(self._pieces[index][offset : offset + size]))
+
+
+def _size_of(entry: zipfile.ZipInfo) -> int:
+    return max(0, int(json.loads(entry.comment)[3])) if entry.comment else entry.file_size
 
 
 def _path_of(entry: zipfile.ZipInfo) -> str:

@@ -23,6 +23,7 @@ from .sources import ScriptSources
 
 LEVEL = _core.FEATURE_LEVELS["Bundles"]
 """The feature level from which nodes take bundles."""
+_PIECES_LEVEL = _core.FEATURE_LEVELS["BundleData"]
 _STATUS_TIMEOUT_S = 1.0
 _RAISED_S = 2.0
 """A cluster that was just founded reaches its feature level within this time."""
@@ -44,7 +45,9 @@ class Shipment:
         self._lock = threading.RLock()
         self._packed = -1
         """The version of the sources in ``_part``."""
-        self._part: _core.SharedPart | None = None
+        self._part: list[_core.SharedPart] | None = None
+        self._pieces: list[_core.SharedPart] = []
+        self._places: dict[str, bundle.Place] = {}
         self._is_understood: bool | None = None
         spec = vars(sys.modules["__main__"]).get("__spec__")
         if self.sources is not None and has_script and spec is not None:
@@ -59,6 +62,7 @@ class Shipment:
     def send_again(self) -> None:
         """Forget the bundle of an earlier client."""
         self._lock, self._part, self._packed = threading.RLock(), None, -1
+        self._pieces, self._places = [], {}
 
     def read_again(self) -> None:
         """Take over the edits of all modules but the reloaded ones, which functions carry."""
@@ -68,8 +72,8 @@ class Shipment:
                 with self._lock:
                     self._package_files, self._packed = PackageFiles(), -1
 
-    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
-        """Return the bundle for the next task; ``None`` if it needs none."""
+    def part_at(self, client: _core.Client) -> list[_core.SharedPart] | None:
+        """Return the pieces and the archive for the next task; ``None`` if it needs none."""
         version = 0 if self.sources is None else self.sources.update()
         if self._packed < version:
             with self._lock:
@@ -77,7 +81,7 @@ class Shipment:
                     self._part, self._packed = self._send(client), version
         return self._part
 
-    def _send(self, client: _core.Client) -> _core.SharedPart | None:
+    def _send(self, client: _core.Client) -> list[_core.SharedPart] | None:
         modules = {} if self.sources is None else self.sources.modules()
         if not modules and not self._data.contents:
             return None
@@ -87,16 +91,21 @@ class Shipment:
                 return None  # it refuses all tasks that could use them
             if status is not None and _known_level(status) < LEVEL:
                 raise ConfigError(f"it needs feature level {LEVEL}; upgrade all nodes")
-            content = bundle.pack(modules, self._data, self._of_packages(modules))
-            if status is not None and status["leader_ready"]:
-                # Otherwise the first tasks would be refused and sent again, behind later ones.
-                try:
-                    return client.share(content, {})
-                except PayloadTooLargeError:
-                    raise
-                except HustingsError:
-                    pass
-            return client.share_later(content)
+            if status is not None and _known_level(status) >= _PIECES_LEVEL and not self._pieces:
+                self._make_pieces(client)
+            content = bundle.pack(modules, self._data, self._of_packages(modules), self._places)
+            is_led = status is not None and status["leader_ready"]
+            # Otherwise the first tasks would be refused and sent again, behind later ones.
+            try:
+                for piece in self._pieces if is_led else ():
+                    client.put_part(piece)
+                if is_led and (archive := client.share(content, {})):
+                    return [*self._pieces, archive]
+            except PayloadTooLargeError:
+                raise
+            except HustingsError:
+                pass
+            return [*self._pieces, client.share_later(content)]
         except (ConfigError, PayloadTooLargeError) as error:
             if self._data.contents:
                 raise type(error)(f"files= cannot be sent: {error}") from None
@@ -105,6 +114,16 @@ class Shipment:
             )
             warnings.warn(f"{text}. ship_code=False turns this off", HustingsWarning, stacklevel=2)
             return None
+
+    def _make_pieces(self, client: _core.Client) -> None:
+        pieces, places = [], {}
+        for index, files in enumerate(self._data.pieces()):
+            pieces.append(client.share_later(b"".join(files.values()), has_files=True))
+            offset = 0
+            for path, content in files.items():
+                places[path] = index, pieces[-1].name, offset, len(content)
+                offset += len(content)
+        self._pieces, self._places = pieces, places
 
     def _of_packages(
         self, modules: bundle.Modules

@@ -48,6 +48,12 @@ impl Scheduler {
                         Feature::Bundles.level()
                     ));
                 }
+                if !schedule.task.bundle_data().is_empty() && !state.supports(Feature::BundleData) {
+                    return Err(format!(
+                        "large files= need feature level {}",
+                        Feature::BundleData.level()
+                    ));
+                }
                 if schedule.task.concurrency > 0 && !state.supports(Feature::SharedRunners) {
                     return Err(format!(
                         "concurrency= needs feature level {}",

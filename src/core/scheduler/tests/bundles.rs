@@ -5,7 +5,7 @@ use crate::feature::Feature;
 use crate::ids::{BlobId, BlobRef, FunctionHash};
 use crate::state::active::fingerprint;
 use crate::state::command::FunctionRef;
-use crate::task::SharedPart;
+use crate::task::Bundle;
 
 const BUNDLE: BlobRef = BlobRef { id: BlobId([7; 32]), size: 500 };
 
@@ -16,7 +16,7 @@ fn bench(level: u32) -> Bench {
 }
 
 fn bundled(id: u128) -> TaskSpec {
-    let bundle = Some(Arc::new(SharedPart { blob: BUNDLE, content: Bytes::new() }));
+    let bundle = Some(Arc::new(Bundle::new(BUNDLE, [])));
     TaskSpec { bundle, ..spec(id) }
 }
 
@@ -44,6 +44,24 @@ fn nodes_that_would_ignore_a_bundle_never_get_one() {
         Feature::Bundles.level() - 1,
     );
     assert!(is_refused(&bench, Refusal::BelowLevel { what, needs, level }));
+}
+
+#[test]
+fn the_data_of_a_bundle_are_large_values_too_from_their_level_on() {
+    let data = BlobRef { id: BlobId([8; 32]), size: 900 };
+    let sent = TaskSpec { bundle: Some(Arc::new(Bundle::new(BUNDLE, [data]))), ..spec(1) };
+    let spec = TaskSpec::from_proto(sent.to_proto()).unwrap();
+    assert_eq!(
+        (Vec::from_iter(spec.blobs()), spec.has_large_arguments()),
+        (vec![data, BUNDLE], false)
+    );
+    let needs = Feature::BundleData.level();
+    let mut bench = bench(needs - 1);
+    bench.submit(spec);
+    assert!(is_refused(
+        &bench,
+        Refusal::BelowLevel { what: "large files=", needs, level: needs - 1 }
+    ));
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl PoolState {
     pub(in crate::runner) fn open_batch(&mut self, id: RunnerId) -> bool {
         let Some(slot) = self.runners.get_mut(&id) else { return false };
         let (Some(memory), Some(busy)) = (&slot.batch_memory, &slot.busy) else { return false };
-        let bundle = slot.bundle.as_ref().map(|part| part.blob);
+        let bundle = slot.bundle.as_ref().map(|bundle| bundle.archive.blob);
         let is_plain = |job: &Job| {
             let spec = &job.assignment.spec;
             slot.loaded.contains(&job.function.hash)

@@ -1,6 +1,6 @@
 //! Keeps versions of code apart: a runner serves the tasks of one bundle, or only tasks without one.
 //!
-//! A bundle is one more large value of each task; the leader removes it from tasks of registered functions. Since a
+//! A bundle adds large values to each task; the leader removes it from tasks of registered functions. Since a
 //! runner keeps its bundle for life, it fetches it once, and short tasks can still go in batches.
 
 use super::PoolState;
@@ -8,15 +8,17 @@ use crate::runner::slot::Job;
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::BlobRef;
+use hustings_core::task::Bundle;
 
 /// Idle runners with other code that stay when the waiting attempts need new ones. With them, a few scripts can take
 /// turns on a node without a start for each task.
 const KEPT_FOR_OTHER_CODE: usize = 4;
 
 impl PoolState {
-    /// The content of a bundle that a runner uses.
+    /// The content of a part of a bundle that a runner uses.
     pub(in crate::runner) fn bundle(&self, blob: BlobRef) -> Option<Bytes> {
-        let mut used = self.runners.values().filter_map(|slot| slot.bundle.as_ref());
+        let bundles = self.runners.values().filter_map(|slot| slot.bundle.as_deref());
+        let mut used = bundles.flat_map(Bundle::parts);
         used.find(|part| part.blob == blob).map(|part| part.content.clone())
     }
 
