@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from collections.abc import Iterable
 from types import MemberDescriptorType
@@ -30,9 +29,11 @@ def fill(value: Any) -> set[str]:
 
 def fits(codec: str, value: Any, expected: typed.Expected | None) -> bool:
     """Return True if a new result fits this code, so that a later misfit comes from a deploy."""
-    with contextlib.suppress(Exception):
-        return typed.fits(value, expected) and not (codec == "pickle" and fill(value))
-    return False
+    try:
+        is_walked = codec == "pickle" and type(value) not in _SCALARS
+        return typed.fits(value, expected) and not (is_walked and fill(value))
+    except Exception:
+        return False
 
 
 def _filled_parts(value: Any, missing: set[str]) -> Iterable[Any]:
