@@ -4,6 +4,7 @@ file, and beside Ray's ``put``; and a search of scikit-learn over such an array:
     python benches/frames.py --ray target/peers/ray/bin/python
 
 ``make bench`` installs Ray there. Every system has two places for calls, and they take turns.
+``--only-shuffle`` prints only the bytes that a script receives of a shuffle whose futures it holds.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import os
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -28,10 +30,14 @@ import numpy as np
 
 from hustings._platform.usage import cpu_seconds
 from processes import descendants
+from received_bytes import ReceivedBytes
 
 FRAME_MB = 60
 CALLS = 12
 PLACES = 2
+SHUFFLE_MB = 400
+SHUFFLE_PARTS = 10
+LATE_DOWNLOADS_S = 3.0
 Run = Callable[[Any], list[float]]
 
 
@@ -113,6 +119,43 @@ def search(rounds: int) -> dict[str, dict[str, list[float]]]:
     return taken
 
 
+def piece(size: int) -> bytes:
+    """What one part of a shuffle gives to one of the next stage."""
+    time.sleep(0.02)
+    return os.urandom(size)
+
+
+def merged_size(*pieces: bytes) -> int:
+    """The next stage."""
+    return sum(map(len, pieces))
+
+
+def shuffle(store: str | None) -> int:
+    """Bytes that this process receives while it holds the futures of all pieces."""
+    import hustings as hs
+
+    size, parts = SHUFFLE_MB * 10**6 // SHUFFLE_PARTS**2, range(SHUFFLE_PARTS)
+    with hs.Cluster.local(1, slots=PLACES, isolated=True, external_store=store) as cluster:
+        cluster.submit(merged_size, cluster.submit(piece, 1)).result()
+        received = ReceivedBytes()
+        pieces = [[cluster.submit(piece, size) for _ in parts] for _ in parts]
+        sizes = hs.gather([cluster.submit(merged_size, *(x[i] for x in pieces)) for i in parts])
+        assert sum(sizes) == SHUFFLE_MB * 10**6
+        time.sleep(LATE_DOWNLOADS_S)
+        count = received.count()
+        pieces.clear()
+    return count
+
+
+def report_shuffles() -> None:
+    """With the values on the voter, and in a folder."""
+    with tempfile.TemporaryDirectory() as folder:
+        for name, store in (("on the voter", None), ("in a folder", folder)):
+            megabytes = shuffle(store) / 10**6
+            share = megabytes / SHUFFLE_MB
+            print(f"{'shuffle':8} {name:20} {megabytes:.2f} of {SHUFFLE_MB} MB ({share:.2%})")
+
+
 def on_ray(rounds: int) -> dict[str, Any]:
     """Ray, in an environment of its own."""
     import ray  # type: ignore[import-not-found,unused-ignore]
@@ -142,7 +185,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--ray", metavar="PYTHON", help="an interpreter that has Ray")
     parser.add_argument("--only-ray", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--only-shuffle", action="store_true", help="count bytes, and no times")
     options = parser.parse_args()
+    if options.only_shuffle:
+        report_shuffles()
+        return
     if options.only_ray:
         print(json.dumps(on_ray(options.rounds)))
         return
@@ -160,6 +207,7 @@ def main() -> None:
         found["frame"].update(json.loads(done.stdout.splitlines()[-1])["frame"])
     report("frame", found["frame"], ("cpu_s", "s"))
     report("search", found["search"], ("s",))
+    report_shuffles()
 
 
 if __name__ == "__main__":

@@ -198,6 +198,7 @@ def gather(
         else:
             flat.extend(_checked_futures(f))
     deadline = Deadline.for_futures(timeout)
+    Future._want_all(flat)
     results = []
     with CallsBar(progress, flat):
         try:

@@ -86,6 +86,8 @@ pub enum Feature {
     TextIds,
     /// Data files travel beside the archive of a bundle.
     BundleData,
+    /// Failed tasks keep their large arguments while the store has room.
+    LargeArguments,
 }
 
 impl Feature {
@@ -110,7 +112,7 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
-            Clients | UnstartedAttempts | Deploys | TextIds | BundleData => 19,
+            Clients | UnstartedAttempts | Deploys | TextIds | BundleData | LargeArguments => 19,
         }
     }
 

@@ -263,6 +263,8 @@ pub enum FromClient {
     Acknowledge(Vec<TaskId>),
     /// The client has downloaded the large results of these tasks. It will confirm later downloads too.
     Downloaded(Vec<TaskId>),
+    /// The client downloads the large results of these tasks only when it needs them, or when they are recalled.
+    Deferred(Vec<TaskId>),
     Release(Box<Released>),
     /// The client disconnected. Its tasks continue.
     Closed,
@@ -295,6 +297,8 @@ pub enum ToClient {
         task: TaskId,
         existing: TaskId,
     },
+    /// The client must download the deferred results of these tasks now.
+    Recall(Vec<TaskId>),
     /// This message may be lost.
     Diagnosis(Diagnosis),
 }

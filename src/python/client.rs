@@ -791,6 +791,16 @@ impl Client {
         process(py)?.awaitable(py, flush, |py, ()| Ok(py.None()))
     }
 
+    /// Downloads the large results that were only passed to other tasks. Gives up if none arrives for `patience`.
+    fn download_deferred(&self, py: Python<'_>, patience: Timeout) -> PyResult<()> {
+        let home = self.own()?.clone();
+        let Ok(process) = process(py) else { return Ok(()) };
+        process.block_on(py, async move {
+            home.client.download_deferred(patience.0).await;
+            Ok(())
+        })
+    }
+
     /// Closes the client. Unfinished tasks fail as stopped. With `cancel`, they count as cancelled, since the cluster
     /// ends too.
     #[pyo3(signature = (cancel=false))]
@@ -932,7 +942,15 @@ impl Call {
         let is_reachable = task.cache.is_some() || self.id.is_some_and(|id| !is_derived(id));
         for (future, position, name) in inputs.into_iter().flatten() {
             let Future { home, handle, .. } = future.get();
-            home.client.note_used(handle);
+            if Arc::ptr_eq(home, &self.home) {
+                home.client.note_passed(handle);
+            } else {
+                // If the task is in another cluster, this client must supply the value.
+                home.client.note_used(handle);
+                if home.client.check("client").is_ok() {
+                    home.client.want(handle);
+                }
+            }
             let task_id = id_bytes(handle.task().to_bytes());
             task.inputs.push(Input { task_id, position, name, ..Input::default() });
             attachments.inputs.push(handle.clone());

@@ -9,6 +9,7 @@ use super::pauses::{Awaited, begin_shared_wait, is_in_task};
 use super::records::{Dict, explanation_dict};
 use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
+use hustings_core::client::Future as _;
 use hustings_core::error::Error;
 use hustings_core::messages::Progress;
 use hustings_core::proto::DescribeRequest;
@@ -32,6 +33,8 @@ use std::time::Duration;
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time for which an error that is known already waits for the id of its retry.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A future that is done waits at least this long for its deferred download, since callers expect no timeout then.
+const MIN_DOWNLOAD_WAIT: Duration = Duration::from_secs(30);
 /// Thirty years.
 const FOR_EVER: Duration = Duration::from_secs(1_000_000_000);
 
@@ -76,13 +79,28 @@ impl Future {
         self.home.client.check("client and its futures")
     }
 
-    /// Waits for the outcome and notes that it is read. Raises `CancelledError` for a cancelled task.
+    /// Asks for the value. Returns the handle that settles when it has come.
+    fn want(&self) -> &Handle {
+        self.home.client.want(&self.handle)
+    }
+
+    /// Waits until `handle` settles: the task's, or that of its content.
+    fn wait_for(&self, py: Python<'_>, handle: &Handle, timeout: Option<Duration>) -> PyResult<()> {
+        if !self.home.backend.advance(timeout, &|| self._is_settled())? {
+            wait_sliced(py, timeout, |at_most| handle.wait(at_most).then_some(()))?;
+        }
+        match handle.settled() {
+            Some(_) => Ok(()),
+            None => Err(raise(unsettled(&self.home, &self.handle, timeout.unwrap_or_default()))),
+        }
+    }
+
+    /// Waits for the outcome with its content, and notes that it is read. Raises `CancelledError` for a cancelled task.
     fn wait(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<&Settled> {
         self.check()?;
         let timeout = parse_timeout("timeout", timeout.map(|it| it.0))?;
-        if !self.home.backend.advance(timeout, &|| self._is_settled())? {
-            wait_sliced(py, timeout, |at_most| self.handle.wait(at_most).then_some(()))?;
-        }
+        let least = if self._is_settled() { MIN_DOWNLOAD_WAIT } else { Duration::ZERO };
+        self.wait_for(py, self.want(), timeout.map(|timeout| timeout.max(least)))?;
         let waited = timeout.unwrap_or_default();
         let settled = self.handle.settled();
         let settled = settled.ok_or_else(|| raise(unsettled(&self.home, &self.handle, waited)))?;
@@ -310,13 +328,13 @@ impl Future {
         }
     }
 
-    /// Passes `job` to the resolver when this future settles.
-    fn on_settled(&self, py: Python<'_>, job: Job) -> PyResult<()> {
+    /// Passes `job` to the resolver when `handle` settles.
+    fn on_settled(py: Python<'_>, handle: &Handle, job: Job) -> PyResult<()> {
         let resolver = process(py)?.resolver.clone();
         resolver
             .start()
             .map_err(|error| raise(Error::Runner { problem: format!("no thread: {error}") }))?;
-        let registered = self.handle.on_settled(move || resolver.push(job));
+        let registered = handle.on_settled(move || resolver.push(job));
         registered.map_err(raise)
     }
 }
@@ -484,6 +502,14 @@ impl Future {
         self.handle.settled().is_some()
     }
 
+    /// Starts the deferred downloads of futures that are about to be read.
+    #[staticmethod]
+    fn _want_all(futures: Vec<Bound<'_, Future>>) {
+        for future in futures.iter().map(Bound::get).filter(|future| future.check().is_ok()) {
+            future.want();
+        }
+    }
+
     /// True for the result of a workflow's child that fitted the return annotation of its function.
     fn _has_fitted(&self) -> bool {
         let Some(Settled::Outcome { outcome, .. }) = self.handle.settled() else { return false };
@@ -540,6 +566,14 @@ impl Future {
         py: Python<'py>,
         timeout: Option<Seconds>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
+        if self.handle.is_only_passed() {
+            self.check()?;
+            let timeout = parse_timeout("timeout", timeout.as_ref().map(|it| it.0))?;
+            self.wait_for(py, &self.handle, timeout)?;
+            if !self.handle.has_content() {
+                return Ok(None);
+            }
+        }
         match self.decode(py, self.wait(py, timeout)?) {
             Ok(Decoded::Value(_)) => Ok(None),
             Ok(Decoded::Raised(raised)) => Ok(Some(raised.bind(py).clone())),
@@ -605,7 +639,7 @@ impl Future {
         }
         let contextvars = py.import(intern!(py, "contextvars"))?;
         let context = contextvars.call_method0(intern!(py, "copy_context"))?.unbind();
-        this.on_settled(py, Job::Callback { callback, future, context })
+        Self::on_settled(py, &this.handle, Job::Callback { callback, future, context })
     }
 
     /// A real `concurrent.futures.Future` with the same outcome. Cancelling it cancels the task.
@@ -616,7 +650,8 @@ impl Future {
             .import(intern!(py, "hustings._client.std_future"))?
             .getattr(intern!(py, "StdFuture"))?;
         let std_future = class.call0()?;
-        if this.handle.settled().is_some() {
+        let content = this.want();
+        if this.handle.has_content() {
             this.fill_std(py, &std_future)?;
             return Ok(std_future);
         }
@@ -624,7 +659,7 @@ impl Future {
         std_future.call_method1(intern!(py, "_add_own_callback"), (forward,))?;
         let job =
             Job::Complete { std_future: std_future.clone().unbind(), future: slf.clone().unbind() };
-        this.on_settled(py, job)?;
+        Self::on_settled(py, content, job)?;
         Ok(std_future)
     }
 
@@ -637,7 +672,8 @@ impl Future {
             return Self::in_python(&slf, "await_inline")?.call0()?.call_method0("__await__");
         }
         let waiter = event_loop.call_method0(intern!(py, "create_future"))?;
-        if this.handle.settled().is_some() {
+        let content = this.want();
+        if this.handle.has_content() {
             this.fill_asyncio(py, &waiter)?;
         } else {
             let awaited = match begin_shared_wait(py)? {
@@ -658,7 +694,7 @@ impl Future {
                 waiter: waiter.clone().unbind(),
                 future: slf.clone().unbind(),
             };
-            this.on_settled(py, job)?;
+            Self::on_settled(py, content, job)?;
         }
         waiter.call_method0(intern!(py, "__await__"))
     }
@@ -754,6 +790,7 @@ fn unsettled(home: &Home, handle: &Handle, waited: Duration) -> Error {
     let why = match phase {
         Phase::Submitted if trouble.is_empty() => "not accepted yet".to_owned(),
         Phase::Submitted => format!("not accepted yet; last trouble: {trouble}"),
+        Phase::Succeeded => "done, but its result is still being downloaded".to_owned(),
         _ => "accepted, no outcome yet".to_owned(),
     };
     Error::WaitTimeout { what: format!("task {task} ({why})"), waited }

@@ -150,6 +150,8 @@ pub enum Bug {
     StoreUnbounded,
     /// A result counts as downloaded and dropped by its client as soon as it is there.
     DroppedUnread,
+    /// A result whose download is deferred counts as downloaded and read, so it is evicted without a recall.
+    RecallSkipped,
     /// The log does not keep the bundle of a task.
     BundleDropped,
     /// No task fails when those that hold a full store cannot end before it has room.

@@ -409,6 +409,8 @@ impl InlineCluster {
                 outcomes.progress.push(wire::client_progress_out(task, progress));
             }
             ToClient::Diagnosis(diagnosis) => outcomes.diagnoses.push(diagnosis.into_proto()),
+            // Its client is not told that it may defer downloads.
+            ToClient::Recall(_) => {}
             ToClient::Unknown(tasks) => outcomes.unknown.extend(wire::task_ids_out(&tasks)),
             ToClient::FollowInstead { task, existing } => {
                 outcomes.joined.push(wire::joined_out(task, existing))

@@ -28,6 +28,9 @@ pub struct ValueFigures {
     pub repaired: u64,
     /// Results that clients downloaded.
     pub downloaded: u64,
+    /// Results whose downloads were deferred, and those that a leader recalled.
+    pub deferred: u64,
+    pub recalled: u64,
     /// Requests to the external store that failed.
     pub store_failures: u64,
 }

@@ -53,6 +53,29 @@ fn an_upload_that_ends_while_the_lease_has_lapsed_frees_its_room() {
     checked(with_limit(spec(FATES[0], 78, 15)), "seed 78");
 }
 
+/// Many results are passed on, so their downloads are deferred.
+fn with_held_futures(mut spec: Spec) -> Spec {
+    let work = spec.work.as_mut().unwrap();
+    (work.waits, work.large) = (0.9, 0.9);
+    spec
+}
+
+#[test]
+fn results_whose_downloads_are_deferred_stay_readable() {
+    let seeds = std::env::var("HELD_SEEDS").map_or(2, |count| count.parse().unwrap());
+    let (mut deferred, mut recalled) = (0, 0);
+    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
+    {
+        let mut spec = with_held_futures(spec(fate, seed, 60));
+        if seed % 2 == 1 {
+            spec = with_store(spec);
+        }
+        let values = checked(spec, &format!("{fate:?}, seed {seed}")).values;
+        (deferred, recalled) = (deferred + values.deferred, recalled + values.recalled);
+    }
+    assert!(0 < recalled && recalled < deferred, "{recalled} of {deferred} were recalled");
+}
+
 fn with_store(mut spec: Spec) -> Spec {
     spec.config.external_store = "/simulated".to_owned();
     spec
@@ -89,6 +112,7 @@ fn every_bug_planted_among_large_values_is_seen() {
         let spec = spec(FATES[seed as usize % 2], seed, 60);
         let (spec, promise) = match bug {
             Bug::FullStoreIgnored => (with_limit(spec), "G7"),
+            Bug::RecallSkipped => (with_held_futures(spec), "G19"),
             _ if STORE_BUGS.contains(&bug) => (with_store(spec), "G19"),
             _ => (spec, "G19"),
         };

@@ -31,6 +31,7 @@ async def _request(future: Future[Any], call: Callable[[], R]) -> R:
 async def result(future: Future[R], timeout: Duration | None = None) -> R:
     """See ``Future.result_async``."""
     left = Deadline(timeout).left()
+    Future._want_all([future])
     if parent.task.recorded_calls() is not None:
         try:
             return await asyncio.wait_for(future, left)

@@ -605,6 +605,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         if not isinstance(self._deployment, LaunchedDeployment):
             raise ConfigError("shutdown: only for clusters of Cluster.ssh, slurm and attach")
         self._shutdown.keep_last_state()
+        self._shutdown.download_deferred()
         problem = self._deployment.shut_down(_seconds(grace, "grace"))
         self._shutdown.close(cancel=True)
         if problem:

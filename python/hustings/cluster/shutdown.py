@@ -63,6 +63,7 @@ class Shutdown:
         self._on_exit, self._close_timeout = on_exit, close_timeout
         self._closing = threading.RLock()
         self._is_script_over = False
+        self._is_interrupted = False
         self.cleanups: list[Callable[[], None]] = []
         """Called when the nodes have ended."""
         self.last_status: dict[str, Any] | None = None
@@ -115,8 +116,12 @@ class Shutdown:
                     self.keep_last_state()
                     if reports and self._on_exit != "cancel":
                         self._report("by close()", _count_accepted(self.last_status), "dropped")
+                    self.download_deferred(timeout)
                 else:
-                    self._flush_last(timeout)
+                    try:
+                        self._flush_last(timeout)
+                    finally:
+                        self.download_deferred(timeout)
                 self._cluster._report_cache()
             finally:
                 try:
@@ -139,6 +144,16 @@ class Shutdown:
                 f'closes with {left} unfinished calls of map(chunksize="auto"), which '
                 "may never run; read its results first"
             )
+
+    def download_deferred(self, timeout: float | None = None) -> None:
+        """Download the results that were only passed on, so that their futures stay readable."""
+        # `close` may be called in a `finally` block.
+        is_interrupted = self._is_interrupted or isinstance(sys.exc_info()[1], KeyboardInterrupt)
+        if self._is_script_over or is_interrupted:
+            return
+        own = self._supervisor.nodes
+        if not own or running_addresses(own):
+            self._client.download_deferred(self._close_timeout if timeout is None else timeout)
 
     def keep_last_state(self) -> None:
         """Read what a script may want to see after the nodes have ended."""
@@ -166,7 +181,8 @@ class Shutdown:
 
     def leave(self, error: BaseException | None) -> None:
         """Handle the end of a ``with`` block, which raised ``error`` if that is given."""
-        waits = self._on_exit != "cancel" and not isinstance(error, KeyboardInterrupt)
+        self._is_interrupted = isinstance(error, KeyboardInterrupt)
+        waits = self._on_exit != "cancel" and not self._is_interrupted
         self._leave(error, waits)
         if waits:
             # Closing has settled the futures that were left.
@@ -199,7 +215,8 @@ class Shutdown:
         try:
             lost = self.finish()
         except BaseException as interrupt:
-            self.end("Ctrl-C" if isinstance(interrupt, KeyboardInterrupt) else repr(interrupt))
+            self._is_interrupted = isinstance(interrupt, KeyboardInterrupt)
+            self.end("Ctrl-C" if self._is_interrupted else repr(interrupt))
             raise
         try:
             if self._cluster._open and not lost:

@@ -14,6 +14,10 @@ pub(super) struct Connection {
     pub follow: Vec<TaskId>,
     /// The highest id of the table that has not been read for `follow` yet.
     pub unfollowed: Option<TaskId>,
+    /// The leader recalls a result before it evicts it, so downloads may be deferred.
+    pub recalls: bool,
+    /// Tasks whose downloads are deferred, which the leader has not been told.
+    pub deferred_downloads: Vec<TaskId>,
     /// Number of sent tasks without an answer.
     pub unanswered: usize,
     /// Ids whose outcome came before the answer to their submission. Another submission of such an id is not sent until

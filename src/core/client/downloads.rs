@@ -1,11 +1,16 @@
-//! The large results that a client is downloading, and the futures that wait for them.
+//! The large results that have not reached a client, and the futures that wait for them.
+//!
+//! A result is downloaded at once, unless its future was passed to another task and nobody reads it. Then the download
+//! is *deferred*: the future settles without the content, and a second future stands for that. The leader protects the
+//! result as during a download, and recalls it before it would be evicted.
 
-use super::{Effect, Settled};
+use super::{Effect, Future, Settled};
 use crate::error::Result;
-use crate::ids::TaskId;
+use crate::ids::{BlobRef, TaskId};
 use crate::task::Outcome;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,64 +20,174 @@ pub struct DownloadId {
     number: u64,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It runs, and the futures of the task wait for it. In the other stages those of the content do.
+    Direct,
+    Deferred,
+    Resumed,
+    /// It runs because the cluster wants to evict the result.
+    Recalled,
+}
+
+struct Download<F> {
+    /// The outcome without its content.
+    settled: Settled,
+    blob: BlobRef,
+    futures: Vec<Arc<F>>,
+    stage: Stage,
+}
+
+type Output<F> = VecDeque<Effect<F>>;
+
 pub(super) struct Downloads<F> {
-    /// The outcomes lack their content.
-    open: BTreeMap<DownloadId, (Settled, Vec<Arc<F>>)>,
+    open: BTreeMap<DownloadId, Download<F>>,
     started: u64,
     futures: usize,
     /// Tasks whose results the cluster need not protect any more, and has not been told of.
     pub ended: Vec<TaskId>,
 }
 
-impl<F> Downloads<F> {
+fn all_of(task: TaskId) -> RangeInclusive<DownloadId> {
+    DownloadId { task, number: 0 }..=DownloadId { task, number: u64::MAX }
+}
+
+impl<F: Future> Download<F> {
+    fn may_defer(&self) -> bool {
+        self.stage == Stage::Direct && self.futures.iter().all(|future| future.is_only_passed())
+    }
+}
+
+impl<F: Future> Downloads<F> {
     pub(super) fn new() -> Self {
         Downloads { open: BTreeMap::new(), started: 0, futures: 0, ended: Vec::new() }
     }
 
-    /// Number of futures that wait.
+    /// Number of futures of tasks that wait.
     pub(super) fn futures(&self) -> usize {
         self.futures
+    }
+
+    /// Number of downloads that were deferred, and run now.
+    pub(super) fn resumed(&self) -> usize {
+        self.open.values().filter(|it| matches!(it.stage, Stage::Resumed | Stage::Recalled)).count()
     }
 
     pub(super) fn tasks(&self) -> BTreeSet<TaskId> {
         self.open.keys().map(|id| id.task).collect()
     }
 
-    /// Returns `None` if no future needs the result.
-    pub(super) fn start(
+    /// Starts the download of a result, or defers it if the leader `recalls`.
+    pub(super) fn add(
         &mut self,
         task: TaskId,
-        settled: Settled,
+        (settled, blob): (Settled, BlobRef),
         futures: Vec<Arc<F>>,
-    ) -> Option<DownloadId> {
+        recalls: bool,
+        output: &mut Output<F>,
+    ) {
         if futures.is_empty() {
-            self.release(task);
-            return None;
+            return self.release(task);
         }
-        let id = DownloadId { task, number: self.started };
-        self.started += 1;
         self.futures += futures.len();
-        self.open.insert(id, (settled, futures));
-        Some(id)
+        let download = Download { settled, blob, futures, stage: Stage::Direct };
+        if recalls && download.may_defer() {
+            return self.defer(task, download, output);
+        }
+        let id = self.insert(task, download);
+        output.push_back(Effect::Download(id, blob));
     }
 
-    pub(super) fn finish(&mut self, id: DownloadId, content: Result<Bytes>) -> Vec<Effect<F>> {
-        let Some((mut settled, futures)) = self.open.remove(&id) else { return Vec::new() };
-        self.futures -= futures.len();
+    /// Stops and defers the downloads of a task whose future was passed on just now. Returns true if there was one.
+    pub(super) fn interrupt(&mut self, task: TaskId, output: &mut Output<F>) -> bool {
+        let stopped = Vec::from_iter(self.open.extract_if(all_of(task), |_, it| it.may_defer()));
+        let is_any = !stopped.is_empty();
+        for (id, download) in stopped {
+            output.push_back(Effect::StopDownload(id));
+            self.defer(task, download, output);
+        }
+        is_any
+    }
+
+    fn defer(&mut self, task: TaskId, mut download: Download<F>, output: &mut Output<F>) {
+        self.futures -= download.futures.len();
+        let content = Arc::new(F::new(task, false));
+        for future in std::mem::replace(&mut download.futures, vec![content.clone()]) {
+            let (settled, content) = (download.settled.clone(), content.clone());
+            output.push_back(Effect::Defer { future, settled, content });
+        }
+        self.insert(task, Download { stage: Stage::Deferred, ..download });
+    }
+
+    fn insert(&mut self, task: TaskId, download: Download<F>) -> DownloadId {
+        let id = DownloadId { task, number: self.started };
+        self.started += 1;
+        self.open.insert(id, download);
+        id
+    }
+
+    /// Starts the deferred downloads of a task.
+    pub(super) fn resume(&mut self, task: TaskId, is_recalled: bool, output: &mut Output<F>) {
+        for (id, download) in self.open.range_mut(all_of(task)) {
+            if download.stage == Stage::Deferred {
+                download.stage = if is_recalled { Stage::Recalled } else { Stage::Resumed };
+                output.push_back(Effect::Download(*id, download.blob));
+            }
+        }
+    }
+
+    /// Forgets the deferred downloads of a task whose futures are gone. Returns true if that ended its last download.
+    pub(super) fn abandon(&mut self, task: TaskId) -> bool {
+        let is_unused = |_: &DownloadId, it: &mut Download<F>| {
+            it.stage == Stage::Deferred && it.futures.iter().all(|it| Arc::strong_count(it) == 1)
+        };
+        let is_over = self.open.extract_if(all_of(task), is_unused).count() > 0 && !self.has(task);
+        self.ended.extend(is_over.then_some(task));
+        is_over
+    }
+
+    /// Returns true if the client now has a result that was recalled.
+    pub(super) fn finish(
+        &mut self,
+        id: DownloadId,
+        content: Result<Bytes>,
+        output: &mut Output<F>,
+    ) -> bool {
+        let Some(Download { mut settled, futures, stage, .. }) = self.open.remove(&id) else {
+            return false;
+        };
         self.release(id.task);
+        let has_recalled = stage == Stage::Recalled && content.is_ok();
         if let Settled::Outcome { outcome: Outcome::Value(value), .. } = &mut settled {
             match content {
                 Ok(body) => value.body = body,
                 Err(error) => settled = Settled::Failed(error),
             }
         }
-        futures.into_iter().map(|future| Effect::Settle(future, settled.clone())).collect()
+        let effect = if stage == Stage::Direct { Effect::Settle } else { Effect::SettleContent };
+        self.futures -= if stage == Stage::Direct { futures.len() } else { 0 };
+        output.extend(futures.into_iter().map(|future| effect(future, settled.clone())));
+        has_recalled
     }
 
-    /// True while the result of this task is being downloaded.
+    /// Removes the deferred downloads; the caller settles the futures of their content.
+    pub(super) fn take_deferred(&mut self) -> impl Iterator<Item = Arc<F>> {
+        let deferred = self.open.extract_if(.., |_, it| it.stage == Stage::Deferred);
+        deferred.flat_map(|(_, download)| download.futures)
+    }
+
+    /// True while the result of this task is being downloaded, or its download is deferred.
     pub(super) fn has(&self, task: TaskId) -> bool {
-        let next = self.open.range(DownloadId { task, number: 0 }..).next();
-        next.is_some_and(|(id, _)| id.task == task)
+        self.open.range(all_of(task)).next().is_some()
+    }
+
+    pub(super) fn is_open(&self, id: DownloadId) -> bool {
+        self.open.contains_key(&id)
+    }
+
+    /// True if the download of this value is deferred.
+    pub(super) fn is_deferred(&self, task: TaskId, blob: BlobRef) -> bool {
+        self.open.range(all_of(task)).any(|(_, it)| it.stage == Stage::Deferred && it.blob == blob)
     }
 
     fn release(&mut self, task: TaskId) {

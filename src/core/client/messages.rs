@@ -20,13 +20,15 @@ pub trait Future: Sized {
     fn is_watched(&self) -> bool;
     /// True if the program has begun to wait for it in any way, also by polling.
     fn is_awaited(&self) -> bool;
+    /// True if the program has passed it to another task, and has not asked for its value.
+    fn is_only_passed(&self) -> bool;
 }
 
 /// The values and futures that a task refers to. They are kept until the task is accepted.
 pub trait Attachments {
     /// Bytes that only this task keeps in memory.
     fn bytes(&self) -> usize;
-    /// The tasks that it waits for, with their results so far.
+    /// The tasks that it waits for, with their results if those have come with their content.
     fn inputs(&self) -> impl Iterator<Item = (TaskId, Option<&Settled>)>;
     /// Keeps one more value for an upload. Returns `blob`, or else the id that follows from the content.
     fn add_value(&mut self, blob: Option<BlobRef>, content: Bytes) -> BlobRef;
@@ -64,6 +66,12 @@ pub enum Event {
         id: DownloadId,
         content: Result<Bytes>,
     },
+    /// The program needs the result of this task, whose download may be deferred.
+    Wanted(TaskId),
+    /// The same for all results, also for later ones.
+    WantedAll,
+    /// The program has dropped futures of these tasks, whose downloads were deferred.
+    Abandoned(Vec<TaskId>),
     /// The program has read the outcomes of these tasks.
     Read(Vec<TaskId>),
     /// The program has used the large results of these tasks, and cannot ask for them again.
@@ -79,7 +87,7 @@ pub enum Event {
     },
 }
 
-/// Each future gets exactly one `Settle` or `Refuse`.
+/// Each future gets exactly one `Settle`, `Defer` or `Refuse`.
 pub enum Effect<F> {
     /// A majority has stored the task, or the one that it `joined` by its key.
     Accept {
@@ -94,11 +102,20 @@ pub enum Effect<F> {
     /// Let the program take its [`CacheNotes`](super::CacheNotes) now.
     ExplainMisses,
     Settle(Arc<F>, Settled),
+    /// Settles a future whose large result is not downloaded yet. `content` settles when it is.
+    Defer {
+        future: Arc<F>,
+        settled: Settled,
+        content: Arc<F>,
+    },
+    SettleContent(Arc<F>, Settled),
     /// Settles the future of a task that was never accepted.
     Refuse(Arc<F>, Settled),
     /// Upload the values of the task again; see [`Session::uploading`](super::Session::uploading).
     Upload(TaskId),
     Download(DownloadId, BlobRef),
+    /// Its [`Event::Downloaded`] is ignored from now on.
+    StopDownload(DownloadId),
     Control(Control),
 }
 

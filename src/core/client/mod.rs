@@ -69,6 +69,8 @@ pub struct Session<F: Future> {
     table: Table<F>,
     connection: Connection,
     downloads: Downloads<F>,
+    /// No download is deferred any more.
+    wants_all: bool,
     acknowledgements: Acknowledgements,
     /// `None` unless the cluster wants to know which outcomes have arrived.
     receipts: Option<Acknowledgements>,
@@ -96,6 +98,7 @@ impl<F: Future> Session<F> {
             table: Table::new(),
             connection: Connection::default(),
             downloads: Downloads::new(),
+            wants_all: false,
             acknowledgements: Acknowledgements::default(),
             receipts: None,
             dropped: Vec::new(),
@@ -151,9 +154,20 @@ impl<F: Future> Session<F> {
                 }
             }
             Event::Uploaded { task, result } => self.on_uploaded(task, result),
-            Event::Downloaded { id, content } => {
-                self.on_received(id.task);
-                self.output.extend(self.downloads.finish(id, content));
+            Event::Downloaded { id, content } => self.on_downloaded(id, content),
+            Event::Wanted(task) => self.downloads.resume(task, false, &mut self.output),
+            Event::WantedAll => {
+                self.wants_all = true;
+                for task in self.downloads.tasks() {
+                    self.downloads.resume(task, false, &mut self.output);
+                }
+            }
+            Event::Abandoned(tasks) => {
+                for task in tasks {
+                    if self.downloads.abandon(task) {
+                        self.on_received(task);
+                    }
+                }
             }
             Event::Read(tasks) => self.acknowledgements.add(tasks),
             Event::Dropped(tasks) => self.dropped.extend(tasks),
@@ -200,6 +214,11 @@ impl<F: Future> Session<F> {
         }
         if !self.table.has_room() {
             return Ok(Submitted::Full(Box::new(task)));
+        }
+        for input in task.inputs.iter().filter_map(|input| TaskId::from_bytes(&input.task_id)) {
+            if self.may_defer() && self.downloads.interrupt(input, &mut self.output) {
+                self.connection.deferred_downloads.push(input);
+            }
         }
         self.connection.queue.push_back(id);
         self.has_reservations |= task.reserves_outcome;
@@ -258,6 +277,11 @@ impl<F: Future> Session<F> {
         self.table.len() + self.downloads.futures()
     }
 
+    /// Number of downloads that were deferred, and run now.
+    pub fn resumed_downloads(&self) -> usize {
+        self.downloads.resumed()
+    }
+
     /// The future of a task whose outcome has not arrived.
     pub fn future(&self, id: TaskId) -> Option<&Arc<F>> {
         self.table.get(id).map(|entry| &entry.future)
@@ -282,6 +306,10 @@ impl<F: Future> Session<F> {
     pub fn uploading(&self, id: TaskId) -> Option<(&TaskSpec, Option<&F::Attachments>)> {
         let entry = self.table.get(id).filter(|entry| entry.stage == Stage::Uploading)?;
         Some((entry.task.as_deref()?, entry.attachments.as_deref()))
+    }
+
+    fn may_defer(&self) -> bool {
+        self.connection.recalls && !self.wants_all
     }
 
     fn on_message(&mut self) {
@@ -319,6 +347,8 @@ impl<F: Future> Session<F> {
         self.connection = Connection::default();
         let end = if with_cluster { Settled::cancelled() } else { Settled::Failed(stopped()) };
         self.output.extend(self.table.clear().map(|future| Effect::Settle(future, end.clone())));
+        let unread = |content| Effect::SettleContent(content, Settled::Failed(stopped()));
+        self.output.extend(self.downloads.take_deferred().map(unread));
     }
 }
 

@@ -4,13 +4,14 @@
 
 use super::connection::Connection;
 use super::table::{Entry, Stage};
-use super::{Effect, Future, Session, Settled, wire};
+use super::{DownloadId, Effect, Future, Session, Settled, wire};
 use crate::convert::Convert;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::ids::{NodeId, TaskId};
 use crate::messages::Progress;
 use crate::proto::{self as pb, OutcomesRequest, OutcomesResponse};
 use crate::task::{Outcome, Payload};
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -57,6 +58,7 @@ impl<F: Future> Session<F> {
             &self.connection.follow,
             &self.acknowledgements.unsent,
             &self.downloads.ended,
+            &self.connection.deferred_downloads,
             &self.dropped,
         ];
         lists.iter().any(|list| !list.is_empty())
@@ -87,6 +89,7 @@ impl<F: Future> Session<F> {
             acknowledge: wire::ids_bytes(&self.acknowledgements.take()),
             confirms_downloads: false,
             downloaded: wire::ids_bytes(&take_batch(&mut self.downloads.ended)),
+            deferred: wire::ids_bytes(&take_batch(&mut self.connection.deferred_downloads)),
             received: wire::ids_bytes(
                 &self.receipts.as_mut().map(Acknowledgements::take).unwrap_or_default(),
             ),
@@ -96,7 +99,7 @@ impl<F: Future> Session<F> {
     }
 
     pub(super) fn on_outcomes(&mut self, message: OutcomesResponse) {
-        self.connection.has_old_stream = false;
+        (self.connection.has_old_stream, self.connection.recalls) = (false, message.recalls);
         message.diagnoses.into_iter().for_each(|diagnosis| self.on_diagnosis(diagnosis));
         for progress in message.progress {
             let Some(id) = TaskId::from_bytes(&progress.task_id) else { continue };
@@ -106,6 +109,9 @@ impl<F: Future> Session<F> {
             self.output.extend(self.table.with_joined(id).map(effect));
         }
         message.outcomes.into_iter().for_each(|outcome| self.on_outcome(outcome));
+        for task in wire::parse_ids(&message.recalled) {
+            self.downloads.resume(task, true, &mut self.output);
+        }
         message.joined.iter().for_each(|joined| self.follow_instead(joined));
         for id in wire::parse_ids(&message.unknown) {
             // A submission that joined a task ends with that task.
@@ -139,6 +145,10 @@ impl<F: Future> Session<F> {
             self.note_hit(reads);
         }
         let settled = Settled::Outcome { outcome, attempts, node, output };
+        if !self.may_defer() || blob.is_none_or(|blob| !self.downloads.is_deferred(id, blob)) {
+            // If a download of this task is deferred, this leader will not recall it.
+            self.downloads.resume(id, false, &mut self.output);
+        }
         let Some(blob) = blob else {
             self.on_received(id);
             return self.settle(id, settled);
@@ -146,10 +156,22 @@ impl<F: Future> Session<F> {
         let futures = self.finish(id).into_iter().map(|entry| entry.future);
         // The result of a future that the program has dropped is not downloaded.
         let wanted = futures.filter(|future| Arc::strong_count(future) > 1 || future.is_watched());
-        match self.downloads.start(id, settled, wanted.collect()) {
-            Some(download) => self.output.push_back(Effect::Download(download, blob)),
-            None if self.downloads.has(id) => {}
-            None => self.on_received(id),
+        let may_defer = self.may_defer();
+        self.downloads.add(id, (settled, blob), wanted.collect(), may_defer, &mut self.output);
+        if self.downloads.is_deferred(id, blob) {
+            self.connection.deferred_downloads.push(id);
+        } else if !self.downloads.has(id) {
+            self.on_received(id);
+        }
+    }
+
+    pub(super) fn on_downloaded(&mut self, id: DownloadId, content: Result<Bytes>) {
+        if self.downloads.is_open(id) {
+            self.on_received(id.task);
+        }
+        if self.downloads.finish(id, content, &mut self.output) {
+            // As an unread result it would take the room of another one, which would be recalled in turn.
+            self.acknowledgements.add(vec![id.task]);
         }
     }
 
@@ -161,6 +183,8 @@ impl<F: Future> Session<F> {
     }
 
     fn on_unknown(&mut self, id: TaskId) {
+        // The value may still be there for a task that takes it.
+        self.downloads.resume(id, false, &mut self.output);
         // Only accepted tasks are followed. A task that is still being sent gets its answer on the Submit stream.
         if let Some(entry) = self.table.get_mut(id).filter(|entry| entry.stage != Stage::Accepted) {
             // If that answer says that the task exists, its outcome is requested again.

@@ -137,6 +137,9 @@ impl<F: Future> Session<F> {
         let input = existing.filter(|_| refusal == Refusal::UnknownInput);
         // The task that provides the input may still be on its way to the cluster.
         let is_early = input.is_some_and(|input| table.get(input).is_some());
+        if let Some(input) = input {
+            self.downloads.resume(input, false, &mut self.output);
+        }
         let Some(entry) = table.get_mut(id) else { return };
         let supplied = match (input, &mut entry.task, entry.attachments.as_deref_mut()) {
             _ if is_early => Supply::Later,

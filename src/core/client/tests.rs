@@ -3,22 +3,31 @@
 use super::*;
 use crate::ids::BlobRef;
 use crate::proto::{self as pb, Refusal};
+use crate::task::{Codec, Outcome, Payload};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const ID: TaskId = TaskId(7);
 const START: MonotonicTime = MonotonicTime(0);
 
-struct Plain;
+struct Plain {
+    is_passed: AtomicBool,
+}
+
 enum NoAttachments {}
 
 impl Future for Plain {
     type Attachments = NoAttachments;
 
     fn new(_: TaskId, _: bool) -> Self {
-        Plain
+        Plain { is_passed: false.into() }
     }
 
     fn is_awaited(&self) -> bool {
         true
+    }
+
+    fn is_only_passed(&self) -> bool {
+        self.is_passed.load(Relaxed)
     }
 
     fn is_watched(&self) -> bool {
@@ -272,5 +281,79 @@ fn a_new_connection_follows_all_futures_in_bounded_steps() {
         }
         followed.sort_unstable();
         assert_eq!(followed, ids);
+    }
+}
+
+/// The large result of `ID`, from a leader that `recalls` or from an older one.
+fn large_outcome(recalls: bool) -> Event {
+    let blob = Some(BlobRef { id: crate::ids::BlobId([1; 32]), size: 1 << 20 });
+    let value = Payload { blob, ..Payload::inline(Codec::Json, Bytes::new()) };
+    let result = crate::Convert::write(&Outcome::Value(value));
+    let outcomes = vec![pb::Outcome { task_id: wire::id_bytes(ID), result, ..Default::default() }];
+    Event::Outcomes(pb::OutcomesResponse { outcomes, recalls, ..Default::default() })
+}
+
+/// A session with a deferred download of `ID`, and the future of its content.
+fn with_deferred_download() -> (Session<Plain>, Arc<Plain>) {
+    let mut session = connected();
+    let future = session.follow(ID).unwrap();
+    future.is_passed.store(true, Relaxed);
+    let effects = step(&mut session, START, large_outcome(true));
+    let [Effect::Defer { content, .. }] = &effects[..] else { panic!("it is not deferred") };
+    assert_eq!(session.flush_ids().unwrap().deferred, wire::ids_bytes(&[ID]));
+    assert_eq!(session.pending(), 0);
+    (session, content.clone())
+}
+
+#[test]
+fn a_deferred_download_starts_when_it_is_wanted_recalled_or_unprotected() {
+    let (ids, empty) = (wire::ids_bytes(&[ID]), pb::OutcomesResponse::default());
+    let causes = [
+        (Event::Outcomes(pb::OutcomesResponse { recalled: ids.clone(), ..empty.clone() }), true),
+        (Event::Outcomes(pb::OutcomesResponse { unknown: ids.clone(), ..empty }), false),
+        (Event::Wanted(ID), false),
+        (Event::WantedAll, false),
+        (large_outcome(false), false),
+    ];
+    for (cause, is_acknowledged) in causes {
+        let (mut session, _content) = with_deferred_download();
+        let [Effect::Download(id, _)] = step(&mut session, START, cause)[..] else { panic!() };
+        let effects = step(&mut session, START, Event::Downloaded { id, content: Ok("x".into()) });
+        assert!(matches!(effects[..], [Effect::SettleContent(..)]));
+        let told = session.flush_ids().unwrap();
+        assert_eq!((&told.downloaded, !told.acknowledge.is_empty()), (&ids, is_acknowledged));
+    }
+}
+
+#[test]
+fn a_new_leader_learns_of_a_deferred_download_until_its_future_is_dropped() {
+    let (mut session, content) = with_deferred_download();
+    step(&mut session, START, Event::Connected { is_in_task: false });
+    assert_eq!(session.flush_ids().unwrap().follow, wire::ids_bytes(&[ID]));
+    assert!(step(&mut session, START, large_outcome(true)).is_empty());
+    assert_eq!(session.flush_ids().unwrap().deferred, wire::ids_bytes(&[ID]));
+    step(&mut session, START, Event::Abandoned(vec![ID]));
+    assert!(session.flush_ids().is_none(), "another future still has the content");
+    drop(content);
+    step(&mut session, START, Event::Abandoned(vec![ID]));
+    assert_eq!(session.flush_ids().unwrap().downloaded, wire::ids_bytes(&[ID]));
+}
+
+#[test]
+fn a_download_stops_when_its_future_is_passed_on_unless_the_leader_is_older() {
+    for recalls in [true, false] {
+        let mut session = connected();
+        let future = session.follow(ID).unwrap();
+        let effects = step(&mut session, START, large_outcome(recalls));
+        let [Effect::Download(id, _)] = effects[..] else { panic!("it is not downloaded") };
+        future.is_passed.store(true, Relaxed);
+        let inputs = vec![pb::Input { task_id: wire::id_bytes(ID), ..Default::default() }];
+        let task = TaskSpec { function_name: "f".into(), inputs, ..Default::default() };
+        session.submit(task, TaskName::Given(TaskId(8)), &mut None).unwrap();
+        let effects = step(&mut session, START, Event::Downloaded { id, content: Ok("x".into()) });
+        match recalls {
+            true => assert!(matches!(effects[..], [Effect::StopDownload(_), Effect::Defer { .. }])),
+            false => assert!(matches!(effects[..], [Effect::Settle(..)])),
+        }
     }
 }

@@ -229,6 +229,9 @@ impl Scheduler {
             FromClient::Downloaded(tasks) => {
                 self.extensions.values.on_downloaded(step.now, session, &tasks)
             }
+            FromClient::Deferred(tasks) => {
+                self.extensions.values.on_deferred(session, tasks, step.out)
+            }
             FromClient::Closed => self.on_session_closed(step.now, session),
         }
     }

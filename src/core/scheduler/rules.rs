@@ -126,6 +126,8 @@ impl FittedLimits {
             },
             unread_ttl_ms: with_cache(limits.unread_ttl.as_millis() as u64),
             is_external,
+            keeps_large_arguments: Feature::LargeArguments.exists_at(level)
+                && limits.argument_bytes == Limits::default().argument_bytes,
         }
     }
 }

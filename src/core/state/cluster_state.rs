@@ -419,6 +419,7 @@ impl ClusterState {
                     (rules.cache_bytes, rules.dropped_bytes, rules.unread_ttl_ms) = (0, 0, 0);
                 }
                 rules.is_external &= self.supports(Feature::ExternalStore);
+                rules.keeps_large_arguments &= self.supports(Feature::LargeArguments);
                 self.rules = Some(rules);
             }
             Command::PauseFunction { name, paused } => {

@@ -321,6 +321,8 @@ pub struct Rules {
     pub unread_ttl_ms: u64,
     /// Large values go to an external store. False below feature level 18.
     pub is_external: bool,
+    /// Only `blobs_bytes` bounds the large arguments of failed tasks. False below feature level 19.
+    pub keeps_large_arguments: bool,
 }
 
 impl Rules {
@@ -328,6 +330,11 @@ impl Rules {
     /// journals. In an external store only `blobs_bytes` bounds them.
     pub(super) fn counted(&self, large_bytes: u64) -> u64 {
         if self.is_external { 0 } else { large_bytes }
+    }
+
+    /// The same for the arguments of failed tasks.
+    pub(super) fn counted_arguments(&self, large_bytes: u64) -> u64 {
+        if self.keeps_large_arguments { 0 } else { self.counted(large_bytes) }
     }
 }
 

@@ -193,7 +193,7 @@ impl Failures {
             all.take_while(|(input, ..)| *input == run.id)
         });
         let large_bytes = value.blob.map_or(0, |blob| blob.size);
-        let counted = rules.counted(large_bytes);
+        let counted = rules.counted_arguments(large_bytes);
         for key @ (_, task, at) in waiting.collect::<BTreeSet<_>>() {
             if self.bytes + value.body.len() as u64 > rules.failure_bytes / 2
                 || (counted > 0 && self.argument_bytes(rules) + counted > rules.argument_bytes / 2)
@@ -336,7 +336,7 @@ impl Failures {
 
     /// The bytes that count for `limits.argument_bytes`.
     fn argument_bytes(&self, rules: &Rules) -> u64 {
-        self.small_bytes + rules.counted(self.large_bytes)
+        self.small_bytes + rules.counted_arguments(self.large_bytes)
     }
 
     /// Drops the oldest large arguments that nothing else needs. Returns false if there are none.
@@ -553,6 +553,16 @@ mod tests {
             end(&mut log, TaskSpec { blob: Some(blob.into()), ..task(1, 0) }, failure());
             assert_eq!(log.state.failures().get(TaskId(1)).unwrap().has_arguments, is_external);
             assert_eq!(log.state.blobs().needs(blob.id), is_external);
+        }
+    }
+
+    #[test]
+    fn large_arguments_are_kept_beyond_that_bound_once_all_voters_know_that_rule() {
+        for (level, is_kept) in [(18, false), (19, true)] {
+            let mut log = log_at(level, |rules| rules.keeps_large_arguments = true);
+            let blob = BlobRef { id: BlobId([7; 32]), size: 2 << 20 };
+            end(&mut log, TaskSpec { blob: Some(blob.into()), ..task(1, 0) }, failure());
+            assert_eq!(log.state.failures().get(TaskId(1)).unwrap().has_arguments, is_kept);
         }
     }
 

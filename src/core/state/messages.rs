@@ -37,6 +37,9 @@ impl Batch {
             Command::PutSchedule { schedule, .. } => {
                 schedule.task.level().max(Feature::Schedules.level())
             }
+            Command::Adopt(Rules { keeps_large_arguments: true, .. }) => {
+                Feature::LargeArguments.level()
+            }
             Command::Value(
                 ValueCommand::Store { object: Some(_), .. } | ValueCommand::MakeRoom(_),
             )
@@ -254,7 +257,7 @@ record! {
         crash_budget, outcomes, outcome_bytes, outcome_ttl_ms, id_memory_ms, remembered_ids,
         failures, failure_bytes, failure_ttl_ms, argument_bytes, queued_bytes, blobs_bytes,
         capacity, journal_bytes, cleanup_grace_ms, cache_bytes, dropped_bytes, unread_ttl_ms,
-        is_external
+        is_external, keeps_large_arguments
     }
 }
 

@@ -43,6 +43,8 @@ pub(crate) struct Uploads {
     reserved: u64,
     /// The part of that sum which does not pass the leader.
     direct: u64,
+    /// Bytes of the results whose downloads are deferred. No transfer will free them, so they count as unread.
+    pub(crate) deferred_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -94,9 +96,11 @@ impl Uploads {
     ) -> Result<(), Denial> {
         let limit = limits.blobs_bytes;
         let work = if evicts { table.bytes_for(Use::Work) } else { table.bytes() };
+        let transit = table.bytes_for(Use::Transit);
+        let deferred = self.deferred_bytes.min(transit);
         // Unread results do not keep the only task out, however many values it needs at once.
-        let unread = if evicts && work > 0 { table.bytes_for(Use::Unread) } else { 0 };
-        let moving = self.reserved + if evicts { table.bytes_for(Use::Transit) } else { 0 };
+        let unread = if evicts && work > 0 { table.bytes_for(Use::Unread) + deferred } else { 0 };
+        let moving = self.reserved + if evicts { transit - deferred } else { 0 };
         let fits = |taken: u64| match purpose {
             Purpose::Argument => taken + unread + size <= limit,
             Purpose::Result(_) => admits_result(taken.saturating_sub(frees), size, limit),

@@ -37,7 +37,10 @@ impl client::Attachments for Attachments {
     }
 
     fn inputs(&self) -> impl Iterator<Item = (TaskId, Option<&Settled>)> {
-        self.inputs.iter().map(|handle| (handle.task(), handle.settled()))
+        self.inputs.iter().map(|handle| {
+            let is_complete = handle.has_content();
+            (handle.task(), handle.settled().filter(|_| is_complete))
+        })
     }
 
     fn add_value(&mut self, blob: Option<BlobRef>, content: Bytes) -> BlobRef {

@@ -4,11 +4,13 @@ use super::attachments::upload_again;
 use super::blobs::download;
 use super::flush::Flushes;
 use super::{Handle, Shared};
-use crate::platform::{lock, spawn};
+use crate::platform::{lock, spawn, spawn_on};
 use crate::proto::OutcomesRequest;
-use hustings_core::client::{Control, Effect, Event, Session};
+use hustings_core::client::{Control, DownloadId, Effect, Event, Session};
 use hustings_core::ids::SessionId;
+use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
+use tokio::task::JoinHandle;
 
 /// The state machine, and the callers that wait for it.
 pub(super) struct State {
@@ -16,11 +18,13 @@ pub(super) struct State {
     pub flushes: Flushes,
     /// Number of threads that wait for room.
     pub waiting: u32,
+    downloads: BTreeMap<DownloadId, JoinHandle<()>>,
 }
 
 impl State {
     pub(super) fn new(session: SessionId) -> Self {
-        State { session: Session::new(session), flushes: Flushes::default(), waiting: 0 }
+        let (flushes, downloads) = Default::default();
+        State { session: Session::new(session), flushes, waiting: 0, downloads }
     }
 }
 
@@ -31,8 +35,10 @@ impl Shared {
         let deadline = state.session.next_deadline();
         // Tasks that wait to share a message leave with the next answer, and acknowledgements with the next outcome.
         let is_outcome = matches!(event, Event::Outcomes(_));
-        if let Event::Closed { .. } = event {
-            state.flushes.abort();
+        match &event {
+            Event::Closed { .. } => state.flushes.abort(),
+            Event::Downloaded { id, .. } => drop(state.downloads.remove(id)),
+            _ => {}
         }
         state.session.handle(self.clock.now(), event);
         let session = &state.session;
@@ -50,7 +56,7 @@ impl Shared {
 
     /// Performs the pending effects. Handles settle after the lock is released, since their callbacks may submit.
     pub(super) fn perform(self: &Arc<Self>, mut state: MutexGuard<'_, State>) -> Option<Control> {
-        let State { session, flushes, waiting } = &mut *state;
+        let State { session, flushes, waiting, downloads } = &mut *state;
         let (mut settlements, mut refused, mut control) = (Vec::new(), Vec::new(), None);
         while let Some(effect) = session.poll_output() {
             match effect {
@@ -62,7 +68,14 @@ impl Shared {
                     self.on_warning.get().into_iter().for_each(|warn| warn(text.clone()))
                 }
                 Effect::ExplainMisses => self.on_misses.get().into_iter().for_each(|tell| tell()),
-                Effect::Settle(handle, settled) => settlements.push((handle, settled)),
+                Effect::Settle(handle, settled) | Effect::SettleContent(handle, settled) => {
+                    settlements.push((handle, settled));
+                }
+                Effect::Defer { future, settled, content } => {
+                    // Under the lock, so that it is there after any later `Event::Wanted`.
+                    future.defer(content);
+                    settlements.push((future, settled));
+                }
                 Effect::Refuse(handle, settled) => {
                     flushes.refuse(handle.clone());
                     refused.push(handle.clone());
@@ -71,7 +84,13 @@ impl Shared {
                 // A cluster in this process has no transfers.
                 Effect::Upload(_) | Effect::Download(..) if self.is_loopback => {}
                 Effect::Upload(task) => drop(spawn(upload_again(self.clone(), task))),
-                Effect::Download(id, blob) => drop(spawn(download(self.clone(), id, blob))),
+                Effect::Download(id, blob) => {
+                    let start = |runtime| spawn_on(runtime, download(self.clone(), id, blob));
+                    downloads.extend(self.runtime.get().map(|runtime| (id, start(runtime))));
+                }
+                Effect::StopDownload(id) => {
+                    downloads.remove(&id).iter().for_each(JoinHandle::abort)
+                }
                 Effect::Control(next) => control = Some(next),
             }
         }
@@ -94,7 +113,11 @@ impl Shared {
     pub(super) fn flush_ids(&self) -> Option<OutcomesRequest> {
         let read = std::mem::take(&mut *lock(&self.read));
         let dropped = std::mem::take(&mut *lock(&self.dropped));
+        let abandoned = std::mem::take(&mut *lock(&self.abandoned));
         let session = &mut lock(&self.state).session;
+        if !abandoned.is_empty() {
+            session.handle(self.clock.now(), Event::Abandoned(abandoned));
+        }
         if !dropped.is_empty() {
             session.handle(self.clock.now(), Event::Dropped(dropped));
         }

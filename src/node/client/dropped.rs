@@ -13,11 +13,14 @@ pub(super) struct DropReport {
 }
 
 impl DropReport {
-    pub(super) fn send(&self, task: TaskId) {
-        if self.process == std::process::id()
+    /// `is_last_use`: the program cannot ask for the result again.
+    pub(super) fn send(&self, task: TaskId, is_last_use: bool, was_deferred: bool) {
+        if (is_last_use || was_deferred)
+            && self.process == std::process::id()
             && let Some(shared) = self.client.upgrade()
         {
-            lock(&shared.dropped).push(task);
+            lock(&shared.abandoned).extend(was_deferred.then_some(task));
+            lock(&shared.dropped).extend(is_last_use.then_some(task));
             shared.ids_ready.notify_one();
         }
     }
@@ -27,8 +30,12 @@ impl Client {
     /// The program has read the result, or has given it to another task.
     pub fn note_used(&self, handle: &Handle) {
         if handle.is_own() && handle.may_be_large() {
-            let client = Arc::downgrade(&self.shared);
-            handle.report_drop(DropReport { client, process: std::process::id() });
+            self.watch_drop(handle);
         }
+    }
+
+    pub(super) fn watch_drop(&self, handle: &Handle) {
+        let client = Arc::downgrade(&self.shared);
+        handle.report_drop(DropReport { client, process: std::process::id() });
     }
 }

@@ -11,7 +11,7 @@ use hustings_core::ids::TaskId;
 use hustings_core::messages::Progress;
 use hustings_core::state::command::Outcome;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -70,6 +70,10 @@ const READ: u8 = 2;
 const DROPPED: u8 = 4;
 /// Flag: the task was refused, and the handle is settled.
 const REFUSED: u8 = 8;
+/// Flag: the script has passed its future to another task.
+const PASSED: u8 = 16;
+/// Flag: the script has asked for the value.
+const WANTED: u8 = 32;
 
 /// Notified when a handle settles.
 enum Watcher {
@@ -111,6 +115,8 @@ pub struct Handle {
     /// The flags above, about the outcome.
     known: AtomicU8,
     settled: OnceLock<Settled>,
+    /// Set if `settled` lacks its large result, since the download was deferred.
+    content: OnceLock<Arc<Handle>>,
     /// See [`Future::is_awaited`].
     is_awaited: AtomicBool,
     /// The program can ask for the result without this handle.
@@ -131,6 +137,7 @@ impl Future for Handle {
             accepted: AtomicU8::new(if own { UNKNOWN } else { ACCEPTED }),
             known: AtomicU8::new(0),
             settled: OnceLock::new(),
+            content: OnceLock::new(),
             is_awaited: AtomicBool::new(false),
             is_reachable: AtomicBool::new(false),
             details: Mutex::default(),
@@ -146,17 +153,20 @@ impl Future for Handle {
     fn is_awaited(&self) -> bool {
         self.is_awaited.load(Ordering::Relaxed)
     }
+
+    fn is_only_passed(&self) -> bool {
+        self.known.load(Ordering::Acquire) & (PASSED | WANTED) == PASSED
+    }
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
         let details = self.details.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(report) = details.and_then(|details| details.drop_report)
-            && !*self.is_reachable.get_mut()
-            && self.may_be_large()
-        {
-            report.send(self.task());
-        }
+        let Some(report) = details.and_then(|details| details.drop_report) else { return };
+        let is_last_use = self.own && !*self.is_reachable.get_mut() && self.may_be_large();
+        // The session counts the references to the content, so this one goes first.
+        let was_deferred = self.content.take().is_some();
+        report.send(self.task(), is_last_use, was_deferred);
     }
 }
 
@@ -167,7 +177,7 @@ impl Handle {
 
     /// True if the task has ended and the cluster stores its outcome.
     pub(super) fn has_outcome(&self) -> bool {
-        matches!(self.settled.get(), Some(Settled::Outcome { .. }))
+        matches!(self.settled(), Some(Settled::Outcome { .. }))
     }
 
     pub fn id(&self) -> TaskId {
@@ -181,7 +191,7 @@ impl Handle {
     }
 
     pub fn phase(&self) -> Phase {
-        match self.settled.get() {
+        match self.settled() {
             Some(settled) => Phase::of(settled),
             None if self.accepted.load(Ordering::Acquire) == ACCEPTED => Phase::Accepted,
             None => Phase::Submitted,
@@ -214,7 +224,8 @@ impl Handle {
 
     /// Whichever of the two flags comes second logs, unless the script has seen the refusal.
     fn log_unseen_refusal(&self, flag: u8) {
-        if self.known.fetch_or(flag, Ordering::AcqRel) ^ flag == DROPPED | REFUSED {
+        let before = self.known.fetch_or(flag, Ordering::AcqRel) & !(PASSED | WANTED);
+        if before ^ flag == DROPPED | REFUSED {
             let (task, why) = (self.id, self.refusal());
             // Refusals that differ only in their numbers are summed up.
             let kind: Vec<u8> = why.bytes().filter(|byte| !byte.is_ascii_hexdigit()).collect();
@@ -282,9 +293,33 @@ impl Handle {
         lock(&self.details).get_or_insert_default().drop_report = Some(report);
     }
 
-    /// The final result, once there is one.
+    /// The final result, once there is one. It may lack a large value: see [`Handle::has_content`].
     pub fn settled(&self) -> Option<&Settled> {
-        self.settled.get()
+        self.content().and_then(Handle::settled).or_else(|| self.settled.get())
+    }
+
+    /// True if the handle is settled, and no download is outstanding.
+    pub fn has_content(&self) -> bool {
+        self.settled.get().is_some() && self.content().is_none_or(Handle::has_content)
+    }
+
+    /// The handle that settles when the deferred download ends.
+    pub(super) fn content(&self) -> Option<&Handle> {
+        self.content.get().map(|content| &**content)
+    }
+
+    /// Call it before the handle settles without its large result.
+    pub fn defer(&self, content: Arc<Handle>) {
+        self.content.get_or_init(|| content);
+    }
+
+    pub fn mark_passed(&self) {
+        self.known.fetch_or(PASSED, Ordering::AcqRel);
+    }
+
+    /// Returns true if the download may have been deferred before.
+    pub(super) fn mark_wanted(&self) -> bool {
+        self.known.fetch_or(WANTED, Ordering::AcqRel) & PASSED != 0
     }
 
     /// Blocks this thread for at most `at_most`. Returns true once the handle is settled.
@@ -427,7 +462,6 @@ fn notify(watcher: Watcher) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
     use std::sync::atomic::AtomicU32;
 
     #[test]

@@ -7,6 +7,7 @@ mod cancel;
 mod completion;
 mod connection;
 mod control;
+mod deferred;
 mod driver;
 mod dropped;
 mod flush;
@@ -140,6 +141,10 @@ struct Shared {
     read: Mutex<Vec<TaskId>>,
     /// See [`dropped`]. A handle may be dropped while `state` is locked.
     dropped: Mutex<Vec<TaskId>>,
+    /// Likewise, the tasks of dropped handles whose downloads were deferred.
+    abandoned: Mutex<Vec<TaskId>>,
+    /// Runs the downloads, which any thread may start.
+    runtime: OnceLock<tokio::runtime::Handle>,
     recent_values: Mutex<RecentValues>,
     /// Idle connections; see [`journal_socket`].
     journal_sockets: Mutex<Vec<BlockingStream>>,
@@ -183,6 +188,8 @@ impl Shared {
             ids_ready: Notify::new(),
             read: Mutex::default(),
             dropped: Mutex::default(),
+            abandoned: Mutex::default(),
+            runtime: OnceLock::new(),
             recent_values: Mutex::default(),
             journal_sockets: Mutex::default(),
             on_warning: OnceLock::new(),
@@ -321,6 +328,7 @@ impl Client {
     }
 
     fn start(shared: Arc<Shared>, found: Option<found::Found>) -> Client {
+        shared.runtime.get_or_init(tokio::runtime::Handle::current);
         if shared.options.watch {
             spawn(watch::watch_members(shared.clone()));
         }
@@ -351,9 +359,12 @@ impl Client {
         let generate = || TaskName::Generated(lock(&self.shared.identity).task_id());
         let name = id.map_or_else(generate, TaskName::Given);
         let mut state = lock(&self.shared.state);
-        let idle = !state.session.has_tasks();
+        let (idle, has_inputs) = (!state.session.has_tasks(), !task.inputs.is_empty());
         let submitted = state.session.submit(task, name, attachments)?;
         let queued = idle && state.session.has_tasks();
+        if has_inputs && state.session.has_ids() {
+            self.shared.ids_ready.notify_one();
+        }
         self.shared.perform(state);
         if queued {
             self.shared.tasks_ready.notify_one();

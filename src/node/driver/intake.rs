@@ -69,6 +69,9 @@ pub fn subscriptions(
     if !request.follow.is_empty() {
         messages.push(FromClient::Follow(task_ids(&request.follow)?));
     }
+    if !request.deferred.is_empty() {
+        messages.push(FromClient::Deferred(task_ids(&request.deferred)?));
+    }
     if !request.acknowledge.is_empty() {
         messages.push(FromClient::Acknowledge(task_ids(&request.acknowledge)?));
     }

@@ -95,6 +95,7 @@ struct Session {
     /// Followed ids that are no tasks, each with the task that it joined, if any.
     unknown: Vec<(TaskId, Option<TaskId>)>,
     diagnoses: Vec<pb::Diagnosis>,
+    recalled: Vec<TaskId>,
 }
 
 impl Sessions {
@@ -200,6 +201,7 @@ impl Sessions {
                     session.diagnoses.push(diagnosis.into_proto());
                 }
             }
+            ToClient::Recall(tasks) => session.recalled.extend(tasks),
             ToClient::Unknown(tasks) => session.unknown.extend(tasks.iter().map(|id| (*id, None))),
             ToClient::FollowInstead { task, existing } => {
                 session.unknown.push((task, Some(existing)));
@@ -309,6 +311,7 @@ impl Session {
                 self.progress.remove(&dropped.task);
             }
             self.unknown.clear();
+            self.recalled.clear();
             return;
         }
         let gone = self.outcomes.as_ref().is_some_and(|(_, outbox)| outbox.is_closed());
@@ -332,6 +335,7 @@ impl Session {
     fn has_news(&self) -> bool {
         !(self.finished.is_empty()
             && self.unknown.is_empty()
+            && self.recalled.is_empty()
             && self.progress.is_empty()
             && self.diagnoses.is_empty())
     }
@@ -355,7 +359,10 @@ impl Session {
             progress.push(wire::client_progress_out(task, latest));
         }
         let joined = unknown.iter().filter_map(|(task, of)| Some(wire::joined_out(*task, (*of)?)));
+        let recalled = self.recalled.split_off(self.recalled.len().saturating_sub(PER_MESSAGE));
         pb::OutcomesResponse {
+            recalls: true,
+            recalled: wire::task_ids_out(&recalled),
             outcomes,
             joined: joined.collect(),
             unknown: unknown.iter().map(|(task, _)| wire::id_bytes(task.to_bytes())).collect(),

@@ -161,6 +161,8 @@ fn message_samples() -> Vec<(&'static str, Vec<u8>)> {
     let outcomes = pb::OutcomesResponse {
         diagnoses: vec![pb::Diagnosis::default()],
         outcomes: vec![finished.to_proto()],
+        recalls: true,
+        recalled: vec![id.clone()],
         unknown: vec![id],
         joined: vec![wire::joined_out(TaskId(1), TaskId(2))],
         progress: vec![wire::client_progress_out(TaskId(1), Progress::default())],

@@ -19,7 +19,7 @@ use hustings_core::task::Outcome;
 use hustings_node::client::{Handle, Settled};
 use hustings_node::platform::spawn;
 use program::{Call, Program};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -29,6 +29,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Interval at which a client looks for a leader.
 const LOOK: Duration = Duration::from_millis(50);
+/// Longest time for which a program holds a future whose download is deferred, before it reads or drops it.
+const MAX_HOLD_MS: u128 = 30_000;
 
 /// State that all clients of one world share.
 #[derive(Debug, Default)]
@@ -70,6 +72,8 @@ pub(crate) struct Client {
     program: Program,
     /// Tasks whose large results have been downloaded. The cluster may evict these at any time.
     downloaded: BTreeSet<TaskId>,
+    /// Futures whose downloads are deferred, by the time at which the program reads or drops them.
+    held: BTreeMap<(Duration, TaskId), Arc<Handle>>,
     transfers: (UnboundedSender<Transferred>, UnboundedReceiver<Transferred>),
 }
 
@@ -88,7 +92,8 @@ impl Client {
         let name = format!("c{}", number + 1).into();
         let program = Program::new(world.clone(), crowd, work.clone(), name, chance.draw());
         let (downloaded, transfers) = (BTreeSet::new(), unbounded_channel());
-        Client { world, work, id, chance, session, program, downloaded, transfers }
+        let held = BTreeMap::new();
+        Client { world, work, id, chance, session, program, downloaded, held, transfers }
     }
 
     pub(crate) async fn run(mut self) {
@@ -140,6 +145,7 @@ impl Client {
         }
         let timer = self.session.next_deadline().map_or(until, |due| Duration::from_micros(due.0));
         let due = timer.min(until).min(self.program.next_deadline());
+        let due = self.held.keys().next().map_or(due, |(read, _)| due.min(*read));
         let event = tokio::select! {
             biased;
             event = streams.next() => match event {
@@ -176,6 +182,7 @@ impl Client {
             tasks.iter().for_each(|task| self.program.on_told(*task, &Outcome::Cancelled));
         }
         let Event::Outcomes(message) = event else { return };
+        self.world.count_values(|figures| figures.recalled += message.recalled.len() as u64);
         for told in &message.outcomes {
             if let Some(task) = TaskId::from_bytes(&told.task_id)
                 && let Ok(outcome) = Outcome::read(told.result.clone(), None)
@@ -185,7 +192,23 @@ impl Client {
         }
     }
 
+    /// Reads three of four held futures whose time has come, and drops the others.
+    fn use_held(&mut self) {
+        let now = self.world.elapsed();
+        let due = Vec::from_iter(self.held.extract_if(..=(now, TaskId(u128::MAX)), |_, _| true));
+        for ((_, task), future) in due {
+            if self.chance.below(4) > 0 {
+                self.handle(Event::Wanted(task));
+            } else {
+                drop(future);
+                self.downloaded.insert(task);
+                self.handle(Event::Abandoned(vec![task]));
+            }
+        }
+    }
+
     fn run_program(&mut self, streams: &Streams) {
+        self.use_held();
         while let Some(call) = self.program.next_call() {
             if call.attachments.values.is_empty() {
                 self.submit(call);
@@ -204,6 +227,7 @@ impl Client {
     }
 
     fn submit(&mut self, Call { spec, attachments }: Call) {
+        attachments.inputs.iter().for_each(|input| input.mark_passed());
         let (name, mut attachments) = (TaskName::Given(spec.id), Some(Box::new(attachments)));
         let future = match self.session.submit(spec.to_proto(), name, &mut attachments) {
             Ok(Submitted::Queued(future)) => Some(future),
@@ -230,13 +254,31 @@ impl Client {
                     future.accept(joined);
                     self.program.on_accepted(future.id());
                 }
-                // Simulated attempts report no progress.
+                // Simulated attempts report no progress, and a stopped download may still end.
                 Effect::Progress(..)
+                | Effect::StopDownload(_)
                 | Effect::Retried(..)
                 | Effect::Warn(..)
                 | Effect::ExplainMisses => {}
                 Effect::Settle(future, settled) | Effect::Refuse(future, settled) => {
+                    if let Settled::Outcome { .. } = settled {
+                        self.session.handle(self.now(), Event::Read(vec![future.id()]));
+                    }
                     self.settle(&future, settled);
+                }
+                Effect::Defer { future, settled, content } => {
+                    future.defer(content);
+                    self.settle(&future, settled);
+                    self.world.count_values(|figures| figures.deferred += 1);
+                    let hold = Duration::from_millis((future.id().0 % MAX_HOLD_MS) as u64);
+                    self.held.insert((self.world.elapsed() + hold, future.id()), future);
+                }
+                Effect::SettleContent(content, settled) => {
+                    let task = content.id();
+                    self.session.handle(self.now(), Event::Read(vec![task]));
+                    if !content.settle(settled) {
+                        self.world.broken("G24", format!("the content of {task} settles twice"));
+                    }
                 }
                 Effect::Upload(task) => {
                     let attachments = self.session.uploading(task).and_then(|(_, all)| all);
@@ -269,9 +311,6 @@ impl Client {
 
     fn settle(&mut self, future: &Handle, settled: Settled) {
         let task = future.id();
-        if let Settled::Outcome { .. } = settled {
-            self.session.handle(self.now(), Event::Read(vec![task]));
-        }
         self.program.on_settled(task, &settled);
         let dropped = self.program.take_dropped();
         if !dropped.is_empty()

@@ -106,7 +106,11 @@ impl Streams {
         ids.into_iter()
     }
 
-    pub(super) fn send_ids(&self, request: OutcomesRequest) {
+    pub(super) fn send_ids(&self, mut request: OutcomesRequest) {
+        if self.world.bug == Some(Bug::RecallSkipped) {
+            request.acknowledge.extend(request.deferred.iter().cloned());
+            request.downloaded.append(&mut request.deferred);
+        }
         let Ok((session, messages)) = intake::subscriptions(&request) else { return };
         for message in messages {
             let _ = self.ids.send(Input::Core(messages::Event::FromClient { session, message }));

@@ -298,6 +298,7 @@ impl HoursSim {
             ToClient::Progress { .. }
             | ToClient::Unknown(_)
             | ToClient::FollowInstead { .. }
+            | ToClient::Recall(_)
             | ToClient::Diagnosis(_) => {}
         }
     }

@@ -1,6 +1,6 @@
 //! G19: a large value is on a majority of the voters when the log refers to it, and is never lost while a majority
 //! stays ready. Tasks and clients get it intact. The store keeps its bound, and copies follow the log in the end.
-//! With an external store, the same holds for its objects.
+//! With an external store, the same holds for its objects. A result whose download is deferred stays readable.
 
 use super::{Fact, LogEntry, Promise};
 use hustings_core::ids::{BlobId, NodeId, TaskId};

@@ -248,6 +248,7 @@ impl SchedulerSim<'_> {
             | ToClient::Progress { .. }
             | ToClient::Unknown(_)
             | ToClient::FollowInstead { .. }
+            | ToClient::Recall(_)
             | ToClient::Diagnosis(_) => {}
         }
     }

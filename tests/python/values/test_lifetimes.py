@@ -72,3 +72,25 @@ def test_pairs_that_exceed_the_store_are_compared_across_a_change_of_leader(gate
         pairs[10].result(60)
         cluster.kill(cluster.wait_leader())
         assert hs.gather(pairs, timeout=60) == [True] * 64
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("failing", [0, 3])
+def test_a_failed_fan_in_keeps_inputs_beyond_the_default_bound_on_arguments(tmp_path, failing):
+    def load(number):
+        return bytes([number]) * 24 * MIB if number != failing else (tmp_path / "part").read_bytes()
+
+    def total(parts):
+        return sum(map(len, parts))
+
+    def has_only_failures():
+        return not cluster.tasks("succeeded")
+
+    config = hs.Config.ci(limits=hs.Limits(dropped_bytes=1))
+    with hs.Cluster.local(1, slots=1, config=config) as cluster:
+        whole = cluster.submit(total, [cluster.submit(load, x) for x in range(4)])
+        assert isinstance(whole.exception(60), FileNotFoundError)
+        cluster.wait_idle(60)
+        eventually(has_only_failures)
+        (tmp_path / "part").write_bytes(b"1")
+        assert 72 * MIB + 1 in hs.gather(cluster.retry(since="1h"), timeout=60)

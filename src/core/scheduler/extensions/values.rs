@@ -5,7 +5,7 @@ use super::full_store::FullStore;
 use crate::MonotonicTime;
 use crate::feature::Feature;
 use crate::ids::{BlobRef, SessionId, TaskId};
-use crate::messages::Finished;
+use crate::messages::{Finished, ToClient};
 use crate::outbox::Outbox;
 use crate::scheduler::nodes::Workers;
 use crate::scheduler::queue::PendingTasks;
@@ -38,6 +38,8 @@ pub(crate) struct ValueTracker {
     uploads: Uploads,
     /// Connected clients that confirm their downloads, with the sizes of the results that they have not confirmed yet.
     downloads: BTreeMap<SessionId, BTreeMap<TaskId, u64>>,
+    /// Those of these results whose downloads are deferred.
+    deferred: BTreeMap<SessionId, BTreeSet<TaskId>>,
     /// Bytes that they have confirmed since the last check.
     delivered_bytes: u64,
     /// Undelivered results, with the time from which they count as delivered unless a client downloads them.
@@ -69,6 +71,11 @@ impl ValueTracker {
         session: SessionId,
         tasks: &[TaskId],
     ) {
+        if let Some(deferred) = self.deferred.get_mut(&session) {
+            for task in tasks {
+                deferred.remove(task);
+            }
+        }
         let open = self.downloads.entry(session).or_default();
         for (task, size) in tasks.iter().filter_map(|task| open.remove_entry(task)) {
             self.releases.insert(task, now);
@@ -79,7 +86,37 @@ impl ValueTracker {
         }
     }
 
+    /// A result that is not protected for this client is recalled at once.
+    pub(crate) fn on_deferred(&mut self, session: SessionId, tasks: Vec<TaskId>, out: &mut Outbox) {
+        let open = self.downloads.get(&session);
+        let (protected, others): (Vec<_>, Vec<_>) =
+            tasks.into_iter().partition(|task| open.is_some_and(|open| open.contains_key(task)));
+        if !protected.is_empty() {
+            self.deferred.entry(session).or_default().extend(protected);
+        }
+        if !others.is_empty() {
+            out.tell_client(session, ToClient::Recall(others));
+        }
+    }
+
+    /// Tells clients to download the deferred results that the cluster would evict.
+    fn recall(&mut self, view: View<'_>, expires_by_time: bool, out: &mut Outbox) {
+        let (state, now_ms) = (view.state, view.log_clock.log_ms(view.now));
+        let Some(rules) = state.rules() else { return };
+        let (all, terms) = (self.deferred.values().flatten().copied(), (rules, expires_by_time));
+        let recalls = state.retention().recalls(all, now_ms, terms, state.blobs());
+        self.uploads.deferred_bytes = recalls.deferred_bytes;
+        self.deferred.retain(|session, deferred| {
+            let tasks = Vec::from_iter(deferred.extract_if(.., |it| recalls.tasks.contains(it)));
+            if !tasks.is_empty() {
+                out.tell_client(*session, ToClient::Recall(tasks));
+            }
+            !deferred.is_empty()
+        });
+    }
+
     pub(crate) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
+        self.deferred.remove(&session);
         let open = self.downloads.remove(&session).unwrap_or_default();
         self.releases.extend(open.into_keys().map(|task| (task, now.after(UNCONFIRMED))));
     }
@@ -126,6 +163,7 @@ impl ValueTracker {
         }
         (self.next_check, self.delivered_bytes) = (now.after(CHECK_EVERY), 0);
         self.throttle(state, workers, limits.for_waiting_results(), pending);
+        self.recall(view, limits.get().expires_by_time(), out);
         if !state.lists_uploads() {
             return;
         }

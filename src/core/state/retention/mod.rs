@@ -5,7 +5,8 @@
 //! An unread outcome may stay longer: see [`reservations`].
 //!
 //! A small result reaches its client with the outcome, but a large one is downloaded afterwards. So these rules apply
-//! to a large result only once it is delivered. Large results take at most half of their store.
+//! to a large result only once it is delivered. Large results take at most half of their store. A client may defer
+//! the download: see [`recalls`].
 //!
 //! An id that contains its creation time (UUIDv7) is remembered until it is `id_memory_ms` old or there are too many
 //! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
@@ -14,6 +15,7 @@
 //! A reserved outcome that is beyond its usual time is evicted first, so it never shortens the life of another one.
 
 mod done;
+mod recalls;
 mod reservations;
 #[cfg(test)]
 mod tests;
