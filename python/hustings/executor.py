@@ -459,8 +459,12 @@ def _copy_outcome(task: _core.Future[Any], future: ExecutorFuture[Any]) -> None:
     if not future.set_running_or_notify_cancel():
         return
     error = task.exception()
+    try:
+        value = None if error is not None else task.result()
+    except Exception as failed:  # a deferred download, or the decoding after it
+        error = failed
     if error is None:
-        future.set_result(task.result())
+        future.set_result(value)
     else:
         future.set_exception(error)
 

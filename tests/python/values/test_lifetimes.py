@@ -93,4 +93,4 @@ def test_a_failed_fan_in_keeps_inputs_beyond_the_default_bound_on_arguments(tmp_
         cluster.wait_idle(60)
         eventually(has_only_failures)
         (tmp_path / "part").write_bytes(b"1")
-        assert 72 * MIB + 1 in hs.gather(cluster.retry(since="1h"), timeout=60)
+        assert 72 * MIB + 1 in hs.gather(cluster.retry(since=1), timeout=60)
