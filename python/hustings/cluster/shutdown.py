@@ -148,7 +148,7 @@ class Shutdown:
     def download_deferred(self, timeout: float | None = None) -> None:
         """Download the results that were only passed on, so that their futures stay readable."""
         # `close` may be called in a `finally` block.
-        is_interrupted = self._is_interrupted or isinstance(sys.exc_info()[1], KeyboardInterrupt)
+        is_interrupted = self._is_interrupted or interrupts.is_handled(at_exit=False)
         if self._is_script_over or is_interrupted:
             return
         own = self._supervisor.nodes
