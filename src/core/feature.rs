@@ -88,6 +88,8 @@ pub enum Feature {
     BundleData,
     /// Failed tasks keep their large arguments while the store has room.
     LargeArguments,
+    /// Cached results make room in a full external store, and a hit waits until its object is found.
+    StoreUpkeep,
 }
 
 impl Feature {
@@ -112,7 +114,7 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
-            Clients | UnstartedAttempts | Deploys | TextIds | BundleData | LargeArguments => 19,
+            Clients | UnstartedAttempts | Deploys | TextIds | BundleData | LargeArguments | StoreUpkeep => 19,
         }
     }
 

@@ -7,6 +7,11 @@ use pyo3::prelude::*;
 
 /// Deletes the objects of a cluster whose log is gone.
 #[pyfunction]
-pub(super) fn erase_values(py: Python<'_>, url: String, cluster: u128) -> PyResult<()> {
-    process(py)?.block_on(py, erase(url, ClusterId(cluster)))
+pub(super) fn erase_values(
+    py: Python<'_>,
+    url: String,
+    cluster: u128,
+    as_node: bool,
+) -> PyResult<()> {
+    process(py)?.block_on(py, erase(url, ClusterId(cluster), as_node))
 }

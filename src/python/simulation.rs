@@ -255,6 +255,8 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         positions: positions.into_iter().map(|(name, (x, y))| (name, Position { x, y })).collect(),
         leaderships: false,
         interrupt: Interrupt::default(),
+        store_bytes: None,
+        store_expiry: None,
     })
 }
 

@@ -162,6 +162,10 @@ pub enum Bug {
     DeletedByContent,
     /// A new leader does not look for objects that its predecessor has left.
     OrphansKept,
+    /// A cached call ends with its stored result although nobody has looked for the object.
+    HitUnchecked,
+    /// Cached results stay in an external store that is full.
+    CacheFillsStore,
 }
 
 /// Bugs of elections and of the log, with the names for tests and scripts.
@@ -180,7 +184,7 @@ pub const RECOVERY_BUGS: &[Bug] = between(Bug::OlderLogContinued, Bug::SuspendNo
 pub const VALUE_BUGS: &[Bug] = between(Bug::CopyNotAwaited, Bug::FullStoreIgnored);
 
 /// Bugs of the external store, for simulations that have one.
-pub const STORE_BUGS: &[Bug] = between(Bug::MarkerIgnored, Bug::OrphansKept);
+pub const STORE_BUGS: &[Bug] = between(Bug::MarkerIgnored, Bug::CacheFillsStore);
 
 /// Bugs that only the simulation of many hours can show.
 pub(crate) const HOURS_BUGS: &[Bug] = between(Bug::LimitIgnored, Bug::LateStepDropped);
@@ -219,6 +223,13 @@ pub(super) fn distort(
         (Bug::InputsIgnored, Command::Submit { spec, to }) => {
             let spec = Arc::new(TaskSpec { inputs: Box::default(), ..(*spec).clone() });
             vec![Command::Submit { spec, to }]
+        }
+        (Bug::HitUnchecked, Command::Submit { spec, to }) => {
+            let checked = Command::Value(ValueCommand::Checked(vec![spec.id]));
+            vec![Command::Submit { spec, to }, checked]
+        }
+        (Bug::CacheFillsStore, Command::Value(ValueCommand::EvictSpare(bytes))) => {
+            vec![Command::Value(ValueCommand::MakeRoom(bytes))]
         }
         (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => Vec::new(),
         (

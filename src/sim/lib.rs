@@ -129,6 +129,10 @@ pub struct Spec {
     pub heal: bool,
     /// A bug that is planted on purpose.
     pub bug: Option<Bug>,
+    /// The bytes that fit into the external store; `None`: any number.
+    pub store_bytes: Option<u64>,
+    /// The age at which a rule deletes the marker and unused cached results from the external store.
+    pub store_expiry: Option<Duration>,
     /// End the run at the first violation.
     pub stop_at_violation: bool,
     /// Times whose messages are recorded, in order and without overlaps.
@@ -170,6 +174,8 @@ impl Default for Spec {
             random_phase: false,
             heal: true,
             bug: None,
+            store_bytes: None,
+            store_expiry: None,
             stop_at_violation: false,
             recorded: Vec::new(),
             sampled: Vec::new(),

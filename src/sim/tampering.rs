@@ -32,6 +32,8 @@ pub(super) fn between(
             | B::StoreUnbounded
             | B::DroppedUnread
             | B::BundleDropped
+            | B::HitUnchecked
+            | B::CacheFillsStore
             | B::FullStoreIgnored),
         ) => Arc::new(Tampering { bug, world: world.clone(), commit, consensus }),
         _ => commit,

@@ -33,6 +33,11 @@ pub struct ValueFigures {
     pub recalled: u64,
     /// Requests to the external store that failed.
     pub store_failures: u64,
+    /// Writes for which the external store had no room.
+    pub store_overflows: u64,
+    /// Objects and markers that expired there.
+    pub expired_objects: u64,
+    pub expired_markers: u64,
 }
 
 /// The values in the memory or on the disk of a voter; `None` if the disk cannot be read now.
@@ -88,7 +93,7 @@ pub(super) async fn settle(world: &World) {
     loop {
         let differences = world.living().into_iter().filter_map(|(_, post)| {
             let state = post.consensus.state();
-            let listed: BTreeSet<_> =
+            let mut listed: BTreeSet<_> =
                 state.lock().blobs().iter().map(|(blob, value)| (blob.id, value.object)).collect();
             let mut held =
                 BTreeSet::from_iter(copies_of(&post).into_iter().flatten().map(|id| (id, None)));
@@ -100,6 +105,10 @@ pub(super) async fn settle(world: &World) {
                     .filter_map(|name| Object::parse(name))
                     .map(|(id, it)| (id, Some(it))),
             );
+            // The cache refers to an expired object until its call comes again.
+            listed.retain(|(id, object)| {
+                object.is_none_or(|it| !bucket.expired.contains(&it.name(*id)))
+            });
             let (missing, unused) = (listed.difference(&held), held.difference(&listed));
             let (node, missing, unused) = (post.id, missing.count(), unused.count());
             (missing + unused > 0).then_some(ValueFact::Unsettled { node, missing, unused })

@@ -11,7 +11,7 @@ use hustings_core::state::command::{
     Codec, Failure, Function, FunctionRef, FunctionSource, Outcome, Payload, Report, TaskSpec,
 };
 use hustings_core::state::inputs::BECAUSE;
-use hustings_core::task::{Bundle, Input, Limit};
+use hustings_core::task::{Bundle, CachedCall, Input, Limit};
 use hustings_node::content::naming::{Naming, name};
 use hustings_node::registry::OwnFunctions;
 use std::sync::Arc;
@@ -30,6 +30,8 @@ const BUNDLED: u64 = 5;
 const SIZES: usize = 40;
 /// One in this many tasks is idempotent.
 const IDEMPOTENT: usize = 4;
+/// Different cached calls.
+const CACHED_CALLS: usize = 200;
 
 /// What clients submit, and how their tasks end.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,6 +63,8 @@ pub struct Work {
     pub large: f64,
     /// Share of tasks that have a limit, all the same. Their arguments are small, so they pile up in a full store too.
     pub limited: f64,
+    /// Share of tasks that are cached calls. No other task waits for them, and their ids are not submitted again.
+    pub cached: f64,
     /// True if an operator declares schedules, which create about one task a second.
     pub schedules: bool,
 }
@@ -82,6 +86,7 @@ impl Default for Work {
             stalls: 0.01,
             large: 0.0,
             limited: 0.0,
+            cached: 0.0,
             schedules: true,
         }
     }
@@ -106,6 +111,7 @@ impl Work {
             self.stalls,
             self.large,
             self.limited,
+            self.cached,
         ];
         if ratios.iter().any(|ratio| !(0.0..=1.0).contains(ratio)) {
             return bound("tasks", format!("{ratios:?}: shares lie in [0, 1]"));
@@ -138,6 +144,13 @@ impl Work {
     pub(crate) fn large_size(&self, chance: &mut SeededRng) -> Option<u64> {
         let is_large = self.large > 0.0 && unit(chance) < self.large;
         is_large.then(|| LARGE * (1 + chance.below(SIZES) as u64))
+    }
+
+    /// What identifies the next task in the cache, if it is to be a cached call.
+    pub(crate) fn cached_call(&self, rng: &mut SeededRng) -> Option<Box<CachedCall>> {
+        let is_cached = self.cached > 0.0 && unit(rng) < self.cached;
+        let digest = is_cached.then(|| 1 + rng.below(CACHED_CALLS) as u128)?;
+        Some(Box::new(CachedCall { digest, ..CachedCall::default() }))
     }
 
     /// The limit of the next task, if it is to have one.

@@ -240,7 +240,7 @@ impl World {
             rolled_back: Mutex::default(),
             lags: Mutex::default(),
             skipped: Mutex::default(),
-            bucket: Mutex::default(),
+            bucket: Mutex::new(Bucket::new(spec)),
             ways: spec.ways.clone(),
             posts: Mutex::default(),
             places: Mutex::default(),

@@ -269,7 +269,8 @@ def test_each_run_on_a_kept_cluster_imports_its_modules_anew(slurm):
     assert run_command("down").returncode == 0
 
 
-def test_values_are_in_a_shared_folder_until_the_cluster_ends(slurm):
+def test_values_are_in_a_shared_folder_until_the_cluster_ends(slurm, monkeypatch):
+    monkeypatch.delattr("hustings._core.erase_values")  # the script may not reach the store
     (store := slurm.login / "values").mkdir()
     with hs.Cluster.slurm(3, external_store=store, ship_code=False) as cluster:
         value = cluster.put(data := os.urandom(3 << 20))

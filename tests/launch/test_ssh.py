@@ -416,7 +416,10 @@ def test_a_fetch_names_runs_that_were_never_fetched_and_files_that_a_later_one_c
     assert "other run(s)" not in capfd.readouterr().err
 
 
-def test_values_in_a_shared_folder_outlast_the_leader_s_host_and_end_with_the_cluster(hosts):
+def test_values_in_a_shared_folder_outlast_the_leader_s_host_and_end_with_the_cluster(
+    hosts, monkeypatch
+):
+    monkeypatch.delattr("hustings._core.erase_values")  # the script may not reach the store
     (store := hosts.folder / "values").mkdir()
     with hs.Cluster.ssh("a,b,c", external_store=store, ship_code=False) as cluster:
         value = cluster.put(data := os.urandom(3 << 20))

@@ -95,6 +95,40 @@ fn large_values_keep_their_promises_in_a_failing_external_store() {
     }
 }
 
+/// Most tasks are cached calls, whose results would take several times the room of the store.
+fn with_cache(spec: Spec) -> Spec {
+    let mut spec = with_store(spec);
+    spec.config.limits.blobs_bytes = 100 * STORE_BYTES;
+    let work = spec.work.as_mut().unwrap();
+    (work.cached, work.large, work.schedules) = (0.9, 0.9, false);
+    (work.per_s, work.mean) = (6.0, Duration::from_millis(200));
+    spec
+}
+
+fn with_little_room(spec: Spec) -> Spec {
+    Spec { store_bytes: Some(2 * STORE_BYTES), ..with_cache(spec) }
+}
+
+fn with_expiry(spec: Spec) -> Spec {
+    Spec { store_expiry: Some(Duration::from_secs(10)), ..with_cache(spec) }
+}
+
+#[test]
+fn cached_calls_end_although_the_external_store_fills_up_and_loses_old_objects() {
+    let seeds = std::env::var("STORE_SEEDS").map_or(2, |count| count.parse().unwrap());
+    let (mut overflows, mut objects, mut markers) = (0, 0, 0);
+    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
+    {
+        let spec = with_little_room(spec(fate, seed, 60));
+        let spec = if seed % 2 == 0 { with_expiry(spec) } else { spec };
+        let values = checked(spec, &format!("{fate:?}, seed {seed}")).values;
+        overflows += values.store_overflows;
+        objects += values.expired_objects;
+        markers += values.expired_markers;
+    }
+    assert!(overflows > 0 && objects > 0 && markers > 0, "{:?}", (overflows, objects, markers));
+}
+
 #[test]
 fn a_seed_with_large_values_replays_to_the_last_message() {
     for fate in FATES {
@@ -113,6 +147,8 @@ fn every_bug_planted_among_large_values_is_seen() {
         let (spec, promise) = match bug {
             Bug::FullStoreIgnored => (with_limit(spec), "G7"),
             Bug::RecallSkipped => (with_held_futures(spec), "G19"),
+            Bug::HitUnchecked => (with_expiry(spec), "G19"),
+            Bug::CacheFillsStore => (with_little_room(spec), "G19"),
             _ if STORE_BUGS.contains(&bug) => (with_store(spec), "G19"),
             _ => (spec, "G19"),
         };

@@ -254,6 +254,9 @@ def stop(launcher: Launcher, grace: float) -> dict[str, str]:
     try:
         ended = launcher.stop(grace)
         launcher.tell_of_outputs(has_ended=True)
+        if known is not None and "store" in known and not left_of(ended):
+            url, cluster = known["store"]
+            external_store.tell_of_left(url, cluster, launcher.erase_values(url, cluster))
     except KeyboardInterrupt:
         say(f"interrupted: nodes may still run. End them with: hustings down {record.name}")
         raise
@@ -263,8 +266,6 @@ def stop(launcher: Launcher, grace: float) -> dict[str, str]:
         record.set_aside(launcher.known)
     else:
         record.remove()
-        if known is not None and "store" in known:
-            external_store.erase(*known["store"])
     return ended
 
 

@@ -40,6 +40,10 @@ READY = "ready"
 _VARIABLE = "HUSTINGS_LAUNCHED"
 """Has the node's folder, in the environment of the node and of all that it starts."""
 KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+_ERASE = (
+    "import sys; from hustings._local.external_store import erase; "
+    "sys.exit(erase(*sys.argv[1:], as_node=True) or None)"
+)
 _PORTS = range(20_000, 32_000)
 _EXIT_S = 10.0
 """How long a node may take to exit after its grace period."""
@@ -320,6 +324,11 @@ def stop(node: str, grace: float) -> bool:
     return has_run
 
 
+def erase(node: str, store: list[str], path: list[str], env: dict[str, str]) -> None:
+    """Delete a cluster's values in an external store, with the environment that ``node`` had."""
+    _run([sys.executable, "-c", _ERASE, *store], _environment(path, env))
+
+
 def reports(node: str, offsets: dict[str, int], age_s: float) -> tuple[Page, bool]:
     """Return what the node has reported, and whether it has ended without being stopped."""
     is_gone, folder = False, _folder(node)
@@ -357,7 +366,7 @@ def _signal(pid: int, *numbers: int) -> None:
 
 _REQUESTS: list[Callable[..., Any]] = [
     *(describe, find, check, unpack, install, renew, start, log, runs, stop),
-    *(reports, outputs, read_piece, clean_up, has_other_keys, check_store, halt),
+    *(reports, outputs, read_piece, clean_up, has_other_keys, check_store, halt, erase),
 ]
 
 

@@ -76,6 +76,11 @@ class Launcher(abc.ABC):
         became of each node."""
 
     @abc.abstractmethod
+    def erase_values(self, url: str, cluster: str) -> str:
+        """Have the machines of the stopped nodes delete the values in the external store, which
+        this one may not reach. Returns why that fails, or an empty text."""
+
+    @abc.abstractmethod
     def detach(self) -> None:
         """End what this process runs to reach the nodes."""
 

@@ -15,6 +15,7 @@ from typing import Any
 
 from .. import _core, certs
 from .._base import relay, written_files
+from .._local import external_store
 from .._local.runners import package_env, runner_argv
 from ..errors import ConfigError, HustingsError, LaunchError
 from .backoff import Backoff
@@ -47,7 +48,7 @@ class SlurmLauncher(Launcher):
         """Set if this process owns the cluster."""
         self._look_at, self._look_s = 0.0, _LOOK_S[0]
         self._jobs: list[Job] = []
-        self._is_followed = False
+        self._is_followed = self._is_erased = False
         self._ended: set[Path] = set()
         self._reorders = Backoff()
 
@@ -173,14 +174,21 @@ class SlurmLauncher(Launcher):
         ended: dict[str, str] = {}
         if (self._path / "setup.json").exists():
             ended = dict.fromkeys(self._folder.voters, GONE)
+            if "store" in self.known:
+                self._folder.note_erase(*self.known["store"])
             self._folder.note_stop(grace)
             try:
                 _patiently(lambda: self._end_jobs(grace, ended), grace + _EXIT_S)
             except QueueError as error:
                 return {"jobs": str(error)}
+            self._is_erased = "store" in self.known and not self._folder.values_to_erase()
         self.catch_up()
         self._clean_up()
         return ended
+
+    def erase_values(self, url: str, cluster: str) -> str:
+        """This machine tries it if no job ran, or the last one was killed before it had done so."""
+        return "" if self._is_erased else external_store.erase(url, cluster, as_node=False)
 
     def _clean_up(self) -> None:
         for path in [x for x in self._path.glob("*") if x.name not in ("logs", "runs")]:

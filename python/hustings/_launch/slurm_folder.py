@@ -9,6 +9,7 @@
     v1/claims/       which process uses the data
     v1/term          when its job ends; rewritten while it takes part
     v1/awaited       its job has ended in order, and no successor has started yet
+    erase            the values in an external store that the last job has yet to delete
     cutoffs/         tasks that ran when a job reached its limit
     runs/            the run folder of each job
     logs/            the output of each job
@@ -94,6 +95,18 @@ class SharedFolder:
     def note_stop(self, grace: float) -> None:
         """Tell all jobs to end within this time, and to order no others."""
         write_private(self.path / "stop", str(grace))
+
+    def note_erase(self, url: str, cluster: str) -> None:
+        """Tell the last job that ends to delete these values."""
+        write_private(self.path / "erase", json.dumps({"url": url, "cluster": cluster}))
+
+    def values_to_erase(self) -> dict[str, str]:
+        """Return the arguments of :meth:`note_erase`; nothing once the values are deleted."""
+        return load(self.path / "erase")
+
+    def note_erased(self) -> None:
+        """The values are deleted."""
+        (self.path / "erase").unlink(missing_ok=True)
 
     def stop_grace(self) -> float | None:
         """Return the seconds in which a job must end; ``None`` while the cluster goes on."""

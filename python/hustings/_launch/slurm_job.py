@@ -21,6 +21,7 @@ from typing import TypeVar
 
 from .. import certs
 from .._base import relay
+from .._local import external_store
 from ..errors import DataDirLockedError, HustingsError
 from ..node import Node, cores
 from . import slurm_cutoffs
@@ -125,6 +126,20 @@ class JobNode:
         if self._votes and not self._cancelled.exists():
             (self._folder.path / self._name / "awaited").touch()
         (self._run / ENDED).touch()
+        with suppress(QueueError):  # the script tries it then
+            self._erase_if_last()
+
+    def _erase_if_last(self) -> None:
+        """Delete the values of a cluster that is stopped, unless another node may still use them."""
+        folder = self._folder
+        if not (values := folder.values_to_erase()):
+            return
+        runs = [folder.path / "runs" / f"{job.node}-{job.id}" for job in folder.queue.jobs()]
+        if all((run / ENDED).exists() for run in runs if run.exists()):
+            if problem := external_store.erase(**values, as_node=True):
+                _say(problem)
+            else:
+                folder.note_erased()
 
     def _start(self, tls: str, longest_s: float) -> Node:
         folder, name, host = self._folder, self._name, socket.gethostname()

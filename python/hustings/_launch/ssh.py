@@ -389,6 +389,21 @@ class SshLauncher(Launcher):
             say(f"logs stay in {some(f'{self._hosts[k]}:{x}' for k, x in kept.items() if x)}")
         return {name: STOPPED if did else GONE for name, did in ran.items()} | failures
 
+    def erase_values(self, url: str, cluster: str) -> str:
+        """All voters try it, since some may have another folder at that path."""
+        software = Software({}, _ANSWER_S)
+
+        def erase(name: str) -> None:
+            own = self._options(name) | {"packages": []}
+            host = self._ask(name, "describe", _ANSWER_S, port=None, last_port=None)
+            path = software.provide(self._login(name).session(_ANSWER_S), host["platform"], own)
+            self._ask(
+                name, "erase", _FILES_S, store=[url, cluster], path=path, env=own["env"] or {}
+            )
+
+        erased, failures = self._on_each(self._voters, erase)
+        return "" if erased else self._describe(failures)
+
     def detach(self) -> None:
         """Close the tunnels and log out."""
         self.reports.stop()

@@ -16,11 +16,22 @@ def find_part(client: _core.Client) -> tuple[str, str]:
     return status["external_store"], status["cluster_id"]
 
 
-def erase(url: str, cluster: str) -> None:
-    """Delete the values, or say where they stay."""
+def erase(url: str, cluster: str, *, as_node: bool) -> str:
+    """Delete the values. Returns why that fails, or an empty text.
+
+    Args:
+        as_node: A node has used the store with this machine and environment.
+    """
     try:
-        _core.erase_values(url, int(cluster, 16))
+        _core.erase_values(url, int(cluster, 16), as_node)
     except HustingsError as error:
-        say(f"the cluster has ended; delete {url.rstrip('/')}/{cluster} yourself ({error})")
+        return str(error)
     with contextlib.suppress(OSError):  # it is no folder, or has other files
         os.rmdir(os.path.join(url, cluster))
+    return ""
+
+
+def tell_of_left(url: str, cluster: str, problem: str) -> None:
+    """Say where the values stay, if there is a problem."""
+    if problem:
+        say(f"the cluster has ended; delete {url.rstrip('/')}/{cluster} yourself ({problem})")

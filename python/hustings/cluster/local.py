@@ -73,7 +73,8 @@ class LocalDeployment(Deployment):
         finally:
             stop_nodes(self._nodes)
         if self._stored is not None:
-            external_store.erase(*self._stored)
+            problem = external_store.erase(*self._stored, as_node=True)
+            external_store.tell_of_left(*self._stored, problem)
 
     def name_new_node(self, name: str | None) -> str:
         """Return ``name``, or else the next free one. Raises ``ConfigError`` if the name is in use

@@ -97,7 +97,10 @@ impl Scheduler {
             }
             Change::Value(ValueChange::Stored { stamp, .. }) => self.uploads().end(stamp),
             Change::Value(
-                ValueChange::Listing(_) | ValueChange::Released(..) | ValueChange::Replaced,
+                ValueChange::Listing(_)
+                | ValueChange::Released(..)
+                | ValueChange::CheckWanted
+                | ValueChange::Replaced,
             ) => {}
             Change::PlaceFreed { key } => self.pending.limited.touch(&key),
             Change::LimitChanged { before, after, changes } => {

@@ -193,7 +193,7 @@ impl ClusterState {
         self.join_family(spec);
         out.push(Change::Submitted { spec: spec.clone() });
         if spec.cache.is_some() && spec.inputs.iter().all(|input| input.has_come) {
-            if let Some(outcome) = self.consult_cache(task, out) {
+            if let Some(outcome) = self.consult_cache(task, false, out) {
                 self.finish(task, outcome, out);
             }
         } else if !spec.inputs.is_empty() {

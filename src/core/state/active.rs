@@ -61,12 +61,14 @@ pub struct Activity {
     pub last_error: String,
     /// It does not start until a task waits for it; see `cache/holds.rs`.
     pub is_held: bool,
+    /// It waits until the leader has looked for the object of its cached result; see `cache/checks.rs`.
+    pub awaits_object: bool,
 }
 
 record! {
     Activity = pb::UnfinishedTask {
         holder, copy, attempts as attempt, steals, deaths, joined, failures, crashes, reported,
-        output, polls, is_suspended, last_error, is_held, unstarted
+        output, polls, is_suspended, last_error, is_held, unstarted, awaits_object
     }
     write(it) {
         replaced_task: it.replaced.as_ref().map(|it| it.0).write(),
@@ -113,6 +115,7 @@ const fn no_activity() -> Activity {
         other_failure: None,
         last_error: String::new(),
         is_held: false,
+        awaits_object: false,
     }
 }
 

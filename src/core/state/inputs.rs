@@ -31,7 +31,7 @@ impl ActiveTask {
     }
 
     pub fn is_blocked(&self) -> bool {
-        self.missing_inputs > 0
+        self.missing_inputs > 0 || self.awaits_object
     }
 }
 
@@ -145,7 +145,7 @@ impl ClusterState {
         live.missing_inputs -= 1;
         if !live.is_blocked() {
             self.index.blocked -= 1;
-            return self.unblock(task, out);
+            return self.unblock(task, false, out);
         }
         if large.is_some() {
             out.push(Change::HoldsInput { task });
@@ -153,9 +153,14 @@ impl ClusterState {
         None
     }
 
-    /// A task has all its inputs. Returns its outcome if that is cached.
-    fn unblock(&mut self, task: TaskId, out: &mut Vec<Change>) -> Option<Outcome> {
-        let cached = self.consult_cache(task, out);
+    /// A task has all its inputs. Returns its outcome if that is cached. `is_checked`: as for `consult_cache`.
+    pub(super) fn unblock(
+        &mut self,
+        task: TaskId,
+        is_checked: bool,
+        out: &mut Vec<Change>,
+    ) -> Option<Outcome> {
+        let cached = self.consult_cache(task, is_checked, out);
         let live = self.live.get_mut(&task)?;
         if cached.is_none() && !live.is_blocked() {
             live.ready_ms = live.ready_ms.max(self.clock_ms);
@@ -175,7 +180,7 @@ impl ClusterState {
     ) {
         let (task, key) = (spec.id, spec.dedup_key.as_deref());
         for equal in self.release_equal_calls(spec, outcome, ending) {
-            ending.extend(self.unblock(equal, out).map(|end| (equal, end)));
+            ending.extend(self.unblock(equal, false, out).map(|end| (equal, end)));
         }
         for (child, at) in self.inputs_from(task).collect::<Vec<_>>() {
             self.awaited_by.remove(&(task, child, at));

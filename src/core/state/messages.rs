@@ -44,6 +44,9 @@ impl Batch {
                 ValueCommand::Store { object: Some(_), .. } | ValueCommand::MakeRoom(_),
             )
             | Command::Adopt(Rules { is_external: true, .. }) => Feature::ExternalStore.level(),
+            Command::Value(ValueCommand::EvictSpare(_) | ValueCommand::Checked(_)) => {
+                Feature::StoreUpkeep.level()
+            }
             Command::Value(_) => Feature::ListedValues.level(),
             Command::Journal { change, .. } => change.level(),
             Command::FireSchedule(fire) if fire.scheduled_for_ms > 0 => Feature::Journal.level(),

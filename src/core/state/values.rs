@@ -3,6 +3,7 @@
 use super::ClusterState;
 use super::active::Holder;
 use super::command::{Command, Failure, FunctionSource, Outcome, Report, TaskSpec};
+use crate::feature::Feature;
 use crate::ids::{BlobRef, FunctionHash, TaskId};
 use crate::messages::Change;
 use crate::values::ValueCommand;
@@ -11,6 +12,9 @@ use std::collections::BTreeMap;
 
 /// Values that one entry may evict, so that no entry takes long.
 const EVICT_PER_ENTRY: usize = 4_096;
+/// A full external store is cleared for so many values like the refused one, but by at most 1/4 of its content.
+const ROOM_FOR_VALUES: u64 = 16;
+const ROOM_DIVISOR: u64 = 4;
 
 /// The bytes of the distinct values among `blobs`.
 pub(crate) fn distinct_bytes(blobs: impl Iterator<Item = BlobRef>) -> u64 {
@@ -80,7 +84,10 @@ impl ClusterState {
                 self.blobs.store(*blob, *stamp, *lease, object.as_deref().copied());
             }
             ValueCommand::Uncache(blobs) => blobs.iter().for_each(|blob| self.blobs.uncache(*blob)),
-            ValueCommand::Lose { blob, stamp } => self.blobs.lose(*blob, *stamp),
+            ValueCommand::Lose { blob, stamp } => {
+                self.blobs.lose(*blob, *stamp);
+                self.ask_for_checks();
+            }
             ValueCommand::Sweep { floor } => self.blobs.raise_floor(*floor),
             ValueCommand::Delivered(tasks) => {
                 let (Some(rules), now_ms) = (&self.rules, self.clock_ms) else { return };
@@ -88,14 +95,11 @@ impl ClusterState {
                     self.retention.deliver(*task, now_ms, rules, &mut self.blobs);
                 }
             }
-            ValueCommand::MakeRoom(bytes) => {
-                let kept = self.blobs.bytes().saturating_sub(*bytes);
-                for _ in 0..EVICT_PER_ENTRY {
-                    if self.blobs.bytes() <= kept || !self.evict_received() {
-                        return;
-                    }
-                }
-            }
+            ValueCommand::MakeRoom(bytes) => self.evict_bytes(*bytes, Self::evict_received),
+            ValueCommand::EvictSpare(bytes) => self.evict_bytes(*bytes, |state| {
+                state.evict_received() || state.cache.evict_large(&mut state.blobs)
+            }),
+            ValueCommand::Checked(tasks) => self.end_checks(tasks, out),
             ValueCommand::Abandon { task, reason } => {
                 if let Some(live) = self.live.get(task) {
                     let stop = |Holder { node, .. }| Change::MustStop { task: *task, node };
@@ -127,6 +131,27 @@ impl ClusterState {
         };
         for blob in spec.into_iter().flat_map(|spec| spec.blobs()).chain(single) {
             self.blobs.end_claim(blob);
+        }
+    }
+
+    /// Calls `evict_one` until `bytes` are free, or it finds nothing more.
+    fn evict_bytes(&mut self, bytes: u64, evict_one: fn(&mut Self) -> bool) {
+        let kept = self.blobs.bytes().saturating_sub(bytes);
+        for _ in 0..EVICT_PER_ENTRY {
+            if self.blobs.bytes() <= kept || !evict_one(self) {
+                return;
+            }
+        }
+    }
+
+    /// The command for an external store that has no room for `size` bytes. It frees room for several such values,
+    /// since deleting takes seconds, but leaves most of a small store.
+    pub fn room_for(&self, size: u64) -> ValueCommand {
+        let ample = size.saturating_mul(ROOM_FOR_VALUES);
+        let bytes = ample.min(self.blobs.bytes() / ROOM_DIVISOR).max(size);
+        match self.supports(Feature::StoreUpkeep) {
+            true => ValueCommand::EvictSpare(bytes),
+            false => ValueCommand::MakeRoom(bytes),
         }
     }
 

@@ -125,7 +125,7 @@ impl Copies {
                         held.promises.retain(|promise| *promise != stamp);
                     }
                 }
-                ValueChange::Released(..) => {}
+                ValueChange::Released(..) | ValueChange::CheckWanted => {}
                 ValueChange::Replaced => {
                     let known = self.held.keys().chain(self.missing.keys()).copied();
                     let all: Vec<BlobId> = known.chain(table.iter().map(|(b, _)| b.id)).collect();

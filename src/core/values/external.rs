@@ -99,6 +99,17 @@ impl ValueTable {
         self.get(blob.id).filter(|_| self.has(blob))?.object
     }
 
+    /// Whether the cluster `own` may write its marker again beside these objects. A listed one shows that this is its
+    /// store. Without one, no value may be in use, since all would count as lost.
+    pub fn may_restore_marker(&self, own: ClusterId, names: &[String]) -> bool {
+        let mut found = names.iter().filter_map(|name| Object::parse(name));
+        let is_in_use = |(blob, _): (BlobRef, _)| {
+            self.object_of(blob).is_some_and(|it| it.cluster == own) && !self.is_spare(blob.id)
+        };
+        found.any(|(id, object)| self.get(id).is_some_and(|value| value.object == Some(object)))
+            || !self.iter().any(is_in_use)
+    }
+
     /// Objects that were missing or damaged. An operator may put them back.
     pub fn lost_objects(&self) -> impl Iterator<Item = (BlobRef, Object)> {
         self.iter()
@@ -159,6 +170,18 @@ mod tests {
         table.raise_floor(5);
         assert_eq!(verdicts(&table), [Verdict::Delete; 2]);
         assert_eq!([store(&mut table, 4, 4), store(&mut table, 6, 3)], [None; 2]);
+    }
+
+    #[test]
+    fn a_marker_is_restored_beside_a_listed_object_or_while_no_value_is_in_use() {
+        let mut table = ValueTable::default();
+        store(&mut table, 3, 3);
+        let may =
+            |table: &ValueTable, it| table.may_restore_marker(OWN, &[object(it).name(BLOB.id)]);
+        assert_eq!([may(&table, 3), may(&table, 4)], [true, false]);
+        table.hold(BLOB, crate::values::table::Use::Spare);
+        table.end_claim(BLOB);
+        assert!(may(&table, 4));
     }
 
     #[test]

@@ -74,6 +74,10 @@ pub enum ValueCommand {
     Abandon { task: TaskId, reason: String },
     /// The external store is full below its limit. Evicts so many bytes of values that their clients have.
     MakeRoom(u64),
+    /// The same, and then the results of cached calls that were unused for longest.
+    EvictSpare(u64),
+    /// The objects of the stored results of these cached calls are there, or are listed as lost.
+    Checked(Vec<TaskId>),
 }
 
 /// A consequence of an entry for the voters' copies.
@@ -85,6 +89,8 @@ pub enum ValueChange {
     Stored { id: BlobId, stamp: Stamp, is_listed: bool },
     /// The table has stopped listing this object.
     Released(BlobId, Object),
+    /// Cached calls wait for [`ValueCommand::Checked`].
+    CheckWanted,
     /// A snapshot replaced the whole table.
     Replaced,
 }
@@ -103,6 +109,9 @@ pub struct ValueStatus {
     pub has_store: bool,
     /// Why the node cannot use its external store; empty: it can.
     pub store_problem: String,
+    /// Tasks that wait for the external store, and the latest error of one of them.
+    pub held_up: Vec<TaskId>,
+    pub held_up_by: String,
 }
 
 impl Stamp {
@@ -117,7 +126,10 @@ impl Stamp {
 
 oneof! {
     ValueCommand = Case
-    values { Sweep as Sweep.floor, Delivered as Delivered.0, MakeRoom as MakeRoom.0, }
+    values {
+        Sweep as Sweep.floor, Delivered as Delivered.0, MakeRoom as MakeRoom.0,
+        EvictSpare as EvictSpare.0, Checked as Checked.0,
+    }
     records { Abandon { task_id as task, reason }, }
     write {
         &ValueCommand::Store { blob, stamp, lease: Lease { claim_ms, cache_ms }, ref object } => {
@@ -156,16 +168,19 @@ impl ValueCommand {
             ValueCommand::Store { .. }
             | ValueCommand::Lose { .. }
             | ValueCommand::Sweep { .. }
-            | ValueCommand::MakeRoom(_) => 96,
+            | ValueCommand::MakeRoom(_)
+            | ValueCommand::EvictSpare(_) => 96,
             ValueCommand::Uncache(blobs) => blobs.len() * 48 + 8,
-            ValueCommand::Delivered(tasks) => tasks.len() * 16 + 8,
+            ValueCommand::Delivered(tasks) | ValueCommand::Checked(tasks) => tasks.len() * 16 + 8,
             ValueCommand::Abandon { reason, .. } => reason.len() + 32,
         }
     }
 }
 
 record! {
-    ValueStatus = pb::ValueStatus { missing, needs_sweep, waiting, room, has_store, store_problem }
+    ValueStatus = pb::ValueStatus {
+        missing, needs_sweep, waiting, room, has_store, store_problem, held_up, held_up_by
+    }
 }
 record! { Room = pb::Room { storage, is_full } }
 convert! {

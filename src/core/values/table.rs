@@ -152,7 +152,7 @@ impl ValueTable {
     }
 
     /// True if only spare uses refer to the value.
-    pub(crate) fn is_spare(&self, id: BlobId) -> bool {
+    pub fn is_spare(&self, id: BlobId) -> bool {
         self.get(id).is_some_and(|value| value.used_for() == Use::Spare)
     }
 
@@ -172,6 +172,12 @@ impl ValueTable {
 
     pub(crate) fn take_changes(&mut self) -> Vec<ValueChange> {
         std::mem::take(&mut self.changes)
+    }
+
+    pub(crate) fn want_check(&mut self) {
+        if self.changes.last() != Some(&ValueChange::CheckWanted) {
+            self.changes.push(ValueChange::CheckWanted);
+        }
     }
 
     /// Adds a reference. A value that is not listed yet is assumed to be stored: see [`ValueTable::hold_checked`].

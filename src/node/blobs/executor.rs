@@ -107,7 +107,7 @@ impl BlobExecutor {
             let fetch = |blob| async move {
                 match bundle.contains(&blob).then(|| this.runners.bundle(blob)).flatten() {
                     Some(content) => Ok(content),
-                    None => this.fetch(blob).await,
+                    None => this.fetch(task, blob).await,
                 }
             };
             let function = this.bodies.load(&function, fetch).await?;
@@ -119,7 +119,10 @@ impl BlobExecutor {
             Ok((Assignment { spec: Arc::new(spec), ..assignment }, function))
         };
         self.spawn((task, token), Stage::Fetching, fetch, move |this, fetched| match fetched {
-            Ok(attempt) => this.runners.run(vec![attempt]),
+            Ok(attempt) => {
+                this.values.held_up.end(task);
+                this.runners.run(vec![attempt]);
+            }
             Err(report) => this.tell(Ended::without_start(task, token, report)),
         });
     }
@@ -140,7 +143,7 @@ impl BlobExecutor {
     }
 
     /// The content of a value, or the report for an attempt that cannot have it.
-    async fn fetch(&self, blob: BlobRef) -> Result<Bytes, Report> {
+    async fn fetch(&self, task: TaskId, blob: BlobRef) -> Result<Bytes, Report> {
         let (values, clock) = (&self.values, &self.values.clock);
         let end = clock.now().after(FETCH_PATIENCE);
         loop {
@@ -153,7 +156,8 @@ impl BlobExecutor {
                 // The task has ended meanwhile.
                 Err(TransferError::Unlisted) => return Err(Report::Stopped),
                 // No voter reaches the store either, so another attempt would gain nothing.
-                Err(TransferError::StoreDown(_)) if !values.is_stopped() => {
+                Err(TransferError::StoreDown(cause)) if !values.is_stopped() => {
+                    values.held_up.note(task, clock.now(), cause);
                     clock.sleep(RETRY).await
                 }
                 Err(_) if is_late || values.is_stopped() => return Err(Report::Stopped),
@@ -191,6 +195,7 @@ impl BlobExecutor {
         while !values.is_stopped() {
             match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
                 Ok(_) => {
+                    values.held_up.end(task);
                     if values.peek(blob).is_none() {
                         // The task that waits for this result prefers this machine.
                         values.cache.insert(blob, body);
@@ -207,6 +212,9 @@ impl BlobExecutor {
                 }
                 Err(TransferError::Denied(Denial::Full(_) | Denial::Busy)) => {
                     self.free_slot((task, token), blob.size);
+                }
+                Err(TransferError::StoreDown(cause)) => {
+                    values.held_up.note(task, values.clock.now(), cause);
                 }
                 Err(_) => {}
             }
@@ -313,6 +321,7 @@ impl TaskExecutor for BlobExecutor {
         let transfer = lock(&self.transfers).remove(&token);
         let Some(transfer) = transfer else { return self.runners.kill(task, token) };
         transfer.abort.abort();
+        self.values.held_up.end(task);
         self.tell(Ended::without_start(task, token, Report::Crashed("cancelled".into())));
     }
 }

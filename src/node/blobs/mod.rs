@@ -13,8 +13,10 @@ mod bodies;
 mod cache;
 pub mod executor;
 mod fetching;
+mod held_up;
 pub mod local;
 mod repair;
+mod store_hits;
 mod store_upkeep;
 mod store_uploads;
 pub(crate) mod uploading;
@@ -28,6 +30,8 @@ use crate::raft::Consensus;
 use bytes::Bytes;
 use cache::Cache;
 use futures::future::BoxFuture;
+use held_up::HeldUp;
+use hustings_core::MonotonicTime;
 use hustings_core::config::Config;
 use hustings_core::ids::{BlobRef, ClusterId, LogIndex, NodeId};
 use hustings_core::messages::{Change, Event};
@@ -38,6 +42,7 @@ use local::LocalCopies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use store_uploads::Writing;
+use tokio::sync::Notify;
 use uploading::ValueRequest;
 use voters::{Voter, Voters};
 
@@ -70,6 +75,10 @@ pub struct Values {
     writing: Mutex<BTreeMap<Stamp, Writing>>,
     /// The names of the objects that the leader may have to delete. Locked after the state.
     to_review: Mutex<BTreeSet<String>>,
+    /// When the leader may evict values again for a store that stays full.
+    next_eviction: Mutex<MonotonicTime>,
+    check_wanted: Notify,
+    held_up: HeldUp,
 }
 
 /// The parts that [`Values`] needs.
@@ -105,6 +114,9 @@ impl Values {
             cluster: options.cluster,
             writing: Mutex::default(),
             to_review: Mutex::default(),
+            next_eviction: Mutex::default(),
+            check_wanted: Notify::new(),
+            held_up: HeldUp::default(),
         });
         if values.store.is_some() {
             spawn(values.clone().maintain_store());
@@ -123,12 +135,15 @@ impl Values {
                 if self.store.is_some() {
                     self.review_later(id, object);
                 }
+            } else if let Change::Value(ValueChange::CheckWanted) = change {
+                self.check_wanted.notify_one();
             }
         }
     }
 
     pub(crate) fn status(&self) -> ValueStatus {
         let mut status = self.local.status();
+        (status.held_up, status.held_up_by) = self.held_up.report(self.clock.now());
         if let Some(store) = &self.store {
             (status.has_store, status.store_problem) = (true, store.problem());
             self.note_inherited(&mut status.store_problem);

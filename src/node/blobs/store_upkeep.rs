@@ -3,11 +3,11 @@
 
 use super::Values;
 use super::store_uploads::Target;
-use crate::external::DELETED_AT_ONCE;
+use crate::external::REQUESTS_AT_ONCE;
 use crate::net::value_transport::Put;
 use crate::platform::background::aside;
 use crate::platform::lock;
-use futures::future::{join_all, join3};
+use futures::future::{join_all, join5};
 use hustings_core::ids::{BlobId, BlobRef, ClusterId};
 use hustings_core::values::Lease;
 use hustings_core::values::external::{Object, Verdict};
@@ -21,6 +21,8 @@ const ROUND: Duration = Duration::from_millis(500);
 /// A new leader lists the store within this time, before most of the first reads.
 const FOLLOWER_ROUND: Duration = Duration::from_millis(50);
 const WATCH_EVERY: Duration = Duration::from_secs(3);
+/// Rules that expire old objects count in days.
+const REFRESH_EVERY: Duration = Duration::from_secs(60);
 /// The time between two listings doubles from the first to the last of these. Most orphans appear just after the loss
 /// of a leader or of a writer.
 const FIRST_LISTING: Duration = Duration::from_secs(5);
@@ -29,7 +31,13 @@ const LAST_LISTING: Duration = Duration::from_secs(600);
 impl Values {
     /// Runs until the task loop ends.
     pub(super) async fn maintain_store(self: Arc<Self>) {
-        let work = join3(self.watch_store(), self.delete_garbage(), self.move_in());
+        let work = join5(
+            self.watch_store(),
+            self.delete_garbage(),
+            self.move_in(),
+            self.keep_marker(),
+            self.check_hits(),
+        );
         tokio::select! {
             biased;
             () = self.driver.closed() => {}
@@ -52,7 +60,7 @@ impl Values {
         }
     }
 
-    fn target_as_leader(&self) -> Option<Target<'_>> {
+    pub(super) fn target_as_leader(&self) -> Option<Target<'_>> {
         self.target().filter(|_| self.leads())
     }
 
@@ -69,6 +77,31 @@ impl Values {
             let problem = store.problem();
             if std::mem::replace(&mut was_well, problem.is_empty()) && !problem.is_empty() {
                 tracing::warn!(node = %self.local.node, "{problem}");
+            }
+        }
+    }
+
+    /// Keeps the marker younger than a rule that expires old objects allows, and restores it if it has expired.
+    async fn keep_marker(&self) {
+        let (mut refresh_at, mut restore_at) = (self.clock.now(), self.clock.now());
+        loop {
+            self.clock.sleep(ROUND).await;
+            let Some((store, cluster)) = self.target_as_leader() else { continue };
+            let now = self.clock.now();
+            if store.lacks_marker(cluster) && now >= restore_at {
+                // A folder that is not mounted cannot be listed.
+                if let Ok(names) = store.objects.list(cluster.to_string()).await {
+                    let table = self.table();
+                    if aside(|| table.may_restore_marker(cluster, &names)) {
+                        store.rewrite_marker(cluster).await;
+                    }
+                }
+                restore_at = self.clock.now().after(WATCH_EVERY);
+            } else if now >= refresh_at && store.check(cluster).await.is_ok() {
+                refresh_at = now.after(REFRESH_EVERY);
+                if store.find_marker(cluster).await.is_ok() {
+                    store.rewrite_marker(cluster).await;
+                }
             }
         }
     }
@@ -137,7 +170,7 @@ impl Values {
             Ok(()) => drop(lock(&self.to_review).remove(&name)),
             Err(error) => drop(store.fail(error)),
         };
-        for some in names.chunks(DELETED_AT_ONCE) {
+        for some in names.chunks(REQUESTS_AT_ONCE) {
             let garbage =
                 Vec::from_iter(some.iter().filter(|name| self.is_garbage(cluster, name)).cloned());
             join_all(garbage.into_iter().map(&delete)).await;

@@ -11,16 +11,16 @@ use futures::future::BoxFuture;
 use hustings_core::MonotonicTime;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{BlobRef, ClusterId};
+use hustings_core::values::Lease;
 use hustings_core::values::external::Object;
 use hustings_core::values::uploads::{Holders, Purpose};
-use hustings_core::values::{Lease, ValueCommand};
 use std::time::Duration;
 
 /// An upload whose writer is silent for this long is given up.
 const WRITER_SILENCE: Duration = CONTINUE_EVERY.saturating_mul(5);
 
-/// A full store is cleared for so many values like the refused one, since deleting takes seconds.
-const ROOM_FOR: u64 = 16;
+/// Time for the deletion of evicted values, before more are evicted from a store that has taken no value since.
+const DELETION: Duration = Duration::from_secs(3);
 
 /// An upload that its sender is writing.
 pub(super) struct Writing {
@@ -108,10 +108,18 @@ impl Values {
         let written =
             target.0.write(blob, object, content.ok_or(TransferError::NeedsContent)?).await;
         if matches!(&written, Err(TransferError::StoreDown(problem)) if says_full(problem)) {
-            self.propose(ValueCommand::MakeRoom(ROOM_FOR * blob.size));
+            self.make_room(blob.size);
         }
         written?;
         self.list_object(target.0, (blob, object), ticket, terms).await
+    }
+
+    fn make_room(&self, size: u64) {
+        let (now, command) = (self.clock.now(), self.local.with(|_, state| state.room_for(size)));
+        let mut next = lock(&self.next_eviction);
+        if now >= *next && self.propose(command) {
+            *next = now.after(DELETION);
+        }
     }
 
     /// Writes the marker of a cluster that has no objects yet.
@@ -150,6 +158,7 @@ impl Values {
         if !store.has(blob, object).await? {
             return Err(unavailable("the leader does not find the value in the external store"));
         }
+        *lock(&self.next_eviction) = self.clock.now();
         self.list(ticket, Holders::Store(object), terms).await
     }
 }

@@ -1,15 +1,16 @@
 //! Reads and writes objects in a folder or in S3, by `object_store`.
 
 use super::objects::{Objects, Pending, StoreError};
-use super::s3;
+use super::{folder, s3, says_full};
 use crate::content::collector::{CollectError, Collector, PIECE};
 use crate::platform::spawn_on;
 use bytes::Bytes;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use hustings_core::ids::BlobRef;
 use hustings_core::values::external::StoreUrl;
+use object_store::aws::AmazonS3;
 use object_store::local::LocalFileSystem;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt};
 use std::io::{self, Read};
@@ -22,6 +23,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const PART: usize = 8 << 20;
 const MAX_PARTS: usize = 10_000;
 const PARTS_AT_ONCE: usize = 4;
+/// How often each request of an upload in parts is tried, and the pause that each failure adds.
+const PART_ATTEMPTS: u32 = 5;
+const PART_PAUSE: Duration = Duration::from_millis(200);
 /// A request may take this long, plus the time for its bytes at [`SLOWEST`] bytes a second.
 const SILENCE: Duration = Duration::from_secs(30);
 const SLOWEST: u64 = 64 << 10;
@@ -41,17 +45,20 @@ struct Root {
     store: Box<dyn ObjectStore>,
     prefix: Path,
     folder: Option<PathBuf>,
+    /// The same as `store`, for uploads in parts.
+    bucket: Option<AmazonS3>,
 }
 
 impl Backend {
     pub(super) fn open(url: StoreUrl<'_>) -> Result<Self> {
-        let (store, prefix, folder): (Box<dyn ObjectStore>, _, _) = match url {
+        let (store, prefix, folder, bucket): (Box<dyn ObjectStore>, _, _, _) = match url {
             StoreUrl::Folder(path) => {
                 let files = LocalFileSystem::new().with_fsync(true);
-                (Box::new(files), Path::from_absolute_path(path), Some(path.into()))
+                (Box::new(files), Path::from_absolute_path(path), Some(path.into()), None)
             }
             StoreUrl::S3 { bucket, prefix } => {
-                (Box::new(s3::connect(bucket)?), Path::parse(prefix), None)
+                let bucket = s3::connect(bucket)?;
+                (Box::new(bucket.clone()), Path::parse(prefix), None, Some(bucket))
             }
         };
         let prefix = prefix.map_err(|error| StoreError::Refused(error.to_string()))?;
@@ -61,7 +68,8 @@ impl Backend {
             .thread_name("hustings-store")
             .enable_all()
             .build()?;
-        let (root, handle) = (Arc::new(Root { store, prefix, folder }), runtime.handle().clone());
+        let (root, handle) =
+            (Arc::new(Root { store, prefix, folder, bucket }), runtime.handle().clone());
         Ok(Backend { root, runtime: Some(runtime), handle })
     }
 
@@ -84,13 +92,20 @@ impl Drop for Backend {
 }
 
 impl Objects for Backend {
+    fn create(&self, name: String) -> Pending<()> {
+        self.run(|root| async move {
+            let Some(store) = root.folder.clone() else { return Ok(()) };
+            blocking(0, move || Ok(folder::create(&store, &name)?)).await
+        })
+    }
+
     fn write(&self, name: String, content: Bytes) -> Pending<()> {
         self.run(|root| async move {
-            if let Some(folder) = root.folder.clone() {
-                // The library would create the folder of a file system that is not mounted.
-                blocking(0, move || Ok(folder.metadata()?)).await?;
-            } else if content.len() > PART {
-                return root.write_in_parts(&name, content).await;
+            if let Some(store) = root.folder.clone() {
+                let name = name.clone();
+                blocking(0, move || Ok(folder::prepare_write(&store, &name)?)).await?;
+            } else if let Some(bucket) = root.bucket.as_ref().filter(|_| content.len() > PART) {
+                return write_in_parts(bucket, &root.path(&name), &content).await;
             }
             within(content.len() as u64, root.store.put(&root.path(&name), content.into()))
                 .await??;
@@ -124,9 +139,16 @@ impl Objects for Backend {
     }
 
     fn size(&self, name: String) -> Pending<u64> {
-        self.run(
-            |root| async move { Ok(within(0, root.store.head(&root.path(&name))).await??.size) },
-        )
+        self.run(|root| async move {
+            let path = root.path(&name);
+            match within(0, root.store.head(&path)).await? {
+                // The answer to HEAD has no body that would name the cause.
+                Err(error) if s3::is_refusal(&error) => {
+                    Ok(within(0, root.store.get(&path)).await??.meta.size)
+                }
+                found => Ok(found?.size),
+            }
+        })
     }
 
     // The library neither lists nor deletes the unfinished files of a writer that was killed.
@@ -161,28 +183,44 @@ impl Root {
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
+}
 
-    async fn write_in_parts(&self, name: &str, content: Bytes) -> Result<()> {
-        let mut upload = within(0, self.store.put_multipart(&self.path(name))).await??;
-        let size = PART.max(content.len().div_ceil(MAX_PARTS));
-        let write = async {
-            let (mut parts, mut running) = (content.chunks(size), FuturesUnordered::new());
-            loop {
-                for part in parts.by_ref().take(PARTS_AT_ONCE - running.len()) {
-                    running.push(upload.put_part(content.slice_ref(part).into()));
-                }
-                let Some(part) = within(size as u64, running.next()).await? else { break };
-                part?;
-            }
-            within(size as u64, upload.complete()).await??;
-            Ok(())
-        };
-        let written = write.await;
-        if written.is_err() {
-            // The first error is the one to report.
-            let _ = within(0, upload.abort()).await;
+async fn write_in_parts(bucket: &AmazonS3, path: &Path, content: &Bytes) -> Result<()> {
+    let id = &within(0, bucket.create_multipart(path)).await??;
+    let size = PART.max(content.len().div_ceil(MAX_PARTS));
+    let send = |number: usize| async move {
+        let part = content.slice(number * size..content.len().min((number + 1) * size));
+        let request = || bucket.put_part(path, id, number, part.clone().into());
+        Ok::<_, StoreError>((number, persistently(size as u64, request).await?))
+    };
+    let write = async {
+        let parts = stream::iter(0..content.len().div_ceil(size)).map(send);
+        let mut sent: Vec<_> = parts.buffer_unordered(PARTS_AT_ONCE).try_collect().await?;
+        sent.sort_by_key(|(number, _)| *number);
+        let sent = Vec::from_iter(sent.into_iter().map(|(_, part)| part));
+        persistently(size as u64, || bucket.complete_multipart(path, id, sent.clone())).await
+    };
+    let written = write.await.map(drop);
+    if written.is_err() {
+        // The first error is the one to report.
+        let _ = within(0, bucket.abort_multipart(path, id)).await;
+    }
+    written
+}
+
+/// Repeats a request by count. The library repeats only one that fails quickly, which a part on a slow link never does.
+async fn persistently<T, F>(bytes: u64, request: impl Fn() -> F) -> Result<T>
+where
+    F: Future<Output = object_store::Result<T>>,
+{
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        match within(bytes, request()).await.and_then(|answer| Ok(answer?)) {
+            Err(StoreError::Failed(cause)) if attempts < PART_ATTEMPTS && !says_full(&cause) => {}
+            answer => return answer,
         }
-        written
+        tokio::time::sleep(PART_PAUSE * attempts).await;
     }
 }
 
@@ -202,14 +240,12 @@ async fn blocking<T: Send + 'static>(
 
 impl From<object_store::Error> for StoreError {
     fn from(error: object_store::Error) -> Self {
-        use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
-        let text = s3::describe(&error);
         match error {
-            NotFound { .. } => StoreError::Missing(text),
-            PermissionDenied { .. } | Unauthenticated { .. } => StoreError::Refused(format!(
-                "{text}; the credentials are wrong or lack a permission"
-            )),
-            _ => StoreError::Failed(text),
+            object_store::Error::NotFound { .. } => StoreError::Missing(s3::describe(&error)),
+            object_store::Error::Generic { store: "LocalFileSystem", .. } => {
+                StoreError::Failed(s3::describe(&error))
+            }
+            _ => s3::explain(&error),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! folder or server under that name, so it writes nothing there, and a missing object says nothing to it.
 
 mod backend;
+mod folder;
 pub mod objects;
 mod s3;
 
@@ -35,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const SLOW_PAUSE: u32 = 20;
 /// A writer tells the leader this often that it is still there.
 pub(crate) const CONTINUE_EVERY: Duration = Duration::from_secs(3);
-pub(crate) const DELETED_AT_ONCE: usize = 16;
+pub(crate) const REQUESTS_AT_ONCE: usize = 16;
 
 /// Passes a request about one value to the leader.
 pub(crate) type Ask<'a> = &'a (dyn Fn(StoreRequest) -> BoxFuture<'a, StoreAnswer> + Sync);
@@ -52,6 +53,8 @@ struct Health {
     /// Why the marker was not found last time, and until when that result holds.
     marker: (Option<String>, MonotonicTime),
     seen_markers: BTreeSet<ClusterId>,
+    /// The clusters whose marker the store has denied at the last request.
+    missing_markers: BTreeSet<ClusterId>,
     /// The last failed transfer, and until when it is reported.
     failure: (String, MonotonicTime),
 }
@@ -80,13 +83,14 @@ impl ExternalStore {
             Err(error @ (StoreError::Failed(_) | StoreError::Missing(_))) if has_run => {
                 drop(store.fail(error))
             }
+            Err(error) if says_full(&error.to_string()) => return Err(unusable(url, error)),
             Err(error) if lacks_credentials(url) => {
                 return Err(unusable(
                     url,
                     format!("{error}; unless the machine has a role, {}", s3::HOW_TO_LOG_IN),
                 ));
             }
-            Err(StoreError::Failed(error)) if url.starts_with("s3:") => {
+            Err(StoreError::Failed(error)) if url.starts_with("s3:") && !s3::has_remedy(&error) => {
                 let advice =
                     "check AWS_ENDPOINT_URL (https://HOST:PORT) and the other variables AWS_*";
                 return Err(unusable(url, format!("{error}; {advice}")));
@@ -114,16 +118,33 @@ impl ExternalStore {
         if lock(&self.health).seen_markers.contains(&cluster) {
             return Ok(());
         }
-        let written = self.briefly(self.objects.write(marker(cluster), Bytes::new())).await;
+        let written = match self.briefly(self.objects.create(cluster.to_string())).await {
+            Ok(()) => self.briefly(self.objects.write(marker(cluster), Bytes::new())).await,
+            failed => failed,
+        };
         // A full store may have the marker of an earlier leader.
         self.find_marker(cluster)
             .await
             .map_err(|missing| written.map_or_else(|error| self.fail(error), |()| missing))
     }
 
+    /// Writes the marker anew, into a store that is known to be the cluster's.
+    pub(crate) async fn rewrite_marker(&self, cluster: ClusterId) {
+        let written = self.briefly(self.objects.write(marker(cluster), Bytes::new())).await;
+        // A full store may refuse the write and keep the earlier marker.
+        if let (Err(error), Err(_)) = (written, self.find_marker(cluster).await) {
+            self.fail(error);
+        }
+    }
+
+    pub(crate) fn lacks_marker(&self, cluster: ClusterId) -> bool {
+        lock(&self.health).missing_markers.contains(&cluster)
+    }
+
     pub(crate) async fn find_marker(&self, cluster: ClusterId) -> Transfer<()> {
         let (began, name) = (self.clock.now(), marker(cluster));
         let found = self.briefly(self.objects.size(name.clone())).await;
+        let is_missing = matches!(found, Err(StoreError::Missing(_)));
         let problem = found.err().map(|error| match error {
             StoreError::Missing(_) => format!(
                 "the external store {} lacks {name}: it is not mounted, was emptied, or is not that of the other \
@@ -136,6 +157,8 @@ impl ExternalStore {
         let holds =
             if problem.is_some() { PAUSE + now.since(began) * SLOW_PAUSE } else { REMEMBERED };
         health.seen_markers.extend(problem.is_none().then_some(cluster));
+        health.missing_markers.remove(&cluster);
+        health.missing_markers.extend(is_missing.then_some(cluster));
         health.marker = (problem.clone(), now.after(holds));
         problem.map_or(Ok(()), |text| Err(TransferError::StoreDown(text)))
     }
@@ -260,20 +283,24 @@ impl ExternalStore {
     }
 }
 
-/// Deletes the objects of a cluster whose log is gone.
-pub async fn erase(url: String, cluster: ClusterId) -> Result<()> {
-    let store = ExternalStore::for_script(&url)
-        .ok_or_else(|| unusable(&url, "there are no credentials"))?;
+/// Deletes the objects of a cluster whose log is gone. `as_node`: a node has used the store with this machine and
+/// environment, so the machine's role may be asked for.
+pub async fn erase(url: String, cluster: ClusterId, as_node: bool) -> Result<()> {
+    if !as_node && lacks_credentials(&url) {
+        return Err(unusable(&url, "there are no credentials"));
+    }
+    let store = ExternalStore::open(&url)?;
     let erased = async {
         store.briefly(store.objects.size(marker(cluster))).await?;
         let mut names = store.objects.list(cluster.to_string()).await?;
-        names.retain(|name| Object::parse(name).is_some() || *name == marker(cluster));
-        for some in names.chunks(DELETED_AT_ONCE) {
+        names.retain(|name| Object::parse(name).is_some());
+        for some in names.chunks(REQUESTS_AT_ONCE) {
             let deleted =
                 join_all(some.iter().map(|name| store.objects.delete(name.clone()))).await;
             deleted.into_iter().try_for_each(|result| result)?;
         }
-        Ok(())
+        // It goes last, so that another process can finish the work.
+        store.briefly(store.objects.delete(marker(cluster))).await
     };
     erased.await.map_err(|error: StoreError| unusable(&url, error))
 }

@@ -10,7 +10,7 @@ pub enum StoreError {
     /// The object does not exist, or is damaged.
     #[error("{0}")]
     Missing(String),
-    /// The credentials or the settings are wrong.
+    /// The credentials are wrong, or the settings allow no request.
     #[error("{0}")]
     Refused(String),
     #[error("{0}")]
@@ -20,6 +20,10 @@ pub enum StoreError {
 pub type Pending<T> = BoxFuture<'static, Result<T, StoreError>>;
 
 pub trait Objects: Send + Sync {
+    /// Prepares the store for names that begin with `folder` and a slash.
+    fn create(&self, _folder: String) -> Pending<()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Ends when the object is durable. It appears whole or not at all.
     fn write(&self, name: String, content: Bytes) -> Pending<()>;
     /// The content, checked against `blob`.

@@ -136,6 +136,11 @@ impl Program {
             let due = self.world.elapsed() + exponential(&mut self.chance, self.work.mean);
             self.unwanted.insert((due, id));
         }
+        if let Some(call) = self.work.cached_call(&mut self.chance) {
+            let mut spec = work::task(id, SessionId::default(), &[], &mut self.chance);
+            Arc::make_mut(&mut spec).cache = Some(call);
+            return (spec, Vec::new());
+        }
         let inputs = self.choose_inputs();
         let ids: Vec<TaskId> = inputs.iter().map(|future| future.id()).collect();
         let mut spec = work::task(id, SessionId::default(), &ids, &mut self.chance);
@@ -149,7 +154,8 @@ impl Program {
         if unit(&mut self.chance) >= self.work.waits {
             return Vec::new();
         }
-        let open = self.open.values().filter_map(|open| open.future.as_ref());
+        let open = self.open.values().filter(|open| open.spec.cache.is_none());
+        let open = open.filter_map(|open| open.future.as_ref());
         let known: Vec<_> = open.filter(|future| future.is_answered()).chain(&self.kept).collect();
         let count = known.len().min(1 + self.chance.below(2));
         let first = self.chance.below(known.len());
@@ -222,6 +228,8 @@ impl Program {
     pub(super) fn on_settled(&mut self, task: TaskId, settled: &Settled) {
         let Some(Open { spec, future }) = self.remove(task) else { return };
         match settled {
+            // Its object may expire from now on.
+            Settled::Outcome { .. } if spec.cache.is_some() => {}
             Settled::Outcome { .. } if self.repeats() => self.repeated.push(spec),
             Settled::Outcome { .. } => {
                 self.finished.push_front(spec);

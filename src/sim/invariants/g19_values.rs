@@ -1,6 +1,7 @@
 //! G19: a large value is on a majority of the voters when the log refers to it, and is never lost while a majority
 //! stays ready. Tasks and clients get it intact. The store keeps its bound, and copies follow the log in the end.
-//! With an external store, the same holds for its objects. A result whose download is deferred stays readable.
+//! With an external store, the same holds for its objects. No call ends with a cached result whose object has expired,
+//! and cached results do not keep the store full. A result whose download is deferred stays readable.
 
 use super::{Fact, LogEntry, Promise};
 use hustings_core::ids::{BlobId, NodeId, TaskId};
@@ -15,6 +16,8 @@ pub enum ValueFact {
     Needed { value: BlobId, without: usize, voters: usize },
     /// A committed state lists an object that the external store lacks.
     NoObject { value: BlobId },
+    /// Without any fault, the external store has been full for so long, with so many unused cached results.
+    StoreFull { lasted: Duration, cached: usize },
     /// An attempt got an argument, or a client got a result.
     Received { task: TaskId, is_intact: bool },
     /// An attempt began without the bundle that its client sent.
@@ -26,6 +29,9 @@ pub enum ValueFact {
     /// Long after the last fault and the last task, the copies of a voter or the objects differ from its log.
     Unsettled { node: NodeId, missing: usize, unused: usize },
 }
+
+/// Time in which the leader must have evicted and deleted cached results.
+const MAKING_ROOM: Duration = Duration::from_secs(15);
 
 pub(crate) struct Values {
     /// `limits.blobs_bytes`.
@@ -46,6 +52,13 @@ impl Promise for Values {
             }
             ValueFact::NoObject { value } => {
                 Some(format!("the log needs {value}, and the external store lacks it"))
+            }
+            ValueFact::StoreFull { lasted, cached } => {
+                (lasted > MAKING_ROOM && cached > 0).then(|| {
+                    format!(
+                        "{cached} unused cached results keep the external store full for {lasted:?}"
+                    )
+                })
             }
             ValueFact::Received { task, is_intact } => {
                 (!is_intact).then(|| format!("a value of {task} arrived damaged"))

@@ -318,3 +318,56 @@ def test_a_full_folder_makes_room_by_the_results_that_were_read(store):
                 assert cluster.submit(bytes, MB).result(60) == bytes(MB)
     finally:
         subprocess.run(["umount", "--lazy", store], check=True)
+
+
+@pytest.mark.slow
+def test_a_full_folder_makes_room_by_the_oldest_cached_results(store):
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=5m", "none", store]).returncode:
+        pytest.skip("privileges: a small file system needs root")
+    try:
+        with local(external_store=store) as cluster:
+            for size in range(MB, MB + 6):
+                assert cluster.options(cache="v1").submit(bytes, size).result(60) == bytes(size)
+            assert 0 < len(cluster.cached()) < 6
+    finally:
+        subprocess.run(["umount", "--lazy", store], check=True)
+
+
+@pytest.mark.parametrize("pattern", ["*-*", pytest.param("*", marks=pytest.mark.slow)])
+def test_a_cached_result_whose_object_has_expired_is_computed_again(tmp_path, store, pattern):
+    options = {"data_dir": tmp_path / "data", "external_store": store}
+    with local(**options) as cluster:
+        cached = cluster.options(cache="v1")
+        call = lambda: cached.submit(os.urandom, cluster.submit(abs, MB))  # noqa: E731
+        first = call().result(60)
+        assert call().result(60) == first
+        for path in list(store.glob(f"*/{pattern}")):
+            path.unlink()
+        assert cluster.submit(len, second := call()).result(90) == MB
+        assert first != second.result(60) == call().result(60)
+
+
+@pytest.mark.slow
+def test_the_marker_is_written_again_beside_a_value_in_use(store):
+    with local(external_store=store) as cluster:
+        value = cluster.options(delay="1h").submit(len, DATA)
+        eventually(lambda: objects(store))
+        (marker,) = store.glob("*/marker")
+        marker.unlink()
+        eventually(marker.exists)
+        assert cluster.submit(bytes, MB).result(60) == bytes(MB)
+        assert value.cancel()
+
+
+@pytest.mark.parametrize(
+    ("given", "own"), [(0o755, 0o700), (0o1777, 0o700), (0o2775, 0o2770), (0o770, 0o2770)]
+)
+def test_the_folder_of_a_cluster_is_private_unless_the_store_is_that_of_a_group(store, given, own):
+    store.chmod(given)
+    with local(external_store=store) as cluster:
+        assert cluster.submit(len, DATA).result(60) == len(DATA)
+        (folder,) = store.iterdir()
+        assert folder.stat().st_mode & 0o7777 == own
+        folder.chmod(0o755)  # as an earlier release made it
+        assert cluster.submit(len, DATA * 2).result(60) == 2 * len(DATA)
+        assert folder.stat().st_mode & 0o7777 == own

@@ -135,6 +135,8 @@ impl<'a> WaitGraph<'a> {
                     let children = self.state.unfinished_children(spec);
                     found.is_certain &= !children.is_empty();
                     children
+                } else if live.awaits_object {
+                    return None;
                 } else if live.is_blocked() {
                     self.inputs_of(live, found)
                 } else if let Some(key) = self.full_limit_of(live) {

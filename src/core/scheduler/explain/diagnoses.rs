@@ -69,7 +69,9 @@ impl Scheduler {
                     let roots = others
                         .chain([live])
                         .filter_map(|one| step.state.with_ancestors(&one.spec).last());
-                    let verb = if step.state.is_paused_workflow(&live.spec) {
+                    let verb = if step.state.is_paused_workflow(&live.spec)
+                        || self.held_up_by(task).is_some()
+                    {
                         "continue"
                     } else {
                         "start"
@@ -105,6 +107,18 @@ impl Scheduler {
         late.take(MAX_EXAMINED)
     }
 
+    /// The error of the external store for which the task waits.
+    pub(super) fn held_up_by(&self, task: TaskId) -> Option<&str> {
+        self.held_up().find(|(other, _)| *other == task).map(|(_, cause)| cause)
+    }
+
+    fn held_up(&self) -> impl Iterator<Item = (TaskId, &str)> {
+        let answering = self.workers.values().filter(|worker| worker.answers());
+        answering.map(|worker| &worker.status.values).flat_map(|values| {
+            values.held_up.iter().map(|task| (*task, values.held_up_by.as_str()))
+        })
+    }
+
     fn find_problems(&self, now: MonotonicTime, state: &ClusterState) -> Problems {
         let mut problems = Problems::new();
         let limited = self.pending.limited.firsts().take(MAX_EXAMINED);
@@ -121,6 +135,10 @@ impl Scheduler {
         problems.extend(
             self.long_imports(now).map(|(task, text)| (task, (DiagnosisKind::Stalled, text))),
         );
+        let held_up = self.held_up().filter(|(task, _)| state.live().contains_key(task));
+        for (task, cause) in held_up.take(MAX_EXAMINED) {
+            problems.insert(task, (DiagnosisKind::Stalled, cause.to_owned()));
+        }
         let mut graph = WaitGraph::new(state, &self.workers);
         let paused = graph.paused();
         if paused.is_empty() {

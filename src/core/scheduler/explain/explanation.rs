@@ -233,6 +233,13 @@ impl Question<'_> {
     }
 
     fn waiting(&self, task: TaskId, live: &ActiveTask) -> Explanation {
+        if live.awaits_object {
+            let mut sentence = "its result is cached, and the leader looks for it".to_owned();
+            if let Some(cause) = self.leader.held_up_by(task) {
+                sentence += &format!("; {cause}");
+            }
+            return Explanation { kind: "blocked", sentence, ..Explanation::default() };
+        }
         if live.is_blocked() {
             return self.blocked(live);
         }

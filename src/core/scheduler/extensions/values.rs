@@ -180,6 +180,12 @@ impl ValueTracker {
                 let floor = self.uploads.floor(state.applied());
                 commands.push(ValueCommand::Sweep { floor });
             }
+            if !state.uses_store() {
+                // This leader cannot look for objects.
+                let tasks = state.awaited_objects().map(|(task, _)| task);
+                let tasks = Vec::from_iter(tasks.take(DELIVERED_PER_COMMAND));
+                commands.extend((!tasks.is_empty()).then_some(ValueCommand::Checked(tasks)));
+            }
             commands.extend(self.break_deadlock(view, pending, limit));
         }
         out.propose(commands.into_iter().map(Command::Value));

@@ -83,6 +83,23 @@ fn a_child_is_deadlocked_once_all_holders_of_its_limit_or_resource_wait_only_for
 }
 
 #[test]
+fn only_a_task_that_waits_for_the_external_store_is_reported_with_its_error() {
+    let mut bench = bench_with(Config::default());
+    (1..=2).for_each(|id| bench.submit(spec(id)));
+    let mut status = NodeStatus { running: vec![TaskId(1), TaskId(2)], ..NodeStatus::default() };
+    (status.values.held_up, status.values.held_up_by) = (vec![TaskId(2)], "it is full".to_owned());
+    bench.hear(LEADER, ToLeader::Status(Box::new(status)));
+    (0..5).for_each(|_| bench.pass(1_000));
+    let told = bench.effects.iter().filter_map(|effect| match effect {
+        Effect::ToClient { message: ToClient::Diagnosis(one), .. } => {
+            Some((one.task.0, one.text.ends_with("cannot continue: it is full")))
+        }
+        _ => None,
+    });
+    assert_eq!(BTreeSet::from_iter(told), [(2, true)].into());
+}
+
+#[test]
 fn holders_that_wait_for_something_else_than_children_cause_only_a_warning() {
     let mut bench = bench_with(Config::default());
     (1..=3).for_each(|id| bench.submit(limited(id)));

@@ -6,6 +6,7 @@
 //! The values of inputs are added to the key here, since the script may never see them. The parts of a key and the
 //! record of what a call has read are stored without being read; clients explain misses and stale hits with them.
 
+mod checks;
 mod holds;
 mod parts;
 mod table;
@@ -32,6 +33,11 @@ pub fn key_of(spec: &TaskSpec) -> Option<u128> {
     Some(key_by(spec, if call.stable == 0 { call.digest } else { call.stable }))
 }
 
+/// The key that the call had below feature level 14, if that differs.
+fn released_key_of(spec: &TaskSpec) -> Option<u128> {
+    spec.cache.as_ref().filter(|call| call.stable != 0).map(|call| key_by(spec, call.digest))
+}
+
 fn key_by(spec: &TaskSpec, digest: u128) -> u128 {
     let add = |key: u128, part: &[u8]| {
         let both = [key.to_le_bytes(), xxhash_rust::xxh3::xxh3_128(part).to_le_bytes()];
@@ -48,13 +54,22 @@ fn key_by(spec: &TaskSpec, digest: u128) -> u128 {
 
 impl ClusterState {
     /// Called when a task has all its inputs. Returns its stored outcome. Without one, the task may be blocked again.
-    pub(super) fn consult_cache(&mut self, task: TaskId, out: &mut Vec<Change>) -> Option<Outcome> {
+    /// `is_checked`: the leader has looked for the object of that outcome.
+    pub(super) fn consult_cache(
+        &mut self,
+        task: TaskId,
+        is_checked: bool,
+        out: &mut Vec<Change>,
+    ) -> Option<Outcome> {
         let live = self.live.get(&task)?;
         let key = key_of(&live.spec)?;
         let call = live.spec.cache.as_ref()?;
-        let released = (call.stable != 0).then(|| key_by(&live.spec, call.digest));
-        let mut keys = std::iter::once(key).chain(released);
+        let mut keys = std::iter::once(key).chain(released_key_of(&live.spec));
         if let Some(value) = keys.find_map(|key| self.cache.hit(key, self.clock_ms, &self.blobs)) {
+            if !is_checked && self.needs_check(&value) {
+                self.await_object(task);
+                return None;
+            }
             self.note_cached(task);
             return Some(Outcome::Value(value));
         }
@@ -93,6 +108,7 @@ impl ClusterState {
     /// Stores the result of a task that has computed one.
     pub(super) fn leave_cache(&mut self, spec: &TaskSpec, outcome: &Outcome) {
         let Some(key) = key_of(spec) else { return };
+        self.cache.checking.remove(&spec.id);
         if self.cache.computing.remove(&(key, spec.id)).is_some()
             && let (Outcome::Value(value), Some(rules)) = (outcome, &self.rules)
             && !value.marks.has_doubts()

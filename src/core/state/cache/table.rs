@@ -56,6 +56,8 @@ pub struct CacheTable {
     pub(super) parts: PartsTable,
     /// The unfinished tasks that wait for no other, by their keys.
     pub(super) computing: SharedMap<(u128, TaskId), ()>,
+    /// The tasks that wait until the leader has looked for the object of their result.
+    pub(super) checking: SharedMap<TaskId, ()>,
 }
 
 impl CacheTable {
@@ -224,6 +226,9 @@ impl CacheTable {
     pub(crate) fn take_task(&mut self, live: &ActiveTask) {
         if let Some(key) = key_of(&live.spec).filter(|_| !live.is_blocked()) {
             self.computing.insert((key, live.spec.id), ());
+        }
+        if live.awaits_object {
+            self.checking.insert(live.spec.id, ());
         }
     }
 }

@@ -1,12 +1,15 @@
 //! Tests which cached calls are computed. `Log` also takes a snapshot after each command.
 
 use super::*;
+use crate::ids::{BlobId, BlobRef, ClusterId};
 use crate::state::cluster_state::tests::{Log, failure, spec, value};
 use crate::state::command::{Command, Report};
 use crate::state::needs::Needs;
 use crate::task::Marks;
 use crate::task::{CachedCall, KeyParts, Reads};
-use crate::values::{Stamp, ValueCommand};
+use crate::task::{Codec, Payload};
+use crate::values::external::Object;
+use crate::values::{Lease, Stamp, ValueCommand};
 
 fn call(id: u128, digest: u128) -> TaskSpec {
     let cache = Some(Box::new(CachedCall { digest, ..Default::default() }));
@@ -127,6 +130,49 @@ fn a_large_result_gives_way_to_work_and_a_lost_one_is_computed_again() {
     let blob = log.state.cache().get(key_of(&call(2, 2)).unwrap()).unwrap().value.blob.unwrap();
     log.say(Command::Value(ValueCommand::Lose { blob, stamp: Stamp::default() }));
     assert_eq!([1, 2, 3].map(|key| hits(&mut log, call(10 + key, key))), [false, false, true]);
+}
+
+/// A cluster with an external store, in which the calls 1 to 4 have results of 1,000 bytes there.
+fn with_objects() -> Log {
+    let mut log = Log::latest(|rules| rules.is_external = true);
+    for id in 1..=4 {
+        assert!(!hits(&mut log, call(id, id)));
+        let (blob, stamp) = (blob_of(id), Stamp::default());
+        let object = Some(Box::new(Object { cluster: ClusterId(1), stamp }));
+        log.say(Command::Value(ValueCommand::Store { blob, stamp, lease: Lease::PATIENT, object }));
+        log.compute(id, Report::Value(Payload::large(Codec::Json, Default::default(), blob)));
+        log.say(Command::Value(ValueCommand::Delivered(vec![TaskId(id)])));
+    }
+    log.advance(100_000);
+    log
+}
+
+fn blob_of(id: u128) -> BlobRef {
+    BlobRef { id: BlobId([id as u8; 32]), size: 1_000 }
+}
+
+#[test]
+fn a_hit_waits_for_the_check_of_its_object_and_is_computed_if_that_is_lost() {
+    let mut log = with_objects();
+    assert_eq!([1, 2, 3].map(|key| hits(&mut log, call(10 + key, key))), [false; 3]);
+    log.say(Command::Cancel { task: TaskId(13) });
+    let awaited = [1, 2].map(|key| (TaskId(10 + key), Some(blob_of(key))));
+    assert_eq!(Vec::from_iter(log.state.awaited_objects()), awaited);
+    log.say(Command::Value(ValueCommand::Lose { blob: blob_of(2), stamp: Stamp::default() }));
+    let changes = log.say(Command::Value(ValueCommand::Checked([11, 12, 13].map(TaskId).into())));
+    assert!(matches!(report_of(&log, 11), Report::Value(value) if value.blob == Some(blob_of(1))));
+    assert!(changes.contains(&Change::Unblocked { task: TaskId(12) }));
+    assert_eq!(log.state.awaited_objects().count(), 0);
+}
+
+#[test]
+fn a_full_external_store_evicts_the_oldest_cached_results_and_keeps_most() {
+    let mut log = with_objects();
+    log.say(Command::Value(log.state.room_for(500)));
+    assert_eq!(
+        [1, 2, 3, 4].map(|id| log.state.blobs().has(blob_of(id))),
+        [false, true, true, true]
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ mod os;
 use super::System;
 pub(crate) use os::{
     create_private_folder, file_number, make_private, network_file_system, private_options,
-    public_mode, read_exact_at, release_pages, sync_folder, write_all_at,
+    public_mode, read_exact_at, release_pages, share_like, sync_folder, write_all_at,
 };
 use std::fs::{self, File};
 use std::path::Path;

@@ -28,6 +28,21 @@ pub(crate) fn make_private(folder: &Path) -> io::Result<()> {
     fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE))
 }
 
+/// Closes a folder to other users, except for the group of `parent` if that was set up for one: it passes its group
+/// on, or its group may write while others may not.
+pub(crate) fn share_like(folder: &Path, parent: &Path) -> io::Result<()> {
+    const SET_GROUP: u32 = 0o2000;
+    const GROUP: u32 = 0o070;
+    let parent = parent.metadata()?;
+    let is_shared = parent.mode() & SET_GROUP != 0 || parent.mode() & 0o022 == 0o020;
+    let has_group = || {
+        folder.metadata().is_ok_and(|own| own.gid() == parent.gid())
+            || std::os::unix::fs::chown(folder, None, Some(parent.gid())).is_ok()
+    };
+    let group = if is_shared && has_group() { SET_GROUP | (parent.mode() & GROUP) } else { 0 };
+    fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE | group))
+}
+
 /// The permission bits of a file, if they give other users any access.
 pub(crate) fn public_mode(file: &Metadata) -> Option<u32> {
     (file.mode() & OTHERS != 0).then(|| file.mode() & 0o7777)

@@ -18,6 +18,10 @@ pub(crate) fn make_private(_folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
+pub(crate) fn share_like(_folder: &Path, _parent: &Path) -> io::Result<()> {
+    Ok(())
+}
+
 pub(crate) fn public_mode(_file: &Metadata) -> Option<u32> {
     None
 }
