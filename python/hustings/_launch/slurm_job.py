@@ -130,7 +130,7 @@ class JobNode:
             self._erase_if_last()
 
     def _erase_if_last(self) -> None:
-        """Delete the values of a cluster that is stopped, unless another node may still use them."""
+        """Delete the values of a stopped cluster, unless another node may still use them."""
         folder = self._folder
         if not (values := folder.values_to_erase()):
             return

@@ -17,11 +17,8 @@ def find_part(client: _core.Client) -> tuple[str, str]:
 
 
 def erase(url: str, cluster: str, *, as_node: bool) -> str:
-    """Delete the values. Returns why that fails, or an empty text.
-
-    Args:
-        as_node: A node has used the store with this machine and environment.
-    """
+    """Delete the values. Returns why that fails, or an empty text. ``as_node``: a node has used
+    the store with this machine and environment."""
     try:
         _core.erase_values(url, int(cluster, 16), as_node)
     except HustingsError as error:

@@ -138,9 +138,9 @@ def test_only_the_failed_part_is_sent_again(s3):
 
 def test_a_private_authority_is_trusted_if_the_variable_names_it(s3, tmp_path, monkeypatch):
     command = """req -x509 -newkey rsa:2048 -nodes -subj /CN=store -out ca.pem -keyout key.pem
-        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE""".split()
+        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"""
     openssl = program("openssl", package="openssl")
-    subprocess.run([openssl, *command], cwd=tmp_path, check=True, capture_output=True)
+    subprocess.run([openssl, *command.split()], cwd=tmp_path, check=True, capture_output=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "ca.pem", tmp_path / "key.pem")
     s3.get_request = lambda: (context.wrap_socket(s3.socket.accept()[0], server_side=True), None)
