@@ -153,3 +153,13 @@ def test_a_private_authority_is_trusted_if_the_variable_names_it(s3, tmp_path, m
     monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / "ca.pem"))
     with local() as cluster:
         assert cluster.submit(len, bytes(MB)).result(60) == MB
+
+
+def test_an_incomplete_set_of_variables_does_not_lead_to_the_role_of_the_machine(s3, monkeypatch):
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.delenv(name)
+    for name in ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_METADATA_ENDPOINT"):
+        monkeypatch.setenv(name, os.environ["AWS_ENDPOINT_URL"])
+    with pytest.raises(hs.ConfigError, match="needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"):
+        local()
+    assert not s3.requests
