@@ -394,7 +394,7 @@ class SshLauncher(Launcher):
         software = Software({}, _ANSWER_S)
 
         def erase(name: str) -> None:
-            own = self._options(name) | {"packages": []}
+            own: dict[str, Any] = self._options(name) | {"packages": []}
             host = self._ask(name, "describe", _ANSWER_S, port=None, last_port=None)
             path = software.provide(self._login(name).session(_ANSWER_S), host["platform"], own)
             self._ask(
