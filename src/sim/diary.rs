@@ -25,6 +25,9 @@ pub struct Diary {
     /// Tasks of which a recovery took something from the log. The checker does not judge them.
     excused: BTreeSet<TaskId>,
     specs: BTreeMap<TaskId, Arc<TaskSpec>>,
+    /// The digests of cached calls, and the attempts that began for each digest.
+    digests: BTreeMap<TaskId, u128>,
+    computed: BTreeSet<(u128, u64)>,
 }
 
 impl Diary {
@@ -46,6 +49,9 @@ impl Diary {
     ) {
         let (at_us, who) = (at.as_micros() as u64, who.clone());
         let token = token.map_or(0, |token| token.0);
+        if kind == Kind::Started {
+            self.computed.extend(self.digests.get(&task).map(|digest| (*digest, token)));
+        }
         self.push(Row { at_us, kind, task, who, client: false, token, outcome: String::new() });
     }
 
@@ -60,6 +66,11 @@ impl Diary {
     pub(crate) fn schedule_saw(&mut self, at: Duration, kind: Kind, task: TaskId, who: &Arc<str>) {
         let (at_us, who) = (at.as_micros() as u64, who.clone());
         self.push(Row { at_us, kind, task, who, client: true, token: 0, outcome: String::new() });
+    }
+
+    /// The task may end with the outcome of any attempt of a call with this digest.
+    pub(crate) fn note_cached_call(&mut self, task: TaskId, digest: u128) {
+        self.digests.insert(task, digest);
     }
 
     /// A client received an outcome, or a node committed one.
@@ -77,6 +88,8 @@ impl Diary {
         }
         let (at_us, who, outcome) = (at.as_micros() as u64, who.clone(), word.to_owned());
         let token = attempt_of(word).map_or(0, |token| token.0);
+        let is_shared = |digest: &u128| self.computed.contains(&(*digest, token));
+        let token = if self.digests.get(&task).is_some_and(is_shared) { 0 } else { token };
         self.push(Row { at_us, kind: Kind::Outcome, task, who, client, token, outcome });
     }
 

@@ -54,6 +54,15 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
                 world.count_values(|figures| figures.stored += 1);
                 ids.insert(*id);
             }
+            &Change::Value(ValueChange::Listing(value)) => {
+                let listed = post.consensus.state().lock().blobs().get(value).copied();
+                let object = listed.filter(|it| it.is_lost).and_then(|it| it.object);
+                if object
+                    .is_some_and(|it| lock(&world.bucket).objects.contains_key(&it.name(value)))
+                {
+                    world.note(Fact::Value(ValueFact::WronglyLost { value }));
+                }
+            }
             Change::Submitted { spec } => ids.extend(spec.own_blob().map(|blob| blob.id)),
             Change::Finished { finished, .. } => {
                 if let Outcome::Value(value) = &finished.outcome {

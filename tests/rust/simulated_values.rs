@@ -140,13 +140,13 @@ fn a_seed_with_large_values_replays_to_the_last_message() {
     }
 }
 
-#[test]
-fn every_bug_planted_among_large_values_is_seen() {
+fn assert_seen(bugs: &[Bug]) {
     let hunt = |bug: Bug, seed| {
         let spec = spec(FATES[seed as usize % 2], seed, 60);
         let (spec, promise) = match bug {
             Bug::FullStoreIgnored => (with_limit(spec), "G7"),
             Bug::RecallSkipped => (with_held_futures(spec), "G19"),
+            Bug::MarkerIgnored => (with_cache(spec), "G19"),
             Bug::HitUnchecked => (with_expiry(spec), "G19"),
             Bug::CacheFillsStore => (with_little_room(spec), "G19"),
             _ if STORE_BUGS.contains(&bug) => (with_store(spec), "G19"),
@@ -155,12 +155,19 @@ fn every_bug_planted_among_large_values_is_seen() {
         let run = simulate(Spec { bug: Some(bug), stop_at_violation: true, ..spec }).unwrap();
         run.violations.into_iter().find(|violation| violation.promise == promise).map(|v| (seed, v))
     };
-    for bug in VALUE_BUGS.iter().chain(STORE_BUGS) {
-        let name = bug.into_str();
-        // Few seeds show this bug, so its search begins with one that is known to.
-        let first = if *bug == Bug::MarkerIgnored { 28 } else { 0 };
-        let found = (first..50).chain(0..first).find_map(|seed| hunt(*bug, seed));
+    for bug in bugs {
+        let (name, found) = (bug.into_str(), (0..50).find_map(|seed| hunt(*bug, seed)));
         let (seed, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));
         eprintln!("{name}: seed {seed}: {}", violation.problem);
     }
+}
+
+#[test]
+fn every_bug_planted_among_large_values_is_seen() {
+    assert_seen(VALUE_BUGS);
+}
+
+#[test]
+fn every_bug_planted_in_the_external_store_is_seen() {
+    assert_seen(STORE_BUGS);
 }

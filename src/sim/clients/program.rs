@@ -138,6 +138,7 @@ impl Program {
         }
         if let Some(call) = self.work.cached_call(&mut self.chance) {
             let mut spec = work::task(id, SessionId::default(), &[], &mut self.chance);
+            self.world.diary(|diary| diary.note_cached_call(id, call.digest));
             Arc::make_mut(&mut spec).cache = Some(call);
             return (spec, Vec::new());
         }

@@ -16,6 +16,8 @@ pub enum ValueFact {
     Needed { value: BlobId, without: usize, voters: usize },
     /// A committed state lists an object that the external store lacks.
     NoObject { value: BlobId },
+    /// A committed state lists a value as lost whose object the external store has.
+    WronglyLost { value: BlobId },
     /// Without any fault, the external store has been full for so long, with so many unused cached results.
     StoreFull { lasted: Duration, cached: usize },
     /// An attempt got an argument, or a client got a result.
@@ -52,6 +54,9 @@ impl Promise for Values {
             }
             ValueFact::NoObject { value } => {
                 Some(format!("the log needs {value}, and the external store lacks it"))
+            }
+            ValueFact::WronglyLost { value } => {
+                Some(format!("{value} counts as lost, and the external store has it"))
             }
             ValueFact::StoreFull { lasted, cached } => {
                 (lasted > MAKING_ROOM && cached > 0).then(|| {
