@@ -114,7 +114,8 @@ impl Feature {
             ForcedResumes | RunLevels | LastErrors => 16,
             CacheRecords | HeldCalls => 17,
             Successors | ExternalStore | TimedChunks => 18,
-            Clients | UnstartedAttempts | Deploys | TextIds | BundleData | LargeArguments | StoreUpkeep => 19,
+            Clients | UnstartedAttempts | Deploys | TextIds | BundleData | LargeArguments
+            | StoreUpkeep => 19,
         }
     }
 
