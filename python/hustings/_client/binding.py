@@ -211,7 +211,11 @@ class Bound:
                 has_id = call._options.task_id is not None
                 lineage = _describe_child(call, b"" if version and has_id else digest)
             else:
-                lineage = self._describe_id(call, snapshot, (args, kwargs), has_inputs=bool(inputs))
+                has_id, lineage = True, {}
+            # A child that is identified as in earlier releases keeps its fingerprint.
+            if has_id and (version or not is_child):
+                arguments = args, kwargs
+                lineage |= self._describe_id(call, snapshot, arguments, has_inputs=bool(inputs))
             send = _sender(cluster, call, self._codec, snapshot, bundle, expected, digest, lineage)
             if is_child:
                 send = parent.task.watching(send, may_share=bool(call._options.concurrency))
@@ -250,8 +254,9 @@ class Bound:
         else:
             by_value = digest_by_value(function, snapshot, arguments, has_inputs=has_inputs)
         # Without pickle the nodes run their own code, whatever this script has.
-        has_code = function is not None and self.cluster._allow_pickle
-        version = self.cluster._project_code.version_for(function, snapshot) if has_code else 0
+        cluster = self.cluster
+        has_code = function is not None and cluster._allow_pickle and not cluster._is_nested
+        version = cluster._project_code.version_for(function, snapshot) if has_code else 0
         stable = stable_digest(function, snapshot, arguments, has_inputs=has_inputs)
         return {
             "value_digest": list(by_value),

@@ -245,3 +245,26 @@ def test_a_call_waits_for_the_node_whose_code_takes_it_and_fails_if_none_does(de
             client.undrain("new")
             assert express.result(60) == ("new", 1)
             assert isinstance(client.submit("app.make_label", typo=1).exception(60), TypeError)
+
+
+PAYMENT = """
+import hustings as hs
+
+@hs.task
+def pay(cents):
+    return "first", cents
+
+@hs.workflow
+def order(cents):
+    return pay.options(task_id="payment").submit(cents).result()
+"""
+
+
+@pytest.mark.slow
+def test_the_id_of_a_child_keeps_its_outcome_through_an_edit_of_its_function(deployed):
+    with deployed(PAYMENT) as (client, _):
+        assert client.submit("app.order", 5).result(60) == ("first", 5)
+    edited = PAYMENT.replace('"first"', '"second"').replace("pay(cents)", "pay(cents, fee=0)")
+    with deployed(edited) as (client, _):
+        assert client.submit("app.order", 5).result(60) == ("first", 5)
+        assert isinstance(client.submit("app.order", 6).exception(60), hs.TaskIdConflictError)
