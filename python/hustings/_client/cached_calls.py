@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _core
 from .._inspect.digests.hashing import short_hash
 from .._serialization import future_arguments, initializers
+from .._serialization.caching.contents import Code, content_digest
 from .._serialization.caching.dependencies import Files, check_paths
 from .._serialization.caching.keys import (
     CallDigests,
@@ -24,6 +25,7 @@ from .._serialization.caching.keys import (
 from .._serialization.caching.loaded import HEAD_BYTES, PARTIAL
 from .._serialization.caching.parts import Description, Parts, brief
 from .._serialization.calls import Series
+from .._serialization.capture.registered import registered
 from .._serialization.capture.script import this_script
 from ..errors import ConfigError
 from ..future import gather
@@ -117,6 +119,8 @@ class CachedCalls:
             self._project.initializer()  # raises if it has no digest
             state, of_state = self._state_digest(expected)
             around, others = modules + state, (of_modules, of_state)
+            if registered.names:
+                around += registered.digest(lambda x: content_digest(x, Code.SENT))
         elif self._project.earlier_work is not None:
             # The next run may have other modules, and another text for them.
             listed = PARTIAL + self._project.modules().listed[1:]

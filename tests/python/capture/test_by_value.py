@@ -119,7 +119,9 @@ def check(cluster, expected):
     found = hs.gather(*found, timeout=60)
     for size in (1, 2, "auto"):
         found += cluster.map(scale, [1], chunksize=size, timeout=60)
-    assert found == [expected] * 10, found
+    for fn in (scale, through_module):
+        found.append(cluster.options(cache=True).submit(fn, 1).result(60))
+    assert found == [expected] * 12, found
 
 if __name__ == "__main__":
     if sys.argv[1] == "missing":
@@ -131,6 +133,9 @@ if __name__ == "__main__":
             cloudpickle.register_pickle_by_value(lab)
         for lab.SCALE in (3, 4):
             check(cluster, lab.SCALE)
+        lab.SCALE = 3
+        again = cluster.options(cache=True).submit(scale, 1)
+        assert (again.result(60), again.attempt) == (3, 0)
         assert cluster.submit(lab.Sample, 5).result(60) == lab.Sample(5)
         assert cluster.submit(lambda x: x, lab.Kind.WET).result(60) is lab.Kind.WET
         assert cluster.submit(lambda x: x.size, cluster.put(lab.Sample(5))).result(60) == 5

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Set as AbstractSet
+from collections.abc import Callable, Set as AbstractSet
+from contextlib import suppress
+from operator import itemgetter
 from typing import Any
 
 from ..._inspect.digests.hashing import hash_of
+from ..._inspect.modules import checksum_of
 from ..._inspect.names import is_sent_by_value, registered_by_value
 from ..unpickling import renew_identities
 from .changes import DIGEST_BYTES
@@ -21,6 +24,7 @@ class RegisteredModules:
         self.names: AbstractSet[str] = frozenset()
         self._watches: list[tuple[dict[str, Any], int, GlobalsWatch]] = []
         self._version = b""
+        self._digest = b"", b""
 
     def update(self) -> bool:
         """Return True if other modules are registered now, or one of their globals has changed."""
@@ -41,6 +45,18 @@ class RegisteredModules:
                 watches.append((held, len(held), watch))
         self.names, self._watches, self._version = names, watches, os.urandom(16)
         return True
+
+    def digest(self, of_value: Callable[[Any], bytes]) -> bytes:
+        """Return a digest of their sources and globals, for cache keys."""
+        if self._digest[0] is not self._version:
+            parts = []
+            for held in sorted((x[0] for x in self._watches), key=itemgetter("__name__")):
+                parts.append(f"{held['__name__']} {checksum_of(held['__name__'])}".encode())
+                for name in sorted(key for key in held if not key.startswith("__")):
+                    with suppress(Exception):  # what cannot be pickled does not travel
+                        parts.append(name.encode() + of_value(held[name]))
+            self._digest = self._version, hash_of("registered", parts)
+        return self._digest[1]
 
     def version_of(self, version: bytes) -> bytes:
         """Return the version of a global of the script that holds parts of these modules. Its
