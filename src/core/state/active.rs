@@ -425,7 +425,7 @@ pub fn spec_bytes(spec: &TaskSpec) -> u64 {
     let rules = spec.retry_rules.as_ref().map_or(0, |rules| rules.size());
     crate::work::count(spec.inputs.len());
     let inputs = spec.inputs.iter().map(|input| input.size()).sum::<usize>();
-    let shared = (spec.shared.len() + spec.bundle_blobs().count()) * 64;
+    let shared = (spec.shared.len() + spec.bundle.as_ref().map_or(0, |it| it.data.len() + 1)) * 64;
     let limit = spec.limit.as_ref().map_or(0, |limit| limit.key.len() + 48);
     let cache = spec.cache.as_ref().map_or(0, |call| call.size());
     let more = key + needs + trace + given + rules + inputs + shared + limit + cache;

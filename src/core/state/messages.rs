@@ -91,11 +91,21 @@ impl Batch {
     /// The format in which a batch is proposed, sent and stored: a `Batch` of `log.proto`.
     pub fn encode(&self) -> Bytes {
         let mut encoded = Vec::with_capacity(self.size());
-        // A vector grows as needed, so none of these can fail.
+        // There is room for all, so none of these can fail.
         let _ = pb::Batch { at_ms: self.at_ms, commands: Vec::new() }.encode(&mut encoded);
         for command in &self.commands {
-            encoded.put_u8(COMMAND_KEY);
-            let _ = pb::Command { command: command.write() }.encode_length_delimited(&mut encoded);
+            // The length is filled in afterwards, since computing it first would visit all fields once more.
+            encoded.extend_from_slice(&[COMMAND_KEY, 0]);
+            let start = encoded.len();
+            let message = pb::Command { command: command.write() };
+            message.command.iter().for_each(|case| case.encode(&mut encoded));
+            let (length, end) = (encoded.len() - start, encoded.len());
+            let more = prost::length_delimiter_len(length) - 1;
+            if more > 0 {
+                encoded.resize(end + more, 0);
+                encoded.copy_within(start..end, start + more);
+            }
+            let _ = prost::encode_length_delimiter(length, &mut &mut encoded[start - 1..]);
         }
         // The log keeps it.
         encoded.shrink_to_fit();

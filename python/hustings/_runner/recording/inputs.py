@@ -266,15 +266,18 @@ class Inputs:
             return record.without_inputs(function, *script)
         self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
         in_key, folder = list(json.loads(keyed_files or "{}")), self._folder if self._files else ""
+        # Observed files may be those of other programs, so they displace none and yield first.
+        own = [x for x in self._files.items() if not x[1].is_observed]
+        observed, spare = [x for x in self._files.items() if x[1].is_observed], MAX_FILES
         while True:
-            files = dict(itertools.islice(self._files.items(), count))
+            files = dict(own[:count] + observed[:spare])
             written = sorted(self._written)[: count // 20]
             made = Record(function, files, written, self.variables, *script, in_key, folder)
             encoded = made.encode()
             if len(encoded) <= record.MAX_BYTES or not count:
                 break
-            count //= 2
-        if (len(self._files) > count or self._has_missed_opens) and not has_keyed_files:
+            count, spare = (count, spare // 2) if observed[:spare] else (count // 2, 0)
+        if (len(files) < len(self._files) or self._has_missed_opens) and not has_keyed_files:
             self._warn_of_count(function, count)
         is_empty = not (files or written or self.variables or script[0])
         return b"" if is_empty or len(encoded) > record.MAX_BYTES else encoded

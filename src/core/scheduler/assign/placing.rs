@@ -57,13 +57,16 @@ impl Scheduler {
 
     /// Assigns queued tasks until no node has room.
     pub(crate) fn place_waiting(&mut self, step: &mut Step) {
-        let (mut unplaced, mut handled) = (Unplaced::new(), 0);
+        // Most steps have nothing to place, and even an empty set costs time to drop.
+        let (mut unplaced, mut handled) = (None::<Unplaced>, 0);
         self.refresh_nodes(step.now);
         self.refresh_queue(step);
         self.pending.update_accounts(step.now);
         self.review_reservations(step);
         self.has_more_to_place = false;
-        while self.proposals.may_assign() && unplaced.len() < MAX_FAILURES {
+        while self.proposals.may_assign()
+            && unplaced.as_ref().is_none_or(|it| it.len() < MAX_FAILURES)
+        {
             let order = (self.policy().order, &self.durations);
             let Some((head, cost)) = self.pending.head(step.now, order) else { break };
             if handled == self.slice {
@@ -78,7 +81,9 @@ impl Scheduler {
             };
             if self.set_aside(step.now, head, live) {
                 handled += 1;
-            } else if let Some(node) = self.place(step, (head, live), cost, &mut unplaced) {
+            } else if let Some(node) =
+                self.place(step, (head, live), cost, unplaced.get_or_insert_default())
+            {
                 step.out.propose([self.assignment(live, node)]);
                 handled += 1;
             }

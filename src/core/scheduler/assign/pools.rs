@@ -274,6 +274,10 @@ impl Pools {
         self.offers_version
     }
 
+    pub(crate) fn has_new_victims(&self) -> bool {
+        !self.new_victims.is_empty()
+    }
+
     /// Nodes that have more work to give away than at the last call.
     pub(crate) fn take_new_victims(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.new_victims)

@@ -184,6 +184,15 @@ impl Scheduler {
 
     /// Steals for idle nodes from nodes that have more work to give than before.
     pub(crate) fn offer_work(&mut self, step: &Step) {
+        if self.pools.has_new_victims() {
+            self.offer_from_new_victims(step);
+        }
+        for thief in self.idle_workers.next_hesitant(step.now) {
+            self.retry_steal(step, thief);
+        }
+    }
+
+    fn offer_from_new_victims(&mut self, step: &Step) {
         for victim in self.pools.take_new_victims() {
             if self.idle_workers.by_node.is_empty() {
                 break;
@@ -210,9 +219,6 @@ impl Scheduler {
                     Err(_) => {}
                 }
             }
-        }
-        for thief in self.idle_workers.next_hesitant(step.now) {
-            self.retry_steal(step, thief);
         }
     }
 
