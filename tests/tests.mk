@@ -51,7 +51,8 @@ PYTHON_PARTS = $(call part,Python,$(PYTEST) $(IN_PARALLEL) --costs $(COSTS) $(ca
 # --- both ---
 
 # $(call part,NAME,COMMAND) never fails, so that one run tells all that is wrong. $(SUMMARY) fails instead.
-REPORTS = target/reports/$@
+# Hidden, because cached calls observe the other files below their working folder, and these change all the time.
+REPORTS = target/.reports/$@
 COSTS = $(abspath $(REPORTS))/costs.jsonl
 part = $(PYTHON) tests/report.py run $(REPORTS) '$(1)' $(2)
 SUMMARY = $(PYTHON) tests/report.py summary $(REPORTS)

@@ -5,7 +5,7 @@
 include!(concat!(env!("OUT_DIR"), "/hustings.v1.rs"));
 
 /// Encodes and decodes any of them.
-pub use prost::Message;
+pub use prost::{Message, encode_length_delimiter, length_delimiter_len};
 
 /// All of `proto/` as a `FileDescriptorSet`, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hustings.v1.descriptors"));

@@ -100,12 +100,12 @@ impl Batch {
             let message = pb::Command { command: command.write() };
             message.command.iter().for_each(|case| case.encode(&mut encoded));
             let (length, end) = (encoded.len() - start, encoded.len());
-            let more = prost::length_delimiter_len(length) - 1;
+            let more = pb::length_delimiter_len(length) - 1;
             if more > 0 {
                 encoded.resize(end + more, 0);
                 encoded.copy_within(start..end, start + more);
             }
-            let _ = prost::encode_length_delimiter(length, &mut &mut encoded[start - 1..]);
+            let _ = pb::encode_length_delimiter(length, &mut &mut encoded[start - 1..]);
         }
         // The log keeps it.
         encoded.shrink_to_fit();

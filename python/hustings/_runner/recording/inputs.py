@@ -100,7 +100,7 @@ class Inputs:
                 continue
             if (stamp := stamp_of(path)) is None:
                 continue
-            slack_ns = stamp.tick_ns() if "written" in kinds and stamp.is_coarse() else 0
+            slack_ns = stamp.tick_ns() if "written" in kinds else 0
             if not self._began_ns - slack_ns <= stamp.changed_ns <= time.time_ns():
                 is_named = any(root.has(path) for root in self._absolute)
                 name = path if is_named else path.removeprefix(observation.roots[0].prefix)
