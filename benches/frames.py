@@ -120,7 +120,7 @@ def search(rounds: int) -> dict[str, dict[str, list[float]]]:
 
 
 def piece(size: int) -> bytes:
-    """What one part of a shuffle gives to one of the next stage."""
+    """Return the bytes that one part of a shuffle gives to one part of the next stage."""
     time.sleep(0.02)
     return os.urandom(size)
 

@@ -23,7 +23,7 @@ pub struct Registry {
     project: Project,
 }
 
-/// What tells the code of one deploy from that of another.
+/// The digest and the signatures that tell the code of one deploy from that of another.
 #[derive(Clone, Debug, Default)]
 pub struct Project {
     /// A digest of its modules; 0: unknown.

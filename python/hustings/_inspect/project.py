@@ -14,7 +14,7 @@ from .signatures import signature_of
 
 _OTHERS = sys.stdlib_module_names | {"hustings"}
 _packages: set[str] = set()
-"""Those of the registered functions. An application may be installed."""
+"""The packages of the registered functions, since an application may be installed."""
 
 
 def code_version(module: str) -> int:

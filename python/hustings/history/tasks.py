@@ -226,7 +226,7 @@ def build_filter(
     until: When | None,
     **names: str,
 ) -> dict[str, Any]:
-    """What the native client takes; empty if nothing is asked for. ``names``: a checked ``client``,
+    """Return the native filter; empty if nothing is asked for. ``names``: a checked ``client``,
     ``limit_key`` and ``text_id``."""
     ids = [t.task_id if isinstance(t, _core.Future) else t for t in tasks]
     asked: dict[str, Any] = {"task_ids": [task_id_bytes(identity) for identity in ids]}

@@ -46,7 +46,7 @@ class CheckReport:
     bound: int = 0
     """The number of other tasks and of schedules."""
     not_known: Counter[str] = field(default_factory=Counter)
-    """What no check can judge, such as failed runs, with its number. It is no problem."""
+    """The cases that no check can judge, such as failed runs, counted. They are no problem."""
     _groups: dict[tuple[str, ...], Finding] = field(default_factory=dict)
 
     @property

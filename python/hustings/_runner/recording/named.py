@@ -26,12 +26,12 @@ _analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
 
 
 class Named(NamedTuple):
-    """What the arguments and globals of a call name."""
+    """The paths that the arguments and globals of a call name."""
 
     paths: list[str]
     """Texts that may be paths."""
     folders: list[str]
-    """Those that are an argument or a global. A folder inside of a larger value, such as the
+    """Folders that are an argument or a global. A folder inside of a larger value, such as the
     settings of a run, is more often an output."""
     watched: list[tuple[str, bool]]
     """Folders in which the call may open files, and whether also in the folders below."""

@@ -49,7 +49,7 @@ class Root(NamedTuple):
 
 
 class Observation:
-    """What has happened below some roots during one call."""
+    """The file events below some roots during one call."""
 
     def __init__(self, roots: list[Root]) -> None:
         self.roots = roots
