@@ -112,3 +112,17 @@ def _memoized(stem):
 
 def by_functools(stem, _number):
     return _memoized(stem)
+
+
+def all_tables(source):
+    script = "cat $(find $0 -name '*.csv')"
+    return subprocess.check_output(["sh", "-c", script, source], text=True)
+
+
+def one_table(folder, day):
+    return subprocess.check_output(["cat", f"{folder}/{day}.csv"], text=True)
+
+
+def exported(text):
+    Path("out.txt").write_text(text)
+    return "out.txt"

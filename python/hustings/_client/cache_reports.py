@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import os
 import threading
 import weakref
@@ -13,7 +14,14 @@ from contextlib import suppress
 from .. import _core
 from .._base.warning import say, warn
 from .._serialization.caching import record
-from .._serialization.caching.files import CLOCK_TICK_NS, MAX_REMEMBERED, Stamp, stamp_of
+from .._serialization.caching.files import (
+    CLOCK_TICK_NS,
+    MAX_REMEMBERED,
+    Stamp,
+    is_settled,
+    stamp_of,
+)
+from .._serialization.caching.listings import files_of, suffixes_of
 from .._serialization.caching.parts import CODE, GLOBAL, HELD, VERSION, Description, Parts, changed
 from .._serialization.caching.record import File, Record
 from .._serialization.capture.script import reloads
@@ -26,6 +34,9 @@ MAX_LOOKUPS, _LOOKUP_S = 16, 5.0
 _NAMED = 3
 _KEYING = "Put files into the key with depends_on=, or call"
 _OBSERVED = "A call, or another program at the same time, had opened that. " + _KEYING
+_RENAMING = "Give the output of each call a name of its own, and call"
+_Change = tuple[str, Hashable, str]
+"""A remedy, the cause, and its text."""
 _PINNING = 'With cache="v1" instead of True, only a new text computes again'
 
 
@@ -138,8 +149,10 @@ class CacheReports:
                     self._look_up(function, path, file.stamp)
                 if not self._is_excused(function, path, file) and self._has_changed(*compared):
                     found[function, _OBSERVED if file.is_observed else _KEYING][path, now] = name
+        listing = functools.cache(lambda source: list(files_of(source)))
         for one in records:
-            for remedy, cause, text in self._other_changes(one):
+            changes = self._new_files(one, listing), self._changed_outputs(one)
+            for remedy, cause, text in itertools.chain(*changes, self._other_changes(one)):
                 found[one.function, remedy][cause] = text
         for function, named in unchecked.items():
             if text := self._news(("unchecked", function), named):
@@ -196,7 +209,27 @@ class CacheReports:
             file = file._replace(digest=digest)
         return file.differs_from(path, now)
 
-    def _other_changes(self, one: Record) -> Iterator[tuple[str, Hashable, str]]:
+    def _new_files(self, one: Record, listing: Callable[[str], list[str]]) -> Iterator[_Change]:
+        if not (one.listed and one.files):
+            return
+        known = set(map(self._path_of, one.files))
+        suffixes, since_ns = suffixes_of(known), min(x.seen_ns for x in one.files.values())
+        for source in one.listed:
+            for path in listing(self._path_of(source)):
+                is_new = path not in known and path.endswith(suffixes)
+                if not is_new or (one.function, path, True) in self._excused:
+                    continue
+                # An older file may be one that the task's machine lacks.
+                if (now := stamp_of(path)) and not is_settled(now, since_ns):
+                    yield _KEYING, path, f"{source} (the new file {os.path.basename(path)})"
+
+    def _changed_outputs(self, one: Record) -> Iterator[_Change]:
+        for name, file in one.returned:
+            now = stamp_of(path := self._path_of(name))
+            if now and now != file.stamp and self._has_changed(name, path, file, now):
+                yield _RENAMING, (path, now), f"{name}, which a result names,"
+
+    def _other_changes(self, one: Record) -> Iterator[_Change]:
         for name, digests in one.variables.items():
             now = record.variable_digest(name, os.environ.get(name))
             is_inherited = self._own_variables is not None and name not in self._own_variables

@@ -144,7 +144,7 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
     value, marks = None if attempt.cleanup_of else value, 0
     thread, reads = names.here, b""
     if attempt.cache is not None:
-        reads = attempt.cache.finish(attempt.name, attempt.keyed_files)
+        reads = attempt.cache.finish(attempt.name, attempt.keyed_files, value)
     if gpus.is_watching:
         thread.warnings += tuple(gpus.warnings_after(attempt))
     edited = edits.newly_imported() if edits.since and attempt.codec == "pickle" else {}

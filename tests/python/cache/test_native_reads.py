@@ -100,6 +100,40 @@ def test_the_files_of_other_calls_may_be_written_again_alike_and_warn_once(work,
         assert len(caught) == 1
 
 
+@pytest.mark.parametrize("source", ["days", "days/*/*.csv"])
+def test_a_new_file_counts_if_the_call_has_read_all_of_its_folder(work, source):
+    for name in "days/1/a.csv", "days/2/a.csv", "days/README.md":
+        write(name, "1")
+    with hs.Cluster.local(1, slots=1) as cluster:
+        whole = cluster.options(cache=True).submit
+        for name in "days/notes.txt", "days/3/a.csv":
+            assert whole(reader_tasks.all_tables, source).result(30) == "11"
+            write(name, "1")
+        with pytest.warns(hs.HustingsWarning, match=r"\(the new file a.csv\) changed"):
+            assert whole(reader_tasks.all_tables, source).result(30) == "11"
+
+
+def test_other_files_of_a_folder_do_not_count_for_a_call_that_picks_one(work):
+    write("days/monday.csv", "1")
+    with hs.Cluster.local(1, slots=1) as cluster:
+        picked = cluster.options(cache=True).submit
+        for day in "monday", "tuesday":
+            for attempts in 1, 0:
+                future = picked(reader_tasks.one_table, "days", day)
+                assert (future.result(30), future.attempt) == ("1", attempts)
+                write("days/tuesday.csv", "1")
+                write("days/friday.csv", f"{day} {attempts}")
+
+
+def test_a_hit_warns_if_a_later_call_has_overwritten_the_file_that_it_returns(work):
+    with hs.Cluster.local(1, slots=1) as cluster:
+        cached = cluster.options(cache=True)
+        for text in "a", "a", "bb":
+            assert Path(cached.submit(reader_tasks.exported, text).result(30)).read_text() == text
+        with pytest.warns(hs.HustingsWarning, match="out.txt, which a result names, changed"):
+            cached.submit(reader_tasks.exported, "a").result(30)
+
+
 def opened_during(watching, roots, action):
     observation = watching.begin([watches.root_of(str(x), True) for x in roots])
     action()

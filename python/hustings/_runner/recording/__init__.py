@@ -17,7 +17,7 @@ from ..interpreter import environment
 from . import keyed
 from .inputs import Inputs as Inputs
 from .memos import MemoUse
-from .named import named_paths
+from .named import named_paths, words_of
 
 _nested: ContextVar[Inputs | None] = ContextVar("hustings_inputs", default=None)
 _of_initializers: dict[str, Inputs] = {}
@@ -74,7 +74,9 @@ def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) ->
     inputs = Inputs(_install())
     watched: list[tuple[str, bool]] = []
     with contextlib.suppress(Exception):  # such as a library's path that has no local form
-        paths, inputs.folders, watched, caches = named_paths(fn, args, kwargs)
+        paths, inputs.folders, watched, caches, inputs.sources = named_paths(fn, args, kwargs)
+        if inputs.sources:
+            inputs.words = [*map(os.path.basename, paths), *words_of([*args, *kwargs.values()])]
         inputs.memos = list(map(MemoUse, caches))
         for path in paths:
             inputs.note_file(path, is_opened=False)

@@ -21,11 +21,13 @@ from ..._serialization.caching.files import (
     is_settled,
     stamp_of,
 )
+from ..._serialization.caching.listings import files_of, suffixes_of
 from ..._serialization.caching.record import File, Record
 from .. import messages
 from ..running import STARTED_NS
 from . import keyed, watches
 from .memos import MemoUse
+from .named import paths_in_result
 
 MAX_FILES = 2_000
 """Files that one record has."""
@@ -57,6 +59,12 @@ class Inputs:
         self.variables: dict[str, list[str]] = {}
         self.folders: list[str] = []
         """Native code may read any file in them."""
+        self.sources: list[str] = []
+        """The folders and patterns that the call names."""
+        self.words: list[str] = []
+        """Its texts, by which it may choose among their files."""
+        self._read: set[str] = set()
+        """The absolute paths that were opened; only kept if the call has sources."""
         self.memos: list[MemoUse] = []
         self.observes = self.is_closed = False
         self._observation: tuple[watches.Watches, watches.Observation] | None = None
@@ -93,6 +101,7 @@ class Inputs:
         self._has_missed_opens = not observation.is_complete
         if not observation.paths:
             return {}
+        self._read.update(observation.paths if self.sources else ())
         names = *self._files, *self._inherited, *self._written
         known, found = {os.path.normpath(self._path_of(x)) for x in names}, {}
         for path, kinds in observation.paths.items():
@@ -180,17 +189,21 @@ class Inputs:
                     found += itertools.islice(visible, MAX_IN_FOLDER)
             if len(found) > MAX_IN_FOLDER:
                 return
-        for path in found:
+        read = [x for x in found if os.path.normpath(self._path_of(x)) in self._read]
+        for path in read or found:
             self.note_file(path, is_opened=False)
 
     def close(self) -> None:
         """Stop recording, drop the outputs, and digest the rest."""
         self.is_closed, left, files = True, MAX_DIGESTED_TOTAL, {}
+        observed = self._observed_files()
         for folder in self.folders:
             if not self._has_below(folder, [self._folder, *self._written]):
                 with contextlib.suppress(OSError):
                     self._note_folder(folder)
-        observed = self._observed_files()
+        if observed and self.folders:
+            noted = {os.path.normpath(self._path_of(x)) for x in self._files}
+            observed = {k: x for k, x in observed.items() if self._path_of(k) not in noted}
         if not (observed or self._files or self._inherited or self.memos):
             return
         if len(_last_opened) > MAX_REMEMBERED:
@@ -249,23 +262,59 @@ class Inputs:
             return now != self._files[name].stamp
         return now != file.stamp and (now is None or not is_settled(now, self._began_ns))
 
-    def finish(self, function: str, keyed_files: str) -> bytes:
-        """Return the record of a cached call."""
-        has_keyed_files = bool(keyed_files)
+    def _read_whole(self, in_key: list[str]) -> list[str]:
+        """Return the sources of which the call has read all files, without naming one of them."""
+        opened = (self._path_of(k) for k, x in self._files.items() if x.is_opened)
+        read = self._read.union(map(os.path.normpath, opened))
+        keyed, suffixes = {os.path.normpath(self._path_of(x)) for x in in_key}, suffixes_of(read)
+
+        def is_whole(source: str) -> bool:
+            start, is_whole = len(os.path.normpath(source).partition("*")[0]), False
+            for path in files_of(source):
+                if path.endswith(suffixes):
+                    is_named = path in keyed or any(x and x in path[start:] for x in self.words)
+                    if is_named or path not in read:
+                        return False
+                    is_whole = True
+            return is_whole
+
+        unwritten = (x for x in self.sources if read and not self._has_below(x, [*self._written]))
+        return [x for x in unwritten if is_whole(self._path_of(x))]
+
+    def _returned_files(self, value: object) -> list[tuple[str, File]]:
+        """Return the outputs that a result names. A later call may write them again."""
+        found, left = [], MAX_DIGESTED_TOTAL
+        for path in paths_in_result(value):
+            stamp = stamp_of(path)
+            if stamp and not is_settled(stamp, self._began_ns) and path not in self._files:
+                left -= stamp.size
+                digest = digest_of(path, stamp) if left > 0 else ""
+                found.append((self._name_of(path), File(stamp, digest, False, time.time_ns())))
+        return found
+
+    def finish(self, function: str, keyed_files: str, value: object) -> bytes:
+        """Return the record of a cached call that has returned this value."""
+        has_keyed_files, in_key = (
+            bool(keyed_files),
+            list(json.loads(keyed_files)) if keyed_files else [],
+        )
         if self.memos:
             self._inherit_from_memos(function, keyed_files)
         # A task that is seen to pick its files from a folder does not depend on the others.
         if self.folders:
             seen = [*self._files, *(k for k, x in self._inherited.items() if not x.is_observed)]
-            self.folders = [x for x in self.folders if not self._has_below(x, seen)]
+            self.folders = [x for x in self.folders if not self._has_below(x, seen + in_key)]
         for name in [name for name, file in self._files.items() if file.is_opened]:
             keyed.forget(name)
         self.close()
         script, count = record.top_statements(), MAX_FILES
-        if not (self._files or self._written or self.variables or self._has_missed_opens):
+        returned = self._returned_files(value)
+        has_files = self._files or self._written or returned
+        if not (has_files or self.variables or self._has_missed_opens):
             return record.without_inputs(function, *script)
         self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
-        in_key, folder = list(json.loads(keyed_files or "{}")), self._folder if self._files else ""
+        folder = self._folder if self._files else ""
+        listed = self._read_whole(in_key) if self.sources else []
         # Observed files may be those of other programs, so they displace none and yield first.
         own = [x for x in self._files.items() if not x[1].is_observed]
         observed, spare = [x for x in self._files.items() if x[1].is_observed], MAX_FILES
@@ -273,13 +322,14 @@ class Inputs:
             files = dict(own[:count] + observed[:spare])
             written = sorted(self._written)[: count // 20]
             made = Record(function, files, written, self.variables, *script, in_key, folder)
-            encoded = made.encode()
+            whole = listed if len(files) == len(self._files) else []
+            encoded = made._replace(listed=whole, returned=returned).encode()
             if len(encoded) <= record.MAX_BYTES or not count:
                 break
             count, spare = (count, spare // 2) if observed[:spare] else (count // 2, 0)
         if (len(files) < len(self._files) or self._has_missed_opens) and not has_keyed_files:
             self._warn_of_count(function, count)
-        is_empty = not (files or written or self.variables or script[0])
+        is_empty = not (files or written or returned or self.variables or script[0])
         return b"" if is_empty or len(encoded) > record.MAX_BYTES else encoded
 
     def _warn_of_count(self, function: str, count: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import functools
 import itertools
 import os
@@ -16,7 +17,7 @@ from ..._inspect.kinds import CACHED
 from ..._serialization.state.reads import Reads, entries_in
 from ..._serialization.state.values import attributes_of, look_up
 
-MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS = 1_000, 200
+MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS, MAX_RESULT_VISITS = 1_000, 200, 50
 """Objects in which paths are looked for, for each call."""
 MAX_JOINED = 16
 """Texts that are tried as a folder, and as the name of a file in it."""
@@ -37,6 +38,8 @@ class Named(NamedTuple):
     """Folders in which the call may open files, and whether also in the folders below."""
     caches: list[Any]
     """The globals with ``functools.cache``."""
+    sources: list[str]
+    """All folders and patterns."""
 
 
 def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
@@ -47,7 +50,7 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
         if len(_analysed) >= _MAX_ANALYSED:
             _analysed.clear()
         reads = Reads(entries)
-        constants = sorted(x for x in reads.words if "." in x and " " not in x)
+        constants = sorted(x for x in reads.words if ("." in x or "/" in x) and " " not in x)
         texts = list(_texts_in(constants, MAX_GLOBAL_VISITS))
         known = _analysed[key] = reads, sorted(reads.places, key=repr), texts
     values = list(map(look_up, known[1]))
@@ -59,7 +62,7 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
     first = [text for texts in groups for text in texts[:MAX_JOINED]]
     caches = [x for x in values if type(x) is CACHED]
     if not first:
-        return Named([], [], [], caches)
+        return Named([], [], [], caches, [])
     folders = list(filter(os.path.isdir, first))
     joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
     direct = (x for x in (*given, *values) if issubclass(type(x), (str, PurePath)))
@@ -67,7 +70,18 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
     watched = [(x, True) if x in folders else _folder_of(x) for x in first if os.sep in x]
     watched += [(x, True) for x in folders if os.sep not in x]
     paths = list(dict.fromkeys(itertools.chain(*groups, joined)))
-    return Named(paths, whole, [x for x in watched if x[0].strip(os.sep)], caches)
+    sources = [x for x in first if (x in folders and x.strip("./")) or "*" in x]
+    return Named(paths, whole, [x for x in watched if x[0].strip(os.sep)], caches, sources)
+
+
+def paths_in_result(value: Any) -> list[str]:
+    """Return the first texts of a result that look like paths."""
+    return [x for x in _texts_in([value], MAX_RESULT_VISITS) if "." in x or os.sep in x]
+
+
+def words_of(arguments: Iterable[Any]) -> list[str]:
+    """Return the arguments that may be a part of a file's name."""
+    return [str(x) for x in arguments if type(x) in (str, int, datetime.date) and x != ""]
 
 
 def _folder_of(text: str) -> tuple[str, bool]:

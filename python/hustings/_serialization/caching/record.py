@@ -9,7 +9,7 @@ import json
 import os
 import zlib
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ..capture.main_guard import as_imported
 from ..capture.script import this_script
@@ -59,6 +59,10 @@ class Record(NamedTuple):
     """The files of ``depends_on``."""
     folder: str = ""
     """The working folder, which may be a copy of the script's. Empty without files."""
+    listed: Sequence[str] = ()
+    """Folders and patterns of which the call has read all files."""
+    returned: Sequence[tuple[str, File]] = ()
+    """Files that the call has written, and that its result names."""
 
     def encode(self) -> bytes:
         """Return compressed JSON."""
@@ -68,7 +72,12 @@ class Record(NamedTuple):
     def decode(cls, encoded: bytes) -> Record:
         """A later release may add fields."""
         function, files, *rest = json.loads(zlib.decompress(encoded))[: len(cls._fields)]
-        return cls(function, {k: File(Stamp(*x[0]), *x[1:5]) for k, x in files.items()}, *rest)
+        found = cls(function, {name: _file_of(x) for name, x in files.items()}, *rest)
+        return found._replace(returned=[(name, _file_of(x)) for name, x in found.returned])
+
+
+def _file_of(fields: Sequence[Any]) -> File:
+    return File(Stamp(*fields[0]), *fields[1:5])
 
 
 def without_inputs(function: str, script: str, statements: dict[str, str]) -> bytes:
