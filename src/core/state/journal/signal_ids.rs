@@ -5,7 +5,7 @@ use super::{Journal, MAX_SIGNALS};
 use crate::ids::TaskId;
 use crate::state::ClusterState;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Ids that are kept with the outcome of a task.
 const MAX_KEPT_SIGNAL_IDS: usize = 100;
@@ -15,7 +15,11 @@ const MAX_KEPT_SIGNAL_IDS: usize = 100;
 pub(in crate::state) struct OwnSignalIds(Option<Box<Ids>>);
 
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Ids(VecDeque<Key>);
+struct Ids {
+    order: VecDeque<Key>,
+    /// How often each id is in `order`. It is not stored.
+    counts: BTreeMap<Key, u32>,
+}
 
 convert!(OwnSignalIds = Bytes, |it| keys_to_proto(it.iter()), |it, _| {
     let mut ids = OwnSignalIds::default();
@@ -25,24 +29,28 @@ convert!(OwnSignalIds = Bytes, |it| keys_to_proto(it.iter()), |it, _| {
 
 impl OwnSignalIds {
     pub(super) fn iter(&self) -> impl Iterator<Item = &Key> {
-        self.0.iter().flat_map(|ids| &ids.0)
+        self.0.iter().flat_map(|ids| &ids.order)
     }
 
     pub(in crate::state) fn count(&self) -> usize {
-        self.0.as_ref().map_or(0, |ids| ids.0.len())
+        self.0.as_ref().map_or(0, |ids| ids.order.len())
     }
 
     pub(super) fn contains(&self, id: Key) -> bool {
-        self.iter().any(|known| *known == id)
+        self.0.as_ref().is_some_and(|ids| ids.counts.contains_key(&id))
     }
 
     pub(super) fn extend(&mut self, new: impl IntoIterator<Item = Key>) {
         for id in new {
-            let Ids(ids) = &mut **self.0.get_or_insert_default();
-            if ids.len() == MAX_SIGNALS {
-                ids.pop_front();
+            let Ids { order, counts } = &mut **self.0.get_or_insert_default();
+            if order.len() == MAX_SIGNALS
+                && let Some(oldest) = order.pop_front()
+                && let Some(count @ 2..) = counts.remove(&oldest)
+            {
+                counts.insert(oldest, count - 1);
             }
-            ids.push_back(id);
+            order.push_back(id);
+            *counts.entry(id).or_default() += 1;
         }
     }
 }
@@ -61,5 +69,21 @@ impl ClusterState {
     pub fn has_ended_with_signal(&self, task: TaskId, signal: Key) -> bool {
         let done = self.done(task).or_else(|| self.failures.get(task).map(|failed| &*failed.done));
         done.is_some_and(|done| done.own_signal_ids.contains(signal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_known_until_its_last_occurrence_is_dropped() {
+        let mut ids = OwnSignalIds::default();
+        ids.extend([2, 1, 2].into_iter().chain(3..MAX_SIGNALS as u128).map(Key));
+        for known in [[true, true], [false, true], [false, false]] {
+            ids.extend([Key(0)]);
+            assert_eq!([ids.contains(Key(1)), ids.contains(Key(2))], known);
+        }
+        assert_eq!((ids.count(), ids.iter().next()), (MAX_SIGNALS, Some(&Key(3))));
     }
 }
