@@ -114,13 +114,16 @@ pub(super) fn explain(error: &object_store::Error) -> StoreError {
             EXPIRED.to_owned()
         }
         Some((_, Some("RequestTimeTooSkewed" | "RequestExpired"))) => WRONG_CLOCK.to_owned(),
+        // Wrong keys have codes of their own. This one may pass without a change on the node.
+        Some((403, Some("AccessDenied"))) => {
+            format!("{WRONG_CREDENTIALS}, or a policy or limit of the bucket forbids the request")
+        }
         Some((401, _))
         | Some((
             403,
             Some(
                 "InvalidAccessKeyId"
                 | "SignatureDoesNotMatch"
-                | "AccessDenied"
                 | "InvalidSecurity"
                 | "InvalidTokenId"
                 | "InvalidToken",
