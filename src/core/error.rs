@@ -194,6 +194,12 @@ pub enum Error {
     FaultInjectionDisabled { node: String },
     #[error("{what} is stopped; start a new one")]
     Stopped { what: String },
+    /// The client was closed while the large result of a task was only in the cluster.
+    #[error(
+        "client is stopped, and the large result of task {task} was not downloaded; read it before the cluster \
+         closes. If the cluster still runs and keeps it, connect again and use cluster.future({task:?}).result()"
+    )]
+    NotDownloaded { task: String },
     #[error("{what} is not started yet; call start() first")]
     NotStarted { what: String },
     /// The object was created before `fork()` and is used in the child.

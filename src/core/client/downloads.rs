@@ -171,9 +171,10 @@ impl<F: Future> Downloads<F> {
     }
 
     /// Removes the deferred downloads; the caller settles the futures of their content.
-    pub(super) fn take_deferred(&mut self) -> impl Iterator<Item = Arc<F>> {
+    pub(super) fn take_deferred(&mut self) -> impl Iterator<Item = (TaskId, Arc<F>)> {
         let deferred = self.open.extract_if(.., |_, it| it.stage == Stage::Deferred);
-        deferred.flat_map(|(_, download)| download.futures)
+        deferred
+            .flat_map(|(id, download)| download.futures.into_iter().map(move |it| (id.task, it)))
     }
 
     /// True while the result of this task is being downloaded, or its download is deferred.

@@ -347,7 +347,10 @@ impl<F: Future> Session<F> {
         self.connection = Connection::default();
         let end = if with_cluster { Settled::cancelled() } else { Settled::Failed(stopped()) };
         self.output.extend(self.table.clear().map(|future| Effect::Settle(future, end.clone())));
-        let unread = |content| Effect::SettleContent(content, Settled::Failed(stopped()));
+        let unread = |(task, content): (TaskId, _)| {
+            let error = Error::NotDownloaded { task: task.to_string() };
+            Effect::SettleContent(content, Settled::Failed(error))
+        };
         self.output.extend(self.downloads.take_deferred().map(unread));
     }
 }

@@ -121,10 +121,15 @@ impl Values {
     }
 
     pub(super) async fn fetch_from_others(&self, blob: BlobRef) -> Transfer<Bytes> {
-        let voters = self.voters.for_reading(self.other_voters(), blob.id);
+        let voters = self.voters.for_reading(self.other_voters(), blob.id, self.clock.now());
+        let leader = self.voters.leader().map(|leader| leader.id);
         let mut errors = Vec::new();
         for voter in &voters {
-            let answer = self.transport.get(&voter.peer, blob).await;
+            let asked = self.transport.get(&voter.peer, blob);
+            let answer = match leader.filter(|leader| *leader == voter.peer.id) {
+                Some(leader) => self.voters.while_leading(leader, asked).await,
+                None => asked.await,
+            };
             voter.note(&answer);
             match answer {
                 Ok(content) => return Ok(content),

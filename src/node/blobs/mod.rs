@@ -13,6 +13,8 @@ mod bodies;
 mod cache;
 pub mod executor;
 mod fetching;
+#[cfg(test)]
+mod frozen_leader_tests;
 mod held_up;
 pub mod local;
 mod repair;
@@ -169,7 +171,7 @@ impl Values {
 
     /// Notes the leader that has connected to this node.
     pub(crate) fn see_leader(&self, leader: NodeId, address: &str) {
-        self.voters.set_leader(leader, address);
+        self.voters.set_leader(leader, address, self.clock.now());
     }
 
     /// Frees all memory, because the node has stopped.

@@ -55,7 +55,10 @@ impl Values {
             return self.answer(blob, request).boxed();
         }
         match self.other_leader(may_forward) {
-            Ok(leader) => self.transport.use_store(&leader, blob, request),
+            Ok(leader) => {
+                let asked = self.transport.use_store(&leader, blob, request);
+                self.voters.while_leading(leader.id, asked).boxed()
+            }
             Err(error) => std::future::ready(Err(error)).boxed(),
         }
     }

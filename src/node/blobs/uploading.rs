@@ -102,7 +102,8 @@ impl Values {
                 {
                     return answer;
                 }
-                self.transport.put(&leader, blob, content, put).await
+                let sent = self.transport.put(&leader, blob, content, put);
+                self.voters.while_leading(leader.id, sent).await
             }
         }
     }

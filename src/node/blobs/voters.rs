@@ -1,17 +1,22 @@
 //! The other voters as places for blobs. A silent one must neither hold up tasks nor use up this node's connections.
 
+use crate::net::leader_changes::LeaderChanges;
 use crate::net::value_transport::{Peer, Transfer, TransferError};
 use crate::platform::{lock, spawn};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hustings_core::MonotonicTime;
 use hustings_core::ids::{BlobId, NodeId};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Maximum number of copies on their way to one voter. Each has a connection of its own.
 const COPIES_AT_ONCE: usize = 16;
+/// For so long a replaced leader is asked for values last, since it may be frozen.
+pub(super) const FORMER_LEADER_AVOIDED: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Voter {
@@ -31,30 +36,42 @@ impl Voter {
 
 /// The voters and the leader, as this node knew them last.
 #[derive(Debug, Default)]
-pub(super) struct Voters(Mutex<Known>);
+pub(super) struct Voters {
+    known: Mutex<Known>,
+    leader_changes: LeaderChanges,
+}
 
 #[derive(Debug, Default)]
 struct Known {
     others: Vec<Arc<Voter>>,
     told: Vec<(NodeId, String)>,
     leader: Option<Peer>,
+    /// The leader before that, and until when it is avoided.
+    former_leader: Option<(NodeId, MonotonicTime)>,
     /// The position of this node among the workers.
     rank: usize,
 }
 
 impl Voters {
     pub(crate) fn set_told(&self, voters: Vec<(NodeId, String)>, rank: usize) {
-        let mut known = lock(&self.0);
+        let mut known = lock(&self.known);
         (known.told, known.rank) = (voters, rank);
     }
 
     /// The order in which to ask for a value. Workers take the followers in turn, so that each sends an equal share.
     /// The leader comes after them, since all uploads use its link.
-    pub(crate) fn for_reading(&self, mut voters: Vec<Arc<Voter>>, id: BlobId) -> Vec<Arc<Voter>> {
-        let known = lock(&self.0);
+    pub(crate) fn for_reading(
+        &self,
+        mut voters: Vec<Arc<Voter>>,
+        id: BlobId,
+        now: MonotonicTime,
+    ) -> Vec<Arc<Voter>> {
+        let known = lock(&self.known);
         let cost = |voter: &Arc<Voter>| {
             let leads = known.leader.as_ref().is_some_and(|leader| leader.id == voter.peer.id);
-            (voter.is_silent.load(Ordering::Relaxed), leads)
+            let is_avoided =
+                known.former_leader.is_some_and(|(id, until)| id == voter.peer.id && now < until);
+            (is_avoided || voter.is_silent.load(Ordering::Relaxed), leads)
         };
         voters.sort_by_cached_key(cost);
         let followers = voters.iter().take_while(|voter| cost(voter) == (false, false)).count();
@@ -62,12 +79,28 @@ impl Voters {
         voters
     }
 
-    pub(crate) fn set_leader(&self, id: NodeId, address: &str) {
-        lock(&self.0).leader = Some(Peer { id, address: address.to_owned() });
+    pub(crate) fn set_leader(&self, id: NodeId, address: &str, now: MonotonicTime) {
+        let mut known = lock(&self.known);
+        let former = known.leader.replace(Peer { id, address: address.to_owned() });
+        if let Some(former) = former.filter(|former| former.id != id) {
+            known.former_leader = Some((former.id, now.after(FORMER_LEADER_AVOIDED)));
+            drop(known);
+            self.leader_changes.notify();
+        }
+    }
+
+    /// Runs a transfer with `leader`, which fails as soon as another node leads.
+    pub(crate) async fn while_leading<T>(
+        &self,
+        leader: NodeId,
+        transfer: impl Future<Output = Transfer<T>>,
+    ) -> Transfer<T> {
+        let is_replaced = || self.leader().is_some_and(|known| known.id != leader);
+        self.leader_changes.limit(is_replaced, transfer).await
     }
 
     pub(crate) fn leader(&self) -> Option<Peer> {
-        lock(&self.0).leader.clone()
+        lock(&self.known).leader.clone()
     }
 
     /// The voters other than `me`, silent ones last: those of `group`, or else those that the leader named.
@@ -76,7 +109,7 @@ impl Voters {
         me: NodeId,
         group: Option<Vec<(NodeId, String)>>,
     ) -> Vec<Arc<Voter>> {
-        let mut known = lock(&self.0);
+        let mut known = lock(&self.known);
         let present = group.unwrap_or_else(|| known.told.clone());
         let voter = |(id, address)| {
             let peer = Peer { id, address };
@@ -158,8 +191,12 @@ mod tests {
         let order = |rank, value| {
             let voters = Voters::default();
             voters.set_told((1..=3).map(|id| (NodeId(id), String::new())).collect(), rank);
-            voters.set_leader(NodeId(1), "");
-            let all = voters.for_reading(voters.others(NodeId(9), None), BlobId([value; 32]));
+            voters.set_leader(NodeId(1), "", MonotonicTime(0));
+            let all = voters.for_reading(
+                voters.others(NodeId(9), None),
+                BlobId([value; 32]),
+                MonotonicTime(0),
+            );
             Vec::from_iter(all.iter().map(|voter| voter.peer.id.0))
         };
         assert_eq!([order(0, 0), order(1, 0), order(2, 0)], [[2, 3, 1], [3, 2, 1], [2, 3, 1]]);

@@ -182,7 +182,8 @@ impl Shared {
         let mut answered = began;
         while !self.closing.is_closed() {
             for address in self.peers.candidates() {
-                match self.put(&address, upload, (purpose, lease)).await {
+                let sent = self.put(&address, upload, (purpose, lease)).boxed();
+                match self.peers.transfer(&address, sent).await {
                     Ok(receipt) => {
                         self.lists_uploads.store(receipt.is_listed, Ordering::Relaxed);
                         return Ok(());
@@ -236,7 +237,11 @@ impl Shared {
 
 /// Downloads a large result for the handles that wait for it.
 pub(super) async fn download(shared: Arc<Shared>, id: DownloadId, blob: BlobRef) {
-    let content = fetch(&shared, blob, &id.task.to_string()).await;
+    let task = id.task.to_string();
+    let content = match fetch(&shared, blob, &task).await {
+        Err(Error::Stopped { .. }) => Err(Error::NotDownloaded { task }),
+        content => content,
+    };
     shared.handle(Event::Downloaded { id, content });
 }
 
@@ -247,7 +252,7 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
         let mut doubted = clock.now();
         loop {
             for address in shared.peers.candidates() {
-                match shared.get(&address, blob).await {
+                match shared.peers.transfer(&address, shared.get(&address, blob).boxed()).await {
                     Ok(content) => return Ok(content),
                     Err(TransferError::Unlisted) => {
                         return Err(Error::TaskNotFound { task: task.into() });

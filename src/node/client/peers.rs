@@ -6,7 +6,9 @@ use super::refused::NOT_ADMITTED;
 use crate::clock::Clock;
 use crate::net::describe;
 use crate::net::dialling::{self, Dialler};
+use crate::net::leader_changes::LeaderChanges;
 use crate::net::socket::distrust_in;
+use crate::net::value_transport::Transfer;
 use crate::platform::lock;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::{self, StatusResponse};
@@ -55,6 +57,7 @@ pub(super) struct Peers {
     /// Nodes that refuse this client, with the reason.
     refusals: Mutex<BTreeMap<String, String>>,
     refused: Notify,
+    leader_changes: LeaderChanges,
     clock: Clock,
 }
 
@@ -81,6 +84,7 @@ impl Peers {
             channels: Mutex::default(),
             refusals: Mutex::default(),
             refused: Notify::new(),
+            leader_changes: LeaderChanges::default(),
             clock: Clock::start(),
         }
     }
@@ -144,6 +148,17 @@ impl Peers {
         let all = known.leader.iter().chain(&known.members).chain(&*seeds);
         let mut seen = HashSet::new();
         all.filter(|address| seen.insert(address.as_str())).cloned().collect()
+    }
+
+    /// Runs a transfer with the node at `address`. If that leads now, the transfer fails as soon as another node does.
+    pub(crate) async fn transfer<T>(
+        &self,
+        address: &str,
+        transfer: impl Future<Output = Transfer<T>>,
+    ) -> Transfer<T> {
+        let leads = || lock(&self.known).leader.as_deref() == Some(address);
+        let has_led = leads();
+        self.leader_changes.limit(|| has_led && !leads(), transfer).await
     }
 
     /// True if the next call goes to a node on this machine.
@@ -235,6 +250,8 @@ impl Peers {
         }
         if !status.leader_address.is_empty() {
             known.leader = Some(status.leader_address.clone());
+            drop(known);
+            self.leader_changes.notify();
         }
     }
 
@@ -490,6 +507,23 @@ mod tests {
     fn status(cluster: &'static [u8], leader_node: u64) -> StatusResponse {
         let cluster_id = Bytes::from_static(cluster);
         StatusResponse { cluster_id, leader_node, ..StatusResponse::default() }
+    }
+
+    #[test]
+    fn only_a_transfer_with_the_leader_ends_when_that_is_replaced() {
+        use futures::FutureExt;
+        let peers = peers_of(b"a", 1);
+        let lead = |address: &str| {
+            peers.learn(&StatusResponse { leader_address: address.to_owned(), ..status(b"a", 1) });
+        };
+        let silent =
+            |address| peers.transfer(address, std::future::pending::<Transfer<()>>()).boxed();
+        lead("a:1");
+        let mut transfers = [silent("a:1"), silent("b:1")];
+        for (leader, ended) in [("a:1", [false; 2]), ("a:1", [false; 2]), ("c:1", [true, false])] {
+            lead(leader);
+            assert_eq!(transfers.each_mut().map(|it| it.now_or_never().is_some()), ended);
+        }
     }
 
     fn peers_of(cluster: &'static [u8], leader_node: u64) -> Peers {

@@ -18,6 +18,7 @@ pub mod faults;
 pub(crate) mod faulty_raft_transport;
 pub mod grpc_raft_transport;
 pub(crate) mod incarnations;
+pub(crate) mod leader_changes;
 pub(crate) mod listen;
 pub mod local_socket;
 mod paths;

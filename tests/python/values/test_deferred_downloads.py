@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from concurrent.futures import FIRST_EXCEPTION
+from contextlib import suppress
 
 import pytest
 
@@ -107,3 +108,18 @@ def test_a_deferred_result_can_be_passed_to_another_cluster(tmp_path):
     with start() as cluster, start() as other:
         (part,) = passed_on(cluster, tmp_path, 1)
         assert other.submit(len, part).result(60) == SIZE
+
+
+def test_the_error_of_a_result_that_was_not_downloaded_says_how_to_read_it(tmp_path):
+    with start() as cluster:
+        address = cluster.members()[0].address
+        with (
+            suppress(KeyboardInterrupt),
+            hs.Cluster.connect(address, allow_pickle=True) as connection,
+        ):
+            (part,) = passed_on(connection, tmp_path, 1)
+            assert not hs.wait([part], 60).not_done
+            raise KeyboardInterrupt
+        with pytest.raises(hs.StoppedError, match=rf'cluster\.future\("{part.task_id}"\)'):
+            part.result(60)
+        assert is_part(cluster.future(part.task_id).result(60), 0)

@@ -1,0 +1,116 @@
+//! A worker whose leader freezes and is replaced, in virtual time.
+
+use super::*;
+use crate::net::value_transport::{Peer, Put, Receipt, StoreAnswer, StoreRequest, Transfer};
+use futures::FutureExt;
+use hustings_core::ids::BlobId;
+use hustings_core::values::Lease;
+use hustings_core::values::uploads::Purpose;
+use std::future::{pending, ready};
+use std::time::Duration;
+use tokio::time::timeout;
+
+const FROZEN: NodeId = NodeId(1);
+const SUCCESSOR: NodeId = NodeId(2);
+const BLOB: BlobRef = BlobRef { id: BlobId([0; 32]), size: 1 };
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A network in which only [`FROZEN`] never answers, and a task loop that does nothing.
+struct Surroundings;
+
+fn answer<T: Send + 'static>(peer: &Peer, value: T) -> BoxFuture<'static, T> {
+    if peer.id == FROZEN { pending().boxed() } else { ready(value).boxed() }
+}
+
+impl ValueTransport for Surroundings {
+    fn put(
+        &self,
+        to: &Peer,
+        _: BlobRef,
+        _: Option<Bytes>,
+        _: Put,
+    ) -> BoxFuture<'static, Transfer<Receipt>> {
+        answer(to, Ok(Receipt { holders: 2, is_listed: true }))
+    }
+
+    fn get(&self, from: &Peer, _: BlobRef) -> BoxFuture<'static, Transfer<Bytes>> {
+        answer(from, Ok("x".into()))
+    }
+
+    fn use_store(&self, to: &Peer, _: BlobRef, _: StoreRequest) -> BoxFuture<'static, StoreAnswer> {
+        answer(to, Ok(None))
+    }
+
+    fn is_complete(&self, voter: &Peer, _: LogIndex) -> BoxFuture<'static, Option<bool>> {
+        answer(voter, Some(true))
+    }
+}
+
+impl DriverPort for Surroundings {
+    fn request(&self, _: ValueRequest) -> bool {
+        true
+    }
+
+    fn report(&self, _: Event) {}
+
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    fn closed(&self) -> BoxFuture<'_, ()> {
+        pending().boxed()
+    }
+}
+
+fn worker(voters: &[NodeId]) -> Arc<Values> {
+    let clock = Clock::start();
+    let local = LocalCopies::open("w", clock.clone(), Default::default(), Default::default());
+    let values = Values::start(ValuesOptions {
+        me: NodeId(9),
+        config: Arc::default(),
+        clock,
+        consensus: None,
+        driver: Arc::new(Surroundings),
+        transport: Arc::new(Surroundings),
+        local: local.unwrap(),
+        cache_bytes: 0,
+        store: None,
+        cluster: Arc::default(),
+    });
+    values.voters.set_told(voters.iter().map(|id| (*id, String::new())).collect(), 0);
+    values.see_leader(FROZEN, "");
+    values
+}
+
+#[tokio::test(start_paused = true)]
+async fn transfers_to_a_frozen_leader_end_when_its_successor_connects() {
+    let values = worker(&[FROZEN]);
+    let put = (Put::Upload(Purpose::Result(None), Lease::PATIENT), true);
+    let upload = || values.put(BLOB, put, ready(Ok(Some("x".into()))));
+    let locate = || values.use_store(BLOB, StoreRequest::Locate, true);
+    let mut transfers = [
+        upload().map(|it| it.is_ok()).boxed(),
+        locate().map(|it| it.is_ok()).boxed(),
+        values.fetch_from_others(BLOB).map(|it| it.is_ok()).boxed(),
+    ];
+    for transfer in &mut transfers {
+        assert!(timeout(SECOND, &mut *transfer).await.is_err());
+        values.see_leader(FROZEN, "");
+        assert!(timeout(SECOND, transfer).await.is_err(), "the same leader has connected again");
+    }
+    values.see_leader(SUCCESSOR, "");
+    for transfer in transfers {
+        assert_eq!(timeout(SECOND, transfer).await, Ok(false));
+    }
+    assert!(upload().await.is_ok() && locate().await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_leader_is_asked_for_values_last_for_a_while() {
+    let values = worker(&[FROZEN, SUCCESSOR]);
+    values.see_leader(SUCCESSOR, "");
+    let fetch = || timeout(SECOND, values.fetch_from_others(BLOB));
+    assert_eq!(fetch().await, Ok(Ok("x".into())));
+    values.clock.sleep(voters::FORMER_LEADER_AVOIDED).await;
+    assert!(fetch().await.is_err(), "as a follower it is asked before the leader");
+}
