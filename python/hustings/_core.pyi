@@ -147,7 +147,7 @@ def force_new_cluster(
         ConfigError: ``cluster`` is another one.
     """
 
-def erase_values(url: str, cluster: int, as_node: bool) -> None:
+def erase_values(url: str, cluster: int, as_node: bool, limit: float | None) -> None:
     """Delete the objects of a cluster in an external store. Raises ``ConfigError``."""
 
 def knobs() -> list[dict[str, Any]]:

@@ -1,5 +1,6 @@
 //! The external store of large values, for Python.
 
+use super::arguments::Timeout;
 use super::runtime::process;
 use hustings_core::ids::ClusterId;
 use hustings_node::external::erase;
@@ -12,6 +13,7 @@ pub(super) fn erase_values(
     url: String,
     cluster: u128,
     as_node: bool,
+    limit: Option<Timeout>,
 ) -> PyResult<()> {
-    process(py)?.block_on(py, erase(url, ClusterId(cluster), as_node))
+    process(py)?.block_on(py, erase(url, ClusterId(cluster), as_node, limit.map(|limit| limit.0)))
 }

@@ -5,11 +5,17 @@ from __future__ import annotations
 import contextlib
 import signal
 import sys
+import threading
 from collections.abc import Iterator
 
 _REMEDY = "cluster.cancel_all(client=cluster.client_name, kill=True) cancels all of this script"
 WAIT = f"the wait has cancelled no task; {_REMEDY}"
-MAP = f"map has cancelled its own calls, but no other task; {_REMEDY}"
+MAP = (
+    "map has cancelled its own calls, but no other task; unless the cluster is local, those that "
+    f"had begun go on and keep their slots; {_REMEDY}"
+)
+PATIENCE_S = 2.0
+"""After Ctrl-C, the longest wait for each step of closing a cluster."""
 
 
 def is_handled(*, at_exit: bool = False) -> bool:
@@ -21,6 +27,12 @@ def is_handled(*, at_exit: bool = False) -> bool:
         return True
     last = getattr(sys, "last_value", None) if at_exit else None
     return isinstance(sys.exc_info()[1] or last, KeyboardInterrupt)
+
+
+def find_time_limit() -> float | None:
+    """Return ``PATIENCE_S`` if Ctrl-C is being handled or has ended the script."""
+    # The main thread counts as ended while the functions of `atexit` run.
+    return PATIENCE_S if is_handled(at_exit=not threading.main_thread().is_alive()) else None
 
 
 def explain(error: BaseException, text: str = WAIT) -> None:

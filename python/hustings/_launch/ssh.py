@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from .. import _core, certs
 from .._base.warning import warn
+from .._client import interrupts
 from ..errors import HustingsError, LaunchError
 from . import ssh_plan
 from .backoff import Backoff
@@ -392,14 +393,14 @@ class SshLauncher(Launcher):
     def erase_values(self, url: str, cluster: str) -> str:
         """All voters try it, since some may have another folder at that path."""
         software = Software({}, _ANSWER_S)
+        # A host must also start Python.
+        limit_s = 2 * limit if (limit := interrupts.find_time_limit()) else _FILES_S
 
         def erase(name: str) -> None:
             own: dict[str, Any] = self._options(name) | {"packages": []}
             host = self._ask(name, "describe", _ANSWER_S, port=None, last_port=None)
             path = software.provide(self._login(name).session(_ANSWER_S), host["platform"], own)
-            self._ask(
-                name, "erase", _FILES_S, store=[url, cluster], path=path, env=own["env"] or {}
-            )
+            self._ask(name, "erase", limit_s, store=[url, cluster], path=path, env=own["env"] or {})
 
         erased, failures = self._on_each(self._voters, erase)
         return "" if erased else self._describe(failures)

@@ -7,6 +7,7 @@ import os
 
 from .. import _core
 from .._base.warning import say
+from .._client import interrupts
 from ..errors import HustingsError
 
 
@@ -18,9 +19,9 @@ def find_part(client: _core.Client) -> tuple[str, str]:
 
 def erase(url: str, cluster: str, *, as_node: bool) -> str:
     """Delete the values. Returns why that fails, or an empty text. ``as_node``: a node has used
-    the store with this machine and environment."""
+    the store with this machine and environment. After Ctrl-C it gives up soon."""
     try:
-        _core.erase_values(url, int(cluster, 16), as_node)
+        _core.erase_values(url, int(cluster, 16), as_node, interrupts.find_time_limit())
     except HustingsError as error:
         return str(error)
     with contextlib.suppress(OSError):  # it is no folder, or has other files

@@ -7,6 +7,7 @@ import contextlib
 import math
 import os
 import re
+import shlex
 import sys
 import threading
 import time
@@ -43,8 +44,6 @@ _LAST_LOOK_S = 1.0
 """Timeout of each request for the last state."""
 _PATIENCE_S = 3.0
 """Wait at the end of a ``with`` after which a notice is printed. It doubles each time."""
-_INTERRUPTED_S = 2.0
-"""Replaces ``close_timeout`` after Ctrl-C."""
 _UNREAD_S = 5.0
 """A generator whose items nobody takes for so long at the end of a ``with`` is cancelled."""
 
@@ -100,10 +99,13 @@ class Shutdown:
         with self._closing:
             if not self._cluster._open:
                 return
+            is_interrupted = interrupts.is_handled(at_exit=self._is_script_over)
             if timeout is None:
                 timeout = self._close_timeout
-                if interrupts.is_handled(at_exit=self._is_script_over):
-                    timeout = min(timeout, _INTERRUPTED_S)
+                if is_interrupted:
+                    timeout = min(timeout, interrupts.PATIENCE_S)
+            if is_interrupted and not (cancel or self._deployment.owns_nodes):
+                self._report_running()
             self._finish_maps(timeout)
             self._cluster._open = False
             current.kept.discard(self._cluster)
@@ -131,6 +133,20 @@ class Shutdown:
                     self._deployment.close()
                     while self.cleanups:
                         self.cleanups.pop()()
+
+    def _report_running(self) -> None:
+        """Print how to end the tasks that outlast an interrupted script. No later script knows the
+        name of their client."""
+        if not self._client.pending():
+            return
+        name = self._cluster.client_name
+        with contextlib.suppress(HustingsError, KeyboardInterrupt):  # it must still be closed
+            if rows := self._cluster.tasks("assigned", _MAX_LISTED, _LAST_LOOK_S, client=name):
+                self._notify(
+                    f"goes on with {len(rows)} tasks of this client after Ctrl-C. They keep their "
+                    "slots, so later calls may wait. End them with: "
+                    f"hustings cancel --client {shlex.quote(name)} --kill"
+                )
 
     def _finish_maps(self, timeout: float) -> None:
         """Wait for the maps that submit in chunks as they go, and report unfinished calls."""

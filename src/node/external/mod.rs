@@ -284,8 +284,13 @@ impl ExternalStore {
 }
 
 /// Deletes the objects of a cluster whose log is gone. `as_node`: a node has used the store with this machine and
-/// environment, so the machine's role may be asked for.
-pub async fn erase(url: String, cluster: ClusterId, as_node: bool) -> Result<()> {
+/// environment, so the machine's role may be asked for. `limit`: the longest time for all of it.
+pub async fn erase(
+    url: String,
+    cluster: ClusterId,
+    as_node: bool,
+    limit: Option<Duration>,
+) -> Result<()> {
     if !as_node && lacks_credentials(&url) {
         return Err(unusable(&url, "there are no credentials"));
     }
@@ -302,7 +307,13 @@ pub async fn erase(url: String, cluster: ClusterId, as_node: bool) -> Result<()>
         // It goes last, so that another process can finish the work.
         store.briefly(store.objects.delete(marker(cluster))).await
     };
-    erased.await.map_err(|error: StoreError| unusable(&url, error))
+    let erased: std::result::Result<(), StoreError> = match limit {
+        None => erased.await,
+        Some(limit) => tokio::time::timeout(limit, erased).await.unwrap_or_else(|_| {
+            Err(StoreError::Failed(format!("the deletion did not end within {limit:?}")))
+        }),
+    };
+    erased.map_err(|error| unusable(&url, error))
 }
 
 /// File systems and servers have no common code for it.

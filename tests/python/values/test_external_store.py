@@ -299,6 +299,8 @@ def test_a_lost_object_is_found_by_itself_spares_the_last_backup_and_may_come_ba
     away = path.rename(tmp_path / "away")
     with local(**options) as cluster:
         eventually(lambda: cluster._client.status()["store"]["lost"])
+        shown = run_command("status", "--connect", cluster.nodes[0].address).stdout
+        assert "1 lost (submit the tasks that need them again" in " ".join(shown.split())
         assert cluster.options(cache="v1").submit(bytes, MB).result(60) == bytes(MB)
         command = "backup", str(backup), "--connect", cluster.nodes[0].address
         assert (run_command(*command).returncode, backup.read_text()) == (1, "earlier")

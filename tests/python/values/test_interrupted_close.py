@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 import sys
+import time
 
 import pytest
 
 import hustings as hs
+from harness import eventually, run_command
 from hustings._client import interrupts
 
 SCRIPT = """
@@ -35,6 +38,11 @@ ENDINGS = ["with cluster: work()", "work()", "try: work()\nfinally: cluster.clos
 ENDINGS += ["asyncio.run(main())"] if sys.version_info >= (3, 11) else []
 
 
+def hang(path):
+    open(path, "w").close()
+    time.sleep(3600)
+
+
 def test_an_earlier_interrupt_counts_only_at_the_exit(monkeypatch):
     monkeypatch.setattr(sys, "last_value", KeyboardInterrupt(), raising=False)
     assert (interrupts.is_handled(), interrupts.is_handled(at_exit=True)) == (False, True)
@@ -52,3 +60,28 @@ def test_a_connection_closes_without_its_timeout(tmp_path, ending):
         (tmp_path / "unmounted").rename(store)
     assert ended.returncode != 0
     assert ended.stdout.split()[0] in ended.stderr, "it names the task that was not accepted"
+
+
+def test_an_interrupted_connection_says_how_to_end_the_calls_that_run_on(
+    tmp_path, monkeypatch, capfd
+):
+    begun = tmp_path / "begun"
+    monkeypatch.setattr("hustings.cluster.shutdown._LAST_LOOK_S", 60.0)
+    with hs.Cluster.local(1, slots=1, config=hs.Config.ci(), on_exit="cancel") as cluster:
+        address = cluster.members()[0].address
+
+        def inputs():
+            yield str(begun)
+            eventually(begun.exists)
+            raise KeyboardInterrupt
+
+        with (
+            pytest.raises(KeyboardInterrupt, match="keep their slots"),
+            hs.Cluster.connect(address, allow_pickle=True) as connection,
+        ):
+            connection.map(hang, inputs())
+        said = capfd.readouterr().err
+        assert "goes on with 1 tasks" in said
+        command = shlex.split(said.partition("End them with: hustings ")[2].splitlines()[0])
+        assert run_command(*command, "--connect", address).returncode == 0
+        assert cluster.submit(abs, -1).result(60) == 1

@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import threading
 import urllib.parse
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -94,6 +95,7 @@ def local(**options):
         ((403, "QuotaExceeded"), "make room"),
         ((403, "RequestTimeTooSkewed"), "clocks"),
         ((400, "ExpiredToken"), "credentials have expired"),
+        ((403, "AccessDenied"), "policy"),
     ],
 )
 def test_only_wrong_credentials_keep_a_voter_down_and_the_status_names_other_causes(
@@ -163,3 +165,16 @@ def test_an_incomplete_set_of_variables_does_not_lead_to_the_role_of_the_machine
     with pytest.raises(hs.ConfigError, match="needs AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"):
         local()
     assert not s3.requests
+
+
+def test_after_ctrl_c_the_deletion_of_values_gives_up_soon(s3, monkeypatch, capfd):
+    monkeypatch.setattr("hustings._client.interrupts.PATIENCE_S", 0.1)
+    released = threading.Event()
+    try:
+        with suppress(KeyboardInterrupt), local() as cluster:
+            assert cluster.submit(len, bytes(MB)).result(60) == MB
+            s3.error_for = lambda _method, _part: released.wait() and None
+            raise KeyboardInterrupt
+    finally:
+        released.set()
+    assert "did not end within 100ms" in capfd.readouterr().err

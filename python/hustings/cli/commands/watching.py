@@ -338,7 +338,10 @@ def _values(store: Mapping[str, int], now: Snapshot) -> str:
     if store["overfull"]:
         words.append("more than the disks have room for: new work is refused")
     if store["lost"]:
-        words.append(f"{store['lost']} lost")
+        words.append(
+            f"{store['lost']} lost (submit the tasks that need them again; or, with an external "
+            "store, put their objects back and run hustings retry)"
+        )
     return ", ".join(words)
 
 
