@@ -196,8 +196,9 @@ pub enum Error {
     Stopped { what: String },
     /// The client was closed while the large result of a task was only in the cluster.
     #[error(
-        "client is stopped, and the large result of task {task} was not downloaded; read it before the cluster \
-         closes. If the cluster still runs and keeps it, connect again and use cluster.future({task:?}).result()"
+        "client is stopped, and the large result of task {task} was not downloaded; read it \
+         before the cluster closes. If the cluster still runs and keeps it, connect again and use \
+         cluster.future({task:?}).result()"
     )]
     NotDownloaded { task: String },
     #[error("{what} is not started yet; call start() first")]
