@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from ..._inspect.code import cell_value
 from ..._inspect.kinds import CACHED
+from ..._inspect.modules import is_own
 from ..._serialization.state.reads import Reads, entries_in
 from ..._serialization.state.values import attributes_of, look_up
 
@@ -22,6 +23,7 @@ MAX_ARGUMENT_VISITS, MAX_GLOBAL_VISITS, MAX_RESULT_VISITS = 1_000, 200, 50
 MAX_JOINED = 16
 """Texts that are tried as a folder, and as the name of a file in it."""
 _MAX_PATH, _MAX_ANALYSED = 1024, 256
+_WITHOUT_TEXT = frozenset([int, float, bool, type(None)])
 _PLACEHOLDER = re.compile(r"[*?\[{]")
 _analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
 
@@ -44,15 +46,22 @@ class Named(NamedTuple):
 
 def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
     """Look at the first objects of a call."""
-    given = [fn, *args, *kwargs.values()]
-    entries = entries_in(given, 1, 12)
-    if (known := _analysed.get(key := tuple(entries))) is None or not known[0].is_current():
+    given = [x for x in (*args, *kwargs.values()) if type(x) not in _WITHOUT_TEXT]
+    # The most frequent call, that of a plain function with numbers, needs no search.
+    if given or type(fn) is not FunctionType or fn.__closure__ or fn.__defaults__:
+        given.insert(0, fn)
+        key = tuple(entries_in(given, 1, 12))
+    else:
+        key = (id(fn.__code__),) if is_own(fn.__globals__.get("__name__")) else ()
+    if (known := _analysed.get(key)) is None or not known[0].is_current():
         if len(_analysed) >= _MAX_ANALYSED:
             _analysed.clear()
-        reads = Reads(entries)
+        reads = Reads(entries_in(given or [fn], 1, 12))
         constants = sorted(x for x in reads.words if ("." in x or "/" in x) and " " not in x)
         texts = list(_texts_in(constants, MAX_GLOBAL_VISITS))
         known = _analysed[key] = reads, sorted(reads.places, key=repr), texts
+    if not (given or known[1] or known[2]):
+        return Named([], [], [], [], [])
     values = list(map(look_up, known[1]))
     groups = [
         list(_texts_in(given, MAX_ARGUMENT_VISITS)),
@@ -76,6 +85,8 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
 
 def paths_in_result(value: Any) -> list[str]:
     """Return the first texts of a result that look like paths."""
+    if type(value) in _WITHOUT_TEXT:
+        return []
     return [x for x in _texts_in([value], MAX_RESULT_VISITS) if "." in x or os.sep in x]
 
 
@@ -96,7 +107,7 @@ def _texts_in(values: Iterable[Any], visits: int) -> Iterator[str]:
         if issubclass(type(value), (str, PurePath)):
             if 0 < len(text := os.fspath(value)) < _MAX_PATH and "\n" not in text:
                 yield text
-        elif type(value) not in (int, float):
+        elif type(value) not in _WITHOUT_TEXT:
             waiting += itertools.islice(_held_by(value), visits - len(waiting))
 
 
