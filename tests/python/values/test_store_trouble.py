@@ -99,8 +99,10 @@ def local(**options):
     ],
 )
 def test_only_wrong_credentials_keep_a_voter_down_and_the_status_names_other_causes(
-    s3, tmp_path, error, words
+    s3, tmp_path, monkeypatch, error, words
 ):
+    # Also in the suite `values`, a small task must need no store.
+    monkeypatch.delenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", raising=False)
     with local(data_dir=tmp_path) as cluster:
         assert cluster.submit(len, bytes(MB)).result(60) == MB
     s3.error_for = lambda _method, _part: error
