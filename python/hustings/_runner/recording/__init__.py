@@ -76,7 +76,7 @@ def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) ->
     with contextlib.suppress(Exception):  # such as a library's path that has no local form
         paths, inputs.folders, watched, caches, inputs.sources = named_paths(fn, args, kwargs)
         if inputs.sources:
-            inputs.words = [*map(os.path.basename, paths), *words_of([*args, *kwargs.values()])]
+            inputs.words = words_of([*paths, *args, *kwargs.values()])
         inputs.memos = list(map(MemoUse, caches))
         for path in paths:
             inputs.note_file(path, is_opened=False)

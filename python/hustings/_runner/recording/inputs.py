@@ -272,7 +272,8 @@ class Inputs:
             start, is_whole = len(os.path.normpath(source).partition("*")[0]), False
             for path in files_of(source):
                 if path.endswith(suffixes):
-                    is_named = path in keyed or any(x and x in path[start:] for x in self.words)
+                    stem = os.path.splitext(path)[0][start:]
+                    is_named = path in keyed or any(x and x in stem for x in self.words)
                     if is_named or path not in read:
                         return False
                     is_whole = True

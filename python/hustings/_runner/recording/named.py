@@ -90,9 +90,10 @@ def paths_in_result(value: Any) -> list[str]:
     return [x for x in _texts_in([value], MAX_RESULT_VISITS) if "." in x or os.sep in x]
 
 
-def words_of(arguments: Iterable[Any]) -> list[str]:
-    """Return the arguments that may be a part of a file's name."""
-    return [str(x) for x in arguments if type(x) in (str, int, datetime.date) and x != ""]
+def words_of(values: Iterable[Any]) -> list[str]:
+    """Return the texts that these values may give to the name of a file, without its type."""
+    texts = (str(x) for x in values if type(x) in (str, int, datetime.date))
+    return [os.path.splitext(os.path.basename(x))[0] for x in texts]
 
 
 def _folder_of(text: str) -> tuple[str, bool]:
