@@ -9,7 +9,7 @@
 //! A recovered cluster has a new id. It copies the values that it inherits, and deletes no object of the former one.
 
 use super::Stamp;
-use super::table::ValueTable;
+use super::table::{Use, ValueTable};
 use crate::error::{Error, Result};
 use crate::ids::{BlobId, BlobRef, ClusterId};
 
@@ -100,11 +100,12 @@ impl ValueTable {
     }
 
     /// Whether the cluster `own` may write its marker again beside these objects. A listed one shows that this is its
-    /// store. Without one, no value may be in use, since all would count as lost.
+    /// store. Without one, no unfinished task may need a value, since all would count as lost.
     pub fn may_restore_marker(&self, own: ClusterId, names: &[String]) -> bool {
         let mut found = names.iter().filter_map(|name| Object::parse(name));
         let is_in_use = |(blob, _): (BlobRef, _)| {
-            self.object_of(blob).is_some_and(|it| it.cluster == own) && !self.is_spare(blob.id)
+            self.object_of(blob).is_some_and(|it| it.cluster == own)
+                && self.get(blob.id).is_some_and(|value| value.used_for() == Use::Work)
         };
         found.any(|(id, object)| self.get(id).is_some_and(|value| value.object == Some(object)))
             || !self.iter().any(is_in_use)
@@ -173,15 +174,17 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_is_restored_beside_a_listed_object_or_while_no_value_is_in_use() {
+    fn a_marker_is_restored_beside_a_listed_object_or_while_no_task_needs_a_value() {
         let mut table = ValueTable::default();
         store(&mut table, 3, 3);
         let may =
             |table: &ValueTable, it| table.may_restore_marker(OWN, &[object(it).name(BLOB.id)]);
+        for kind in [Use::Spare, Use::Unread, Use::Transit] {
+            table.hold(BLOB, kind);
+            assert!(may(&table, 4));
+        }
+        table.hold(BLOB, Use::Work);
         assert_eq!([may(&table, 3), may(&table, 4)], [true, false]);
-        table.hold(BLOB, crate::values::table::Use::Spare);
-        table.end_claim(BLOB);
-        assert!(may(&table, 4));
     }
 
     #[test]

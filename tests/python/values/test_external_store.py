@@ -350,6 +350,17 @@ def test_a_cached_result_whose_object_has_expired_is_computed_again(tmp_path, st
 
 
 @pytest.mark.slow
+def test_a_store_that_was_emptied_between_two_runs_holds_no_task_up(tmp_path, store):
+    for _ in range(2):
+        with local(data_dir=tmp_path / "data", external_store=store) as cluster:
+            made = cluster.options(cache="v1").submit(bytes, MB)
+            assert cluster.submit(len, made).result(90) == MB
+            del made
+        for path in list(store.glob("*/*")):
+            path.unlink()
+
+
+@pytest.mark.slow
 def test_the_marker_is_written_again_beside_a_value_in_use(store):
     with local(external_store=store) as cluster:
         value = cluster.options(delay="1h").submit(len, DATA)
