@@ -85,9 +85,11 @@ impl BlobExecutor {
         next: impl FnOnce(&BlobExecutor, T) + Send + 'static,
     ) {
         let this = self.clone();
+        self.values.held_up.begin(task, self.values.clock.now());
         let mut transfers = lock(&self.transfers);
         let spawned = spawn(async move {
             let result = transfer.await;
+            this.values.held_up.end(task);
             // Locked until the runners have the attempt, so that a kill finds it in one place or the other.
             let mut transfers = lock(&this.transfers);
             if transfers.remove(&token).is_some() {
@@ -119,10 +121,7 @@ impl BlobExecutor {
             Ok((Assignment { spec: Arc::new(spec), ..assignment }, function))
         };
         self.spawn((task, token), Stage::Fetching, fetch, move |this, fetched| match fetched {
-            Ok(attempt) => {
-                this.values.held_up.end(task);
-                this.runners.run(vec![attempt]);
-            }
+            Ok(attempt) => this.runners.run(vec![attempt]),
             Err(report) => this.tell(Ended::without_start(task, token, report)),
         });
     }
@@ -195,7 +194,6 @@ impl BlobExecutor {
         while !values.is_stopped() {
             match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
                 Ok(_) => {
-                    values.held_up.end(task);
                     if values.peek(blob).is_none() {
                         // The task that waits for this result prefers this machine.
                         values.cache.insert(blob, body);
@@ -269,6 +267,7 @@ impl TaskExecutor for BlobExecutor {
         let is_fetching = transfers.get(&token).is_some_and(|it| it.stage == Stage::Fetching);
         if is_fetching {
             transfers.remove(&token).inspect(|transfer| transfer.abort.abort());
+            self.values.held_up.end(task);
         }
         drop(transfers);
         let is_taken = is_fetching || self.runners.take_back(task, token);

@@ -145,12 +145,13 @@ impl Values {
 
     pub(crate) fn status(&self) -> ValueStatus {
         let mut status = self.local.status();
-        (status.held_up, status.held_up_by) = self.held_up.report(self.clock.now());
         if let Some(store) = &self.store {
             (status.has_store, status.store_problem) = (true, store.problem());
             self.note_inherited(&mut status.store_problem);
             status.needs_sweep |= self.leads() && !lock(&self.to_review).is_empty();
         }
+        (status.held_up, status.held_up_by) =
+            self.held_up.report(self.clock.now(), &status.store_problem);
         status
     }
 

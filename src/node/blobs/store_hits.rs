@@ -23,6 +23,7 @@ impl Values {
             let Some((store, _)) = self.target_as_leader() else { continue };
             let awaited: Vec<(TaskId, Option<BlobRef>)> =
                 self.local.with(|_, state| state.awaited_objects().take(TASKS_PER_ROUND).collect());
+            awaited.iter().for_each(|(task, _)| self.held_up.begin(*task, self.clock.now()));
             let mut checked = Vec::new();
             for some in awaited.chunks(REQUESTS_AT_ONCE) {
                 let looks = Vec::from_iter(some.iter().map(|it| self.look_for(store, it.1)));
