@@ -510,6 +510,11 @@ impl Future {
         }
     }
 
+    /// True if the task has ended, and the program has waited for it.
+    fn _was_awaited(&self) -> bool {
+        self._is_settled() && self.handle.is_awaited()
+    }
+
     /// True for the result of a workflow's child that fitted the return annotation of its function.
     fn _has_fitted(&self) -> bool {
         let Some(Settled::Outcome { outcome, .. }) = self.handle.settled() else { return false };

@@ -123,6 +123,8 @@ def one_table(folder, day):
     return subprocess.check_output(["cat", f"{folder}/{day}.csv"], text=True)
 
 
-def exported(text):
-    Path("out.txt").write_text(text)
-    return "out.txt"
+def exported(text, result):
+    Path("out", "a.txt").write_text(text)
+    with Path("out", "log").open("a") as log:
+        log.write(text)
+    return result

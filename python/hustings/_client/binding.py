@@ -233,8 +233,10 @@ class Bound:
         if inputs is None and key is None:
             return send, payload
         send = functools.partial(send, inputs=inputs, cache=key)
-        if self._cached is not None and key and key[3] and (inputs or call._options.after):
-            send = self._cached.watching_files(send, (args, kwargs), key[3])
+        if self._cached is not None and key and key[3]:
+            if inputs or call._options.after:
+                send = self._cached.watching_files(send, (args, kwargs), key[3])
+            send = self._cached.noting_call(send)
         return send, payload
 
     def _describe_id(

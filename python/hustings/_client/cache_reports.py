@@ -151,7 +151,7 @@ class CacheReports:
                     found[function, _OBSERVED if file.is_observed else _KEYING][path, now] = name
         listing = functools.cache(lambda source: list(files_of(source)))
         for one in records:
-            changes = self._new_files(one, listing), self._changed_outputs(one)
+            changes = self._changed_listings(one, listing), self._changed_outputs(one)
             for remedy, cause, text in itertools.chain(*changes, self._other_changes(one)):
                 found[one.function, remedy][cause] = text
         for function, named in unchecked.items():
@@ -209,12 +209,19 @@ class CacheReports:
             file = file._replace(digest=digest)
         return file.differs_from(path, now)
 
-    def _new_files(self, one: Record, listing: Callable[[str], list[str]]) -> Iterator[_Change]:
+    def _changed_listings(
+        self, one: Record, listing: Callable[[str], list[str]]
+    ) -> Iterator[_Change]:
         if not (one.listed and one.files):
             return
         known = set(map(self._path_of, one.files))
         suffixes, since_ns = suffixes_of(known), min(x.seen_ns for x in one.files.values())
         for source in one.listed:
+            if self._own_variables is not None:  # the script sees all files
+                top = os.path.dirname(os.path.join(self._path_of(source), "").partition("*")[0])
+                for path in known:
+                    if path.startswith(top + os.sep) and not os.path.exists(path):
+                        yield _KEYING, path, f"{source} ({os.path.basename(path)} is gone)"
             for path in listing(self._path_of(source)):
                 is_new = path not in known and path.endswith(suffixes)
                 if not is_new or (one.function, path, True) in self._excused:
@@ -227,7 +234,9 @@ class CacheReports:
         for name, file in one.returned:
             now = stamp_of(path := self._path_of(name))
             if now and now != file.stamp and self._has_changed(name, path, file, now):
-                yield _RENAMING, (path, now), f"{name}, which a result names,"
+                yield _RENAMING, (path, now), f"the output {name}"
+            elif not now and self._own_variables is not None:
+                yield "To write it again, call", (path, now), f"the output {name} (now gone)"
 
     def _other_changes(self, one: Record) -> Iterator[_Change]:
         for name, digests in one.variables.items():

@@ -167,6 +167,18 @@ class CachedCalls:
             given = given(*args, **{k: x for k, x in kwargs.items() if k != initializers.ARGUMENT})
         return check_paths(given)
 
+    def noting_call(
+        self, send: Callable[..., _core.Future[Any]]
+    ) -> Callable[..., _core.Future[Any]]:
+        """Return ``send`` for a call with files, whose scan lasts until the script waits for it."""
+        scanner = self._project.scanner
+
+        def send_and_note(*args: Any, **kwargs: Any) -> _core.Future[Any]:
+            scanner.last_call = future = send(*args, **kwargs)
+            return future
+
+        return send_and_note if scanner.has_reusable() else send
+
     def watching_files(
         self, send: Callable[..., _core.Future[Any]], call: future_arguments.Call, keyed: str
     ) -> Callable[..., _core.Future[Any]]:

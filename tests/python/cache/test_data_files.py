@@ -219,6 +219,16 @@ def test_too_many_files_for_a_record_are_reported(cluster, tmp_path):
         cluster.options(cache="more").submit(reader_tasks.reads_all, tmp_path).result(60)
 
 
+def test_many_files_are_scanned_again_once_the_script_has_waited(one, tmp_path, monkeypatch):
+    monkeypatch.setattr("hustings._serialization.caching.dependencies._SCAN_SHARE", 1e-9)
+    for number in range(150):
+        (tmp_path / str(number)).write_text("x")
+    cached = one.options(cache=True, depends_on=tmp_path)
+    for size in 1, 2, 3:
+        (tmp_path / "7").write_text("x" * size)
+        assert cached.submit(reader_tasks.reads_all, tmp_path).result(30) == 149 + size
+
+
 def test_bad_dependencies_are_refused(cluster):
     for bad in 3, "", [None], cluster.submit(abs, 1), hs.task(reader_tasks.opened):
         with pytest.raises(TypeError, match=r"depends_on: .* is no path"):

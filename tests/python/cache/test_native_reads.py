@@ -1,5 +1,6 @@
 """Hits whose files were read by native code, for which ``cat`` stands, and their watches."""
 
+import functools
 import os
 import time
 from pathlib import Path
@@ -111,6 +112,9 @@ def test_a_new_file_counts_if_the_call_has_read_all_of_its_folder(work, source):
             write(name, "1")
         with pytest.warns(hs.HustingsWarning, match=r"\(the new file a.csv\) changed"):
             assert whole(reader_tasks.all_tables, source).result(30) == "11"
+        os.remove("days/1/a.csv")
+        with pytest.warns(hs.HustingsWarning, match="a.csv is gone"):
+            assert whole(reader_tasks.all_tables, source).result(30) == "11"
 
 
 def test_other_files_of_a_folder_do_not_count_for_a_call_that_picks_one(work):
@@ -125,13 +129,18 @@ def test_other_files_of_a_folder_do_not_count_for_a_call_that_picks_one(work):
                 write("days/friday.csv", f"{day} {attempts}")
 
 
-def test_a_hit_warns_if_a_later_call_has_overwritten_the_file_that_it_returns(work):
+@pytest.mark.parametrize("result", ["out/a.txt", "out/", None])
+def test_a_hit_warns_if_its_output_was_overwritten_or_removed(work, result):
+    (path := Path("out/a.txt")).parent.mkdir()
     with hs.Cluster.local(1, slots=1) as cluster:
-        cached = cluster.options(cache=True)
+        export = functools.partial(cluster.options(cache=True).submit, reader_tasks.exported)
         for text in "a", "a", "bb":
-            assert Path(cached.submit(reader_tasks.exported, text).result(30)).read_text() == text
-        with pytest.warns(hs.HustingsWarning, match="out.txt, which a result names, changed"):
-            cached.submit(reader_tasks.exported, "a").result(30)
+            assert (export(text, result).result(30), path.read_text()) == (result, text)
+        with pytest.warns(hs.HustingsWarning, match="the output out/a.txt changed"):
+            export("a", result).result(30)
+        path.unlink()
+        with pytest.warns(hs.HustingsWarning, match="now gone"):
+            export("bb", result).result(30)
 
 
 def opened_during(watching, roots, action):

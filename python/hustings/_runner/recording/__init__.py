@@ -110,7 +110,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
         if event == "os.rename":
             inputs.note_write(os.fsdecode(arguments[1]))
         elif event == "open" and arguments[2] & (os.O_WRONLY | os.O_TRUNC | os.O_APPEND):
-            inputs.note_write(os.fsdecode(arguments[0]))
+            inputs.note_write(os.fsdecode(arguments[0]), appends=bool(arguments[2] & os.O_APPEND))
         else:
             # A file that is opened for both counts as written if it changes.
             is_read = event == "open" and not arguments[2] & os.O_RDWR

@@ -31,6 +31,8 @@ from .named import paths_in_result
 
 MAX_FILES = 2_000
 """Files that one record has."""
+MAX_OUTPUTS = 100
+"""Written files that it has with their versions."""
 MAX_IN_FOLDER = 200
 """A named folder with more entries is not searched."""
 MAX_DIGESTED_TOTAL = 64 << 20
@@ -56,6 +58,8 @@ class Inputs:
         self._of_children: set[str] = set()
         self._added: set[Inputs] = set()
         self._written: set[str] = set()
+        self._logs: set[str] = set()
+        """Those of them that stand for no result: appended to, changed unseen, or of a child."""
         self.variables: dict[str, list[str]] = {}
         self.folders: list[str] = []
         """Native code may read any file in them."""
@@ -130,10 +134,11 @@ class Inputs:
         elif name not in self._files or is_opened > self._files[name].is_opened:
             self._files[name] = File(stamp, "", is_opened, _seen_ns(whole, stamp))
 
-    def note_write(self, path: str) -> None:
+    def note_write(self, path: str, *, appends: bool = False) -> None:
         """Note a file that is no input."""
         if "__pycache__" not in path:
-            self._written.add(self._name_of(path))
+            self._written.add(name := self._name_of(path))
+            self._logs.update([name] if appends else ())
 
     def note_variable(self, name: str, default: str | None) -> None:
         """Note the present value of an environment variable."""
@@ -157,6 +162,7 @@ class Inputs:
             self._inherited |= found.files if len(self._inherited) <= MAX_FILES else {}
             self._of_children.update(found.files)
             self._written.update(found.written)
+            self._logs.update(found.written)
             self.variables |= found.variables
 
     def has_added(self, other: Inputs) -> bool:
@@ -210,6 +216,8 @@ class Inputs:
             _last_opened.clear()
         for name, file in self._merged(observed).items():
             if name in self._written or self._has_changed_unseen(name, file):
+                if name not in self._written:  # such as a database
+                    self._logs.add(name)
                 self._written.add(name)
                 _last_opened.pop(self._path_of(name), None)
                 for other in self._added:
@@ -282,16 +290,27 @@ class Inputs:
         unwritten = (x for x in self.sources if read and not self._has_below(x, [*self._written]))
         return [x for x in unwritten if is_whole(self._path_of(x))]
 
-    def _returned_files(self, value: object) -> list[tuple[str, File]]:
-        """Return the outputs that a result names. A later call may write them again."""
+    def _outputs(self, value: object) -> list[tuple[str, File]]:
+        """Return the written files that a result stands for. A later call may write them again."""
+        if value is None:
+            paths = sorted(self._written - self._logs)
+        else:
+            named = (x for x in paths_in_result(value) if x not in self._files)
+            paths = [x for top in named for x in self._written_at(top)]
         found, left = [], MAX_DIGESTED_TOTAL
-        for path in paths_in_result(value):
-            stamp = stamp_of(path)
-            if stamp and not is_settled(stamp, self._began_ns) and path not in self._files:
+        for path in paths[:MAX_OUTPUTS]:
+            if (stamp := stamp_of(path)) and not is_settled(stamp, self._began_ns):
                 left -= stamp.size
                 digest = digest_of(path, stamp) if left > 0 else ""
                 found.append((self._name_of(path), File(stamp, digest, False, time.time_ns())))
         return found
+
+    def _written_at(self, path: str) -> list[str]:
+        """Of a folder only known outputs count, since other calls may write there meanwhile."""
+        if not os.path.isdir(path):
+            return [path]
+        above = os.path.join(os.path.normpath(self._path_of(path)), "")
+        return sorted(x for x in self._written - self._logs if self._path_of(x).startswith(above))
 
     def finish(self, function: str, keyed_files: str, value: object) -> bytes:
         """Return the record of a cached call that has returned this value."""
@@ -309,7 +328,7 @@ class Inputs:
             keyed.forget(name)
         self.close()
         script, count = record.top_statements(), MAX_FILES
-        returned = self._returned_files(value)
+        returned = self._outputs(value)
         has_files = self._files or self._written or returned
         if not (has_files or self.variables or self._has_missed_opens):
             return record.without_inputs(function, *script)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
+from ... import _core
 from ..._inspect.digests.hashing import hash_of
 from ...errors import ConfigError
 from .files import stamp_for_key, version_of
@@ -16,7 +17,8 @@ from .parts import Parts, brief
 MAX_NAMED = 64
 """Of more files, a miss names only the folder or the pattern."""
 MAX_ALWAYS_SCANNED = 100
-"""More files are not looked at for each call of a loop, which would take quadratic time."""
+"""More files are not looked at for each call of a loop, which would take quadratic time. A script
+that has waited for its last call may have changed them on purpose, so then they are."""
 _SCAN_SHARE = 0.1
 """Of the time of such a loop."""
 _MAX_SCANS = 64
@@ -50,15 +52,25 @@ class Scanner:
         """``folder`` returns where relative paths begin. The cluster's ``data_dir`` is left out."""
         self._folder, self._data_dir = folder, data_dir and os.path.join(data_dir, "")
         self._scans: dict[tuple[str, str], tuple[Files, Any, float]] = {}
+        self.last_call: _core.Future[Any] | None = None
+        """The last call with a scan that may be used again."""
 
     def scan(self, entries: tuple[str, ...], series: object) -> Files:
         """Raises ``ConfigError``. The calls of one ``series`` get the same answer."""
+        if (last := self.last_call) is not None and last._was_awaited():
+            self._scans = {k: (x[0], x[1], 0.0) for k, x in self._scans.copy().items()}
+            self.last_call = None
         found = [self._of_entry(entry, series) for entry in entries]
         parts = {name: x for files in found for name, x in files.parts.items()}
         digest = hash_of("files", [files.digest for files in found])
         if len(parts) > MAX_NAMED:
             parts = {f"{entries[0]} or another file of depends_on": brief(digest)}
         return Files(digest, parts, [x for files in found for x in files.paths[:MAX_NAMED]])
+
+    def has_reusable(self) -> bool:
+        """Return True if a later call may get the files of an earlier scan."""
+        now = time.monotonic()
+        return any(now < x[2] for x in self._scans.copy().values())
 
     def forget(self) -> None:
         """A task may have written files since the last scans."""

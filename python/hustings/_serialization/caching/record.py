@@ -62,7 +62,7 @@ class Record(NamedTuple):
     listed: Sequence[str] = ()
     """Folders and patterns of which the call has read all files."""
     returned: Sequence[tuple[str, File]] = ()
-    """Files that the call has written, and that its result names."""
+    """Files that the call has written, and that its result names; all if that is ``None``."""
 
     def encode(self) -> bytes:
         """Return compressed JSON."""
