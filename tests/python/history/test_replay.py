@@ -222,9 +222,6 @@ class Tab:
         found = self.page.locator(".rp-steps span").all_text_contents()
         return [str(text) for text in found]
 
-    def wait(self, expression: str) -> None:
-        self.page.wait_for_function(expression)
-
 
 @pytest.fixture(scope="module")
 def file(replay: Any, tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -332,7 +329,9 @@ def test_a_notebook_shows_it_in_a_frame(browser: Any, replay: Any, tmp_path: Pat
     tab = Tab(browser, cell)
     frame = "document.querySelector('iframe').contentDocument"
     # Unlike the state "playing", the position remains when the scene has ended.
-    tab.wait(f"{frame}.querySelector('input[type=range]')?.value > 0")
+    has_moved = f"{frame}.querySelector('input[type=range]')?.value > 0"
+    # `wait_for_function` polls by animation frames of the outer page, which is static.
+    eventually(lambda: tab.page.evaluate(has_moved) or tab.faults, 60)
     assert tab.page.evaluate(f"{frame}.querySelectorAll('.rp-voter').length") == 5
     assert tab.faults == []
 
