@@ -32,7 +32,7 @@ from .named import paths_in_result
 MAX_FILES = 2_000
 """Files that one record has."""
 MAX_OUTPUTS = 100
-"""Written files that it has with their versions."""
+"""Written files that one record has with their versions."""
 MAX_IN_FOLDER = 200
 """A named folder with more entries is not searched."""
 MAX_DIGESTED_TOTAL = 64 << 20
@@ -59,14 +59,14 @@ class Inputs:
         self._added: set[Inputs] = set()
         self._written: set[str] = set()
         self._logs: set[str] = set()
-        """Those of them that stand for no result: appended to, changed unseen, or of a child."""
+        """Written files that stand for no result: appended to, changed unseen, or of a child."""
         self.variables: dict[str, list[str]] = {}
         self.folders: list[str] = []
         """Native code may read any file in them."""
         self.sources: list[str] = []
         """The folders and patterns that the call names."""
         self.words: list[str] = []
-        """Its texts, by which it may choose among their files."""
+        """The texts by which the call may choose among the files of its sources."""
         self._read: set[str] = set()
         """The absolute paths that were opened; only kept if the call has sources."""
         self.memos: list[MemoUse] = []

@@ -17,8 +17,8 @@ from .parts import Parts, brief
 MAX_NAMED = 64
 """Of more files, a miss names only the folder or the pattern."""
 MAX_ALWAYS_SCANNED = 100
-"""More files are not looked at for each call of a loop, which would take quadratic time. A script
-that has waited for its last call may have changed them on purpose, so then they are."""
+"""More files are not looked at for each call of a loop, which would take quadratic time. The files
+are scanned again once the script has waited for its last call, since a change may follow a wait."""
 _SCAN_SHARE = 0.1
 """Of the time of such a loop."""
 _MAX_SCANS = 64
