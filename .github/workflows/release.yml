@@ -104,6 +104,7 @@ jobs:
             3.10
             3.11
       - run: rustup update stable
+      - run: python tests/release/readme.py
       - run: |
           make wheels VERSIONS="3.10 3.11"
           mkdir dist && cp target/versions/wheels/*/*.whl dist
@@ -124,6 +125,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: rustup update stable --no-self-update
+      - run: python tests/release/readme.py
       - name: Build; the wheel for 3.11 serves all later versions
         env:
           FEATURES: ${{ matrix.python == '3.10' && 'python' || 'abi3' }}
@@ -143,6 +145,7 @@ jobs:
         with:
           python-version: "3.14t"
       - run: rustup update stable
+      - run: python tests/release/readme.py
       - run: make suite NAME=sdist
       - uses: actions/upload-artifact@v4
         with:
