@@ -32,7 +32,7 @@ pub use trouble::{QUESTIONS, Texts, answer as answer_page};
 pub use work::description;
 
 use crate::client;
-use crate::net::listen::resolve;
+use crate::net::listen::{listen_at, resolve};
 use crate::platform::spawn;
 use hustings_core::error::{Error, Result};
 use page::About;
@@ -187,7 +187,7 @@ async fn bind(field: &str, wanted: Option<&Endpoint>) -> Result<Option<(TcpListe
         );
         return Err(Error::config(field, problem));
     }
-    let bound = TcpListener::bind(address).await;
+    let bound = listen_at(address).await;
     let listener =
         bound.map_err(|e| Error::Bind { address: listen.clone(), reason: e.to_string() })?;
     Ok(Some((listener, *open)))

@@ -1,8 +1,9 @@
 //! Binds listeners, and refuses addresses that would be unsafe or unreachable.
 
 use hustings_core::error::{Error, Result};
-use std::net::{SocketAddr, ToSocketAddrs};
-use tokio::net::TcpListener;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use tokio::net::{TcpListener, TcpSocket};
 
 /// Binds `listen`. Addresses other than loopback need TLS. Wildcard addresses also need an advertised address;
 /// `advertise` is the option that the error names.
@@ -23,9 +24,17 @@ pub(crate) async fn bind(
         );
         return Err(Error::InvalidAddress { value: listen.to_owned(), problem });
     }
-    TcpListener::bind(address)
+    listen_at(address)
         .await
         .map_err(|e| Error::Bind { address: listen.to_owned(), reason: e.to_string() })
+}
+
+/// `[::]` means every address, so on a system without IPv6 it is `0.0.0.0`.
+pub(crate) async fn listen_at(mut address: SocketAddr) -> io::Result<TcpListener> {
+    if address.is_ipv6() && address.ip().is_unspecified() && TcpSocket::new_v6().is_err() {
+        address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+    }
+    TcpListener::bind(address).await
 }
 
 /// Resolves `host:port`.

@@ -116,7 +116,7 @@ def test_nodes_are_started_as_the_command_line_takes_it(objects: list[dict[str, 
     domain = "tasks.work.svc.cluster.local:7400"
     voters = ",".join(f"tasks-voter-{i}.{domain}" for i in range(3))
     expected = {
-        "voter": (f"tasks-voter-0.{domain}", 3, 0, "0.0.0.0:7401"),
+        "voter": (f"tasks-voter-0.{domain}", 3, 0, "[::]:7401"),
         "worker": ("192.0.2.1:7400", None, 1, None),
     }
     for kind, made in sets(objects).items():
@@ -125,6 +125,13 @@ def test_nodes_are_started_as_the_command_line_takes_it(objects: list[dict[str, 
         assert (given.advertise, given.voters, given.slots, given.admit) == expected[kind]
         assert given.join == voters
         assert given.grace < pod(made)["terminationGracePeriodSeconds"]
+
+
+def test_pods_with_ipv6_addresses_listen_and_advertise_there(objects: list[dict[str, Any]]) -> None:
+    (container,) = pod(sets(objects)["worker"])["containers"]
+    given = cli.make_parser().parse_args(argv(container, "w", "2001:db8::1"))
+    assert given.advertise == "[2001:db8::1]:7400"
+    assert (given.listen, given.metrics) == ("[::]:7400", "[::]:9464")
 
 
 def test_a_worker_gets_no_secret_but_its_token(objects: list[dict[str, Any]]) -> None:
@@ -160,11 +167,20 @@ def create_secrets(folder: Path, at: str) -> dict[str, Path]:
     return {name: folder / name for name in names}
 
 
+def host_of(ip: str) -> str:
+    return f"[{ip}]" if ":" in ip else ip
+
+
 def init_pod(
-    spec: dict[str, Any], name: str, folder: Path, secrets: dict[str, Path], listen: int
+    spec: dict[str, Any],
+    name: str,
+    folder: Path,
+    secrets: dict[str, Path],
+    listen: int,
+    ip: str = "127.0.0.1",
 ) -> list[str]:
     """Runs a pod's init containers, with folders for its volumes. Returns the command of its node,
-    changed to listen on loopback at the port ``listen``."""
+    changed to listen on the loopback address ``ip`` at the port ``listen``."""
     folder.mkdir()
     volumes = {}
     for volume in spec["volumes"]:
@@ -184,15 +200,15 @@ def init_pod(
 
     def local(word: str) -> str:
         word = re.sub(r"(?<=[ =@])/\w+", lambda path: str(mounts[path[0]]), word)
-        word = re.sub(r"^(--(?:listen|advertise))=.*", rf"\1=127.0.0.1:{listen}", word)
+        word = re.sub(r"^(--(?:listen|advertise)=.*):\d+$", rf"\1:{listen}", word)
         word = re.sub(r"^--metrics=.*", "--metrics=127.0.0.1:0", word)
-        return re.sub(r"(0\.0\.0\.0|[\w.-]+\.cluster\.local):", "127.0.0.1:", word)
+        return re.sub(r"(\[::\]|[\w.-]+\.cluster\.local):", f"{host_of(ip)}:", word)
 
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"
     for init in inits:
-        environment = {"PATH": path, **variables(init, name, "127.0.0.1")}
+        environment = {"PATH": path, **variables(init, name, ip)}
         subprocess.run([local(word) for word in init["command"]], check=True, env=environment)
-    return [sys.executable, "-m", "hustings", *map(local, argv(node, name, "127.0.0.1"))]
+    return [sys.executable, "-m", "hustings", *map(local, argv(node, name, ip))]
 
 
 @contextlib.contextmanager
@@ -223,18 +239,21 @@ def test_a_voter_finds_its_certificate_and_the_tokens_where_the_node_looks(
 
 
 @pytest.mark.slow
-def test_a_worker_joins_by_its_token_until_that_is_revoked(tmp_path: Path) -> None:
+@pytest.mark.parametrize("ip", ["127.0.0.1", "::1"])
+def test_a_worker_joins_by_its_token_until_that_is_revoked(tmp_path: Path, ip: str) -> None:
     port, admit, other = free_ports(3)
     values = {"voter": {"replicas": 1}, "worker": {"autoscaled": True}, "tasks": ["sample_tasks"]}
     made = sets(render(tmp_path, port=port, admitPort=admit, **values))
     assert "replicas" not in made["worker"]["spec"]
-    secrets = create_secrets(tmp_path, f"127.0.0.1:{admit}")
+    secrets = create_secrets(tmp_path, f"{host_of(ip)}:{admit}")
     certs.issue("client", "me", ca=tmp_path / "ca", out=tmp_path / "me")
-    voter = init_pod(pod(made["voter"]), "tasks-voter-0", tmp_path / "voter", secrets, port)
-    worker = init_pod(pod(made["worker"]), "tasks-worker-x", tmp_path / "worker", secrets, other)
+    voter = init_pod(pod(made["voter"]), "tasks-voter-0", tmp_path / "voter", secrets, port, ip)
+    worker = init_pod(
+        pod(made["worker"]), "tasks-worker-x", tmp_path / "worker", secrets, other, ip
+    )
     with (
         running(voter),
-        hs.Cluster.connect(f"127.0.0.1:{port}", tls=tmp_path / "me", timeout=60) as cluster,
+        hs.Cluster.connect(f"{host_of(ip)}:{port}", tls=tmp_path / "me", timeout=60) as cluster,
         running(worker),
     ):
         assert cluster.submit(sample_tasks.square, 7).result(60) == 49

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from argparse import ArgumentParser, Namespace
 
 from .. import terminal
@@ -189,14 +190,22 @@ def add_running(parser: ArgumentParser) -> None:
 def add_places(p: ArgumentParser) -> None:
     """Where a node listens, where others reach it, and where it can be looked at."""
     p.add_argument("--listen", default="127.0.0.1:7400", metavar="HOST:PORT")
-    p.add_argument("--advertise", metavar="HOST:PORT", help="where others reach it, if elsewhere")
+    p.add_argument(
+        "--advertise",
+        type=_advertised,
+        metavar="HOST:PORT",
+        help="where others reach it, if elsewhere",
+    )
     p.add_argument(
         "--listen-clients",
         metavar="HOST:PORT",
         help="a listener for clients alone; --listen is for nodes alone then",
     )
     p.add_argument(
-        "--advertise-clients", metavar="HOST:PORT", help="where clients reach it, if elsewhere"
+        "--advertise-clients",
+        type=_advertised,
+        metavar="HOST:PORT",
+        help="where clients reach it, if elsewhere",
     )
     p.add_argument("--metrics", metavar="HOST:PORT", help="serve /metrics for Prometheus there")
     add_flag(
@@ -247,3 +256,8 @@ def add_certificate(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--ca", metavar="FOLDER", help="the authority's folder: renew the certificates of members"
     )
+
+
+def _advertised(text: str) -> str:
+    """Allow brackets around IPv4 too, for templates that do not know the kind of an address."""
+    return re.sub(r"^\[([\d.]+)\]", r"\1", text)

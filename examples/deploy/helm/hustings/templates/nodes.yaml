@@ -96,23 +96,24 @@ spec:
           args:
             - node
             - --tls=/tls/node
-            - --listen=0.0.0.0:{{ $.Values.port }}
+            # Every address, of IPv6 and of IPv4.
+            - --listen=[::]:{{ $.Values.port }}
             - --join={{ template "hustings.voters" $ }}
             {{- if $votes }}
             - --advertise=$(POD_NAME).{{ template "hustings.domain" $ }}:{{ $.Values.port }}
             - --voters={{ template "hustings.replicas" $set }}
             - --ca=/tls/ca
-            - --admit=0.0.0.0:{{ $.Values.admitPort }}
+            - --admit=[::]:{{ $.Values.admitPort }}
             - --slots=0
             {{- else }}
-            - --advertise=$(POD_IP):{{ $.Values.port }}
+            - --advertise=[$(POD_IP)]:{{ $.Values.port }}
             - --name=$(POD_NAME)
             - --token=@/token/token
             - --slots={{ $.Values.slots }}
             {{- end }}
             - --data-dir=/data/node
             - --grace={{ $.Values.grace }}
-            - --metrics=0.0.0.0:{{ $.Values.metricsPort }}
+            - --metrics=[::]:{{ $.Values.metricsPort }}
             - --metrics-open
             {{- range $.Values.tasks }}
             - --tasks={{ . }}
