@@ -15,6 +15,7 @@ from typing import Any
 
 from . import _core
 from ._base import ineffective
+from ._base.json_text import parse_json
 from ._base.random_failures import RandomFailures
 from ._base.text_file import read_text
 from .errors import ConfigError, did_you_mean
@@ -363,12 +364,23 @@ def _given(config: Config) -> dict[str, float | bool | str]:
 
 
 def _store_url(text: str) -> str:
-    """Return a folder as an absolute path, and other URLs as they are."""
-    if text.startswith("file:///"):
-        from urllib.request import url2pathname
+    """Return a folder as an absolute path, and other URLs as they are. Settings are text in UTF-8,
+    so a folder with another name becomes a ``file:`` URL."""
+    if "://" in (text := store_folder(text)):
+        return text
+    path = os.path.abspath(os.path.expanduser(text))
+    return Path(path).as_uri() if re.search(r"[\ud800-\udfff]", path) else path
 
-        text = url2pathname(text.removeprefix("file://"))
-    return text if "://" in text else os.path.abspath(os.path.expanduser(text))
+
+def store_folder(url: str) -> str:
+    """Return the path of a ``file:`` URL, and any other store as it is."""
+    if not url.startswith("file:///"):
+        return url
+    from urllib.parse import unquote
+    from urllib.request import url2pathname
+
+    path = url.removeprefix("file://")
+    return url2pathname(path) if os.name == "nt" else unquote(path, errors="surrogateescape")
 
 
 def with_store(config: object, store: str | os.PathLike[str] | None) -> Config:
@@ -562,7 +574,7 @@ def distances_to_text(value: object) -> str:
 def distances_from_json(text: str) -> str:
     """The text for the core out of ``[["a", "b", 3], ...]``, as the environment has it."""
     try:
-        return distances_to_text(json.loads(text))
+        return distances_to_text(parse_json(text))
     except ValueError as error:
         if isinstance(error, ConfigError):
             raise

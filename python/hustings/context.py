@@ -274,6 +274,8 @@ class TaskContext:
             _check_number("total", total, least=math.ulp(0.0))
         if not isinstance(note, str):
             raise TypeError(f"note={note!r}: give text")
+        # It often names a file, whose name need not be UTF-8.
+        note = note[:MAX_NOTE].encode(errors="backslashreplace").decode()
         told = float(done), float(total or 0.0), note[:MAX_NOTE]
         if self._workflow is not None and not self._workflow.note_progress(told):
             return

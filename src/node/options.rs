@@ -9,6 +9,7 @@ use crate::storage::disk::Disk;
 use hustings_core::config::Config;
 use hustings_core::load::Position;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -49,9 +50,9 @@ pub struct NodeOptions {
     pub may_vote: bool,
     /// Storage of log, vote and snapshots; `None`: in memory, lost when the node stops.
     pub disk: Option<Arc<dyn Disk>>,
-    pub runner_argv: Vec<String>,
+    pub runner_argv: Vec<OsString>,
     /// Environment variables of runners, added to those of this process.
-    pub runner_env: Vec<(String, String)>,
+    pub runner_env: Vec<(String, OsString)>,
     /// HTTP endpoints for the dashboard and metrics.
     pub endpoints: dashboard::Endpoints,
     /// The OTLP collector for spans of traced tasks; `None`: the one that the environment names, if any.

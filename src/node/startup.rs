@@ -554,9 +554,9 @@ fn start_pool(
     socket: &str,
 ) -> (Arc<Pool>, mpsc::UnboundedReceiver<Ended>) {
     let (config, mut env) = (&options.config, options.runner_env.clone());
-    env.push(("HUSTINGS_NODE_NAME".to_owned(), me.name.clone()));
-    env.push((SOCKET_VARIABLE.to_owned(), socket.to_owned()));
-    env.push((NODE_VARIABLE.to_owned(), me.address_for_clients().to_owned()));
+    env.push(("HUSTINGS_NODE_NAME".to_owned(), me.name.as_str().into()));
+    env.push((SOCKET_VARIABLE.to_owned(), socket.into()));
+    env.push((NODE_VARIABLE.to_owned(), me.address_for_clients().into()));
     let (pauses, mut paused) = mpsc::unbounded_channel();
     let driver = driver.clone();
     spawn(async move {

@@ -15,6 +15,7 @@ use hustings_node::{ClientListener, Enrolment, NodeOptions};
 use pyo3::prelude::*;
 use pyo3::types::PyMapping;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +38,8 @@ pub(super) struct NodeSpec<'py> {
     config: Option<Bound<'py, PyAny>>,
     may_vote: bool,
     data_dir: Option<PathBuf>,
-    runner_argv: Vec<String>,
-    runner_env: Option<BTreeMap<String, String>>,
+    runner_argv: Vec<OsString>,
+    runner_env: Option<BTreeMap<String, OsString>>,
     metrics: Option<(String, bool)>,
     http: Option<(String, bool)>,
     http_tls: Option<PathBuf>,

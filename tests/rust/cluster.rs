@@ -46,7 +46,7 @@ pub fn options(name: &str, cpu: f64) -> NodeOptions {
         disk: None,
         // The runner exits at every attempt, which is a crash. This exercises the whole path of an attempt.
         runner_argv: own_argv(),
-        runner_env: vec![("HUSTINGS_TEST_CHILD".to_owned(), "crash".to_owned())],
+        runner_env: vec![("HUSTINGS_TEST_CHILD".to_owned(), "crash".into())],
         endpoints: Default::default(),
         otlp: None,
     }
@@ -384,7 +384,7 @@ async fn a_voter_that_comes_back_after_the_log_was_cut_gets_a_snapshot() {
         let mut options = options(name, cpu);
         options.config.set("limits.log_entries", 100.0).unwrap();
         // The runner never becomes ready, so only submissions fill the log.
-        options.runner_argv = vec!["/bin/sleep".to_owned(), "1000".to_owned()];
+        options.runner_argv = vec!["/bin/sleep".into(), "1000".into()];
         options
     };
     let mut cluster = Cluster::found(3, made).await;

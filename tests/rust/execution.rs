@@ -19,6 +19,7 @@ use hustings_node::runner::{Pool, PoolOptions};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::HashSet;
+use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::os::fd::FromRawFd;
 use std::os::unix::net::UnixStream;
@@ -31,10 +32,10 @@ const LIMIT: usize = 64 << 10;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts this binary as a runner; see [`child`].
-pub fn own_argv() -> Vec<String> {
+pub fn own_argv() -> Vec<OsString> {
     let program = std::env::current_exe().expect("own path").display().to_string();
     let quiet = r#"exec "$0" execution::child --exact --ignored --nocapture >/dev/null"#;
-    ["/bin/sh", "-c", quiet, &program].map(String::from).to_vec()
+    ["/bin/sh", "-c", quiet, &program].map(OsString::from).to_vec()
 }
 
 pub struct Bench {
@@ -55,12 +56,12 @@ impl Bench {
 
     pub fn with(
         slots: usize,
-        argv: Vec<String>,
+        argv: Vec<OsString>,
         mode: &str,
         threads: Option<Arc<dyn Threads>>,
     ) -> Self {
         let (sender, ended) = unbounded_channel();
-        let env = vec![("HUSTINGS_TEST_CHILD".to_owned(), mode.to_owned())];
+        let env = vec![("HUSTINGS_TEST_CHILD".to_owned(), mode.into())];
         let mut limits = hustings_core::config::Config::default().limits;
         limits.waiting_parents = 2;
         let options = PoolOptions {
@@ -401,7 +402,7 @@ async fn a_runner_that_cannot_start_returns_its_attempts_with_the_reason() {
         (vec!["/nonexistent/python"], "No such file or directory"),
         (vec!["/bin/sh", "-c", "exit 9"], "runner exited with code 9"),
     ] {
-        let argv = argv.into_iter().map(String::from).collect();
+        let argv = argv.into_iter().map(OsString::from).collect();
         let mut bench = Bench::with(2, argv, "", None);
         bench.run(1, "x");
         let (task, words) = bench.next().await;

@@ -74,7 +74,7 @@ impl Collector {
 fn traced(name: &str, cpu: f64, endpoint: &str) -> NodeOptions {
     NodeOptions {
         otlp: Some(endpoint.to_owned()),
-        runner_env: vec![("HUSTINGS_TEST_CHILD".to_owned(), "plain".to_owned())],
+        runner_env: vec![("HUSTINGS_TEST_CHILD".to_owned(), "plain".into())],
         ..options(name, cpu)
     }
 }

@@ -176,7 +176,7 @@ async fn where_no_thread_can_be_had_the_attempt_says_so() {
 #[tokio::test]
 async fn where_no_process_can_be_had_threads_go_on_and_the_other_attempts_say_so() {
     let puppets: Arc<dyn Threads> = Arc::new(Puppets::default());
-    let argv = vec!["/nonexistent/python".to_owned()];
+    let argv = vec!["/nonexistent/python".into()];
     let mut bench = Bench::with(1, argv, "", Some(puppets));
     bench.run_where(1, "seated", 0, true);
     assert_eq!(bench.next().await, (1, "seated".into()));

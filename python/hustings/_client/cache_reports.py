@@ -21,7 +21,7 @@ from .._serialization.caching.files import (
     is_settled,
     stamp_of,
 )
-from .._serialization.caching.listings import files_of, suffixes_of
+from .._serialization.caching.listings import files_of, fixed_part, suffixes_of
 from .._serialization.caching.parts import CODE, GLOBAL, HELD, VERSION, Description, Parts, changed
 from .._serialization.caching.record import File, Record
 from .._serialization.capture.script import reloads
@@ -218,7 +218,7 @@ class CacheReports:
         suffixes, since_ns = suffixes_of(known), min(x.seen_ns for x in one.files.values())
         for source in one.listed:
             if self._own_variables is not None:  # the script sees all files
-                top = os.path.dirname(os.path.join(self._path_of(source), "").partition("*")[0])
+                top = os.path.dirname(fixed_part(os.path.join(self._path_of(source), "")))
                 for path in known:
                     if path.startswith(top + os.sep) and not os.path.exists(path):
                         yield _KEYING, path, f"{source} ({os.path.basename(path)} is gone)"

@@ -20,6 +20,8 @@ from .records import state_dir, write_private
 
 _AT_ONCE = 16
 _NAMED = 3
+_MAX_NAME_BYTES = 250
+"""Of the name beside a file, so that a number still fits into the 255 of file systems."""
 
 
 class Output(NamedTuple):
@@ -37,7 +39,10 @@ class Output(NamedTuple):
         """Yield where it belongs below a folder, and then its names beside that."""
         parts = [x for x in self.name.split("/") if x not in ("", ".", "..")]
         yield (own := folder.joinpath(*parts or ["unnamed"]))
-        yield (beside := own.with_name(f"{own.name}.from-{self.node}"))
+        name, suffix = own.name, f".from-{self.node}"
+        while name and len(os.fsencode(name + suffix)) > _MAX_NAME_BYTES:
+            name = name[:-1]
+        yield (beside := own.with_name(name + suffix))
         yield from (Path(f"{beside}.{number}") for number in itertools.count(2))
 
     def found_in(self, folder: Path) -> Path | None:

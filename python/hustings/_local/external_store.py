@@ -8,6 +8,7 @@ import os
 from .. import _core
 from .._base.warning import say
 from .._client import interrupts
+from ..config import store_folder
 from ..errors import HustingsError
 
 
@@ -25,7 +26,7 @@ def erase(url: str, cluster: str, *, as_node: bool) -> str:
     except HustingsError as error:
         return str(error)
     with contextlib.suppress(OSError):  # it is no folder, or has other files
-        os.rmdir(os.path.join(url, cluster))
+        os.rmdir(os.path.join(store_folder(url), cluster))
     return ""
 
 

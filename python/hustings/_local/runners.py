@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from .._base import around
+from .._base.import_path import join_entries
 from .._base.logs import levels_for_runners
 from .._client.registry import search_folder
 from .._inspect.names import is_sent_by_value, reference_of, unwrap
@@ -69,7 +70,7 @@ def runner_env(
     if tasks:
         search_folder()
     given = {
-        "HUSTINGS_SYS_PATH": os.pathsep.join(python_path()),
+        "HUSTINGS_SYS_PATH": join_entries(python_path()),
         "HUSTINGS_TASKS": ",".join(tasks),
         "HUSTINGS_GPUS": gpus,
         "HUSTINGS_LOG_LEVELS": levels_for_runners(),

@@ -42,7 +42,7 @@ def peak_rss_mib(pid: int) -> float:
             return float(psutil.Process(pid).memory_info().rss / (1 << 20))
         return 0.0
     with contextlib.suppress(OSError):
-        for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+        for line in Path(f"/proc/{pid}/status").read_text("ascii", "replace").splitlines():
             if line.startswith("VmHWM:"):
                 return int(line.split()[1]) / 1024
     return 0.0

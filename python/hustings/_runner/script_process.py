@@ -10,6 +10,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from .._base.import_path import join_entries
+
 
 class ScriptFollower:
     """An import finder that finds nothing. It updates this process before the others search."""
@@ -34,5 +36,5 @@ class ScriptFollower:
             with open(self._file, "rb") as lines:
                 lines.seek(self._read)
                 while (line := lines.readline()).endswith(b"\n"):
-                    self._extend_path(os.pathsep.join(json.loads(line)))
+                    self._extend_path(join_entries(json.loads(line)))
                     self._read = lines.tell()

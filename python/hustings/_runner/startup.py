@@ -13,6 +13,7 @@ import signal
 import sys
 
 from .. import _core
+from .._base.import_path import split_entries
 from .._platform import signals
 from . import alarm, coroutine, gpus, loading, messages, preemption, process
 from .interpreter import breakpoints, imports, process_state, thread_starts
@@ -73,7 +74,7 @@ def _set_up_process() -> None:
 
 def extend_path(joined: str) -> None:
     """Puts the entries of ``joined`` before all others of ``sys.path``, in their order."""
-    sys.path[:] = dict.fromkeys([*filter(None, joined.split(os.pathsep)), *sys.path])
+    sys.path[:] = dict.fromkeys([*split_entries(joined), *sys.path])
 
 
 def _flush_files() -> None:

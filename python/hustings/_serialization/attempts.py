@@ -13,12 +13,11 @@ import sys
 from typing import Any
 
 from .. import _core
+from .._base.json_text import MAX_JSON_DEPTH, TOO_DEEP
 from ..errors import PayloadTooLargeError
 from . import arrow_slices, exceptions, mapped_pickle
 from .portable import load
 
-MAX_JSON_DEPTH = 200
-"""Deepest nesting of a JSON result; every JSON decoder has such a bound."""
 Body = bytes | list[bytes | memoryview]
 """An encoded result, whole or in pieces."""
 
@@ -27,7 +26,10 @@ def decode_json_arguments(codec: str, payload: Any) -> tuple[Any, dict[str, Any]
     """Return the arguments in ``payload``. Refuse any other codec than JSON."""
     if codec != "json":
         raise ValueError(f"codec {codec!r} is not known; use 'safe', 'json' or 'pickle'")
-    decoded = _DECODER.decode(str(payload, "utf-8"))
+    try:
+        decoded = _DECODER.decode(str(payload, "utf-8"))
+    except RecursionError:
+        raise ValueError(f"arguments: {TOO_DEEP}") from None
     if (
         not isinstance(decoded, dict)
         or decoded.keys() - {"args", "kwargs"}
@@ -42,7 +44,10 @@ def decode_value(codec: str, body: Any) -> Any:
     """Decode the result of another task."""
     if codec == "pickle":
         return load(*mapped_pickle.split(body))
-    return _core.safe_loads(body) if codec == "safe" else _DECODER.decode(str(body, "utf-8"))
+    try:
+        return _core.safe_loads(body) if codec == "safe" else _DECODER.decode(str(body, "utf-8"))
+    except RecursionError:
+        raise ValueError(TOO_DEEP) from None
 
 
 def _refuse_constant(name: str) -> Any:

@@ -14,6 +14,29 @@ from .arguments import CUT_SHORT, FAILED, OK as OK, USAGE, Usage, make_parser
 
 _WITH_PROCESSES = ("node", "up", "down", "fetch", "demo", "bench")
 """Commands whose nodes are processes of their own."""
+_PATHS = frozenset(
+    [
+        "ca",
+        "config",
+        "data_dir",
+        "external_store",
+        "file",
+        "folder",
+        "http_tls",
+        "into",
+        "journals",
+        "out",
+        "plot",
+        "python",
+        "replay",
+        "requirements",
+        "save",
+        "tls",
+        "wheel",
+    ]
+)
+"""Arguments that may have any bytes, unlike text."""
+_TEXT_OR_FILE = ("args", "token")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -22,10 +45,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     if not words or words[0] == "help":
         words = [*words[1:], "--help"]
     parser = make_parser(words)
-    for word in words:
-        if any("\ud800" <= letter <= "\udfff" for letter in word):
-            parser.error(f"{word!a} is not text in UTF-8")
     arguments = parser.parse_args(words)
+    for name, value in vars(arguments).items():
+        for text in () if name in _PATHS else _texts_in(value):
+            is_file = name in _TEXT_OR_FILE and text.startswith("@")
+            if not is_file and any("\ud800" <= letter <= "\udfff" for letter in text):
+                parser.error(f"{text!a} is not text in UTF-8")
     warnings.showwarning = _warn
     terminal.tolerate_encoding()
     try:
@@ -47,6 +72,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         return CUT_SHORT
     except Exception as error:
         return _explain(error)
+
+
+def _texts_in(value: object) -> list[str]:
+    if isinstance(value, dict):
+        value = list(value.items())
+    if isinstance(value, (list, tuple)):
+        return [text for item in value for text in _texts_in(item)]
+    return [value] if isinstance(value, str) else []
 
 
 def _warn(message: Warning | str, *_: object, **__: object) -> None:

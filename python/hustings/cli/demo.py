@@ -6,7 +6,6 @@ from __future__ import annotations
 import argparse
 import ast
 import contextlib
-import csv
 import hashlib
 import json
 import os
@@ -28,7 +27,7 @@ from ..cluster import Cluster
 from ..config import Config, Limits
 from ..errors import HustingsError, WaitTimeoutError
 from ..future import Deadline, start_bar
-from ..history.events import COLUMNS, EventLog
+from ..history.events import EventLog
 from ..history.members import Leader
 from ..tasks import task
 
@@ -381,10 +380,7 @@ def _check(result: Result, work: Work, files: list[str], say: Any) -> None:
 
 def _save(result: Result, events: EventLog, target: Path, say: Any) -> None:
     table = target / "hustings-demo.csv"
-    with table.open("w", newline="", encoding="utf-8") as file:
-        writer = csv.DictWriter(file, [*COLUMNS, "subject_name"], extrasaction="ignore")
-        writer.writeheader()
-        writer.writerows(events.to_dicts())
+    events.save(table)
     result.table = str(table)
     try:
         from .. import viz

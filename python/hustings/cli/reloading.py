@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._base.warning import say
 from .._client.registry import declare_schedules, import_tasks, register
 from .._inspect.modules import own_files, path_of
 from .._inspect.names import find
@@ -25,8 +26,6 @@ from .._local.runners import package_env
 from ..errors import ConfigError, HustingsError
 
 IMPORT_TIMEOUT_S = 120.0
-_DEBOUNCE_MS = 400
-"""Longest wait for further changes. A data directory in the project changes all the time."""
 _CHILD = "import sys, hustings.cli.reloading as x; x.describe_tasks(*sys.argv[1:])"
 
 
@@ -45,27 +44,21 @@ def check(modules: Sequence[str], *, allow_threads: bool) -> None:
 @contextlib.contextmanager
 def watching(node: _core.Node, modules: Sequence[str], *, allow_pickle: bool) -> Iterator[None]:
     """Reload after each edit of a Python file in or below the folders of the user's modules."""
-    import watchfiles
+    from .edits import edits_below
 
     folders = {Path(path_of(spec)).parent for spec, _ in own_files(sys.modules.copy())}
     stop = threading.Event()
-    edits = watchfiles.watch(
-        *([x for x in folders if folders.isdisjoint(x.parents)] or [Path.cwd()]),
-        watch_filter=watchfiles.PythonFilter(),
-        debounce=_DEBOUNCE_MS,
-        stop_event=stop,
-        ignore_permission_denied=True,
-    )
+    tops = [x for x in folders if folders.isdisjoint(x.parents)] or [Path.cwd()]
+    edits = edits_below(tops, stop)
 
     def watch() -> None:
-        for changes in edits:
-            files = sorted({file for _, file in changes})
+        for files in edits:
             try:
                 _reload(node, files, modules, allow_pickle)
                 text = f"reloaded after an edit of {', '.join(files[:3])}"
-            except (HustingsError, subprocess.TimeoutExpired) as error:
+            except (HustingsError, OSError, subprocess.TimeoutExpired) as error:
                 text = f"not reloaded, present runners keep their code: {error}"
-            print(f"hustings: {text}", file=sys.stderr, flush=True)
+            say(text)
 
     thread = threading.Thread(target=watch, name="hustings-reload", daemon=True)
     thread.start()

@@ -12,6 +12,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._base.json_text import TooDeepError, parse_json
 from .._base.text_file import decode_text, read_text
 from .._client.submission import check_options
 from ..errors import ConfigError, WaitTimeoutError
@@ -74,7 +75,9 @@ def fit_to_level(options: dict[str, Any], level: int) -> dict[str, Any]:
 def parse_call(text: str) -> tuple[list[Any], dict[str, Any]]:
     """Arguments out of JSON: a list, an object (by name), or one value."""
     try:
-        value = json.loads(text)
+        value = parse_json(text)
+    except TooDeepError as error:
+        raise ConfigError(f"ARGS: {error}") from None
     except ValueError as error:
         raise ConfigError(
             f"ARGS {text[:60]!r} is not JSON ({error}); e.g. '[1, 2]', '{{\"x\": 1}}' or '\"text\"'"

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._base.json_text import parse_json
 from .._client.registry import check_modules, import_tasks
 from .._launch.node_options import free_ports
 from .._launch.records import state_dir as state_dir
@@ -283,7 +284,7 @@ def _read() -> dict[str, Any]:
     try:
         if path.stat().st_size > STATE_LIMIT_BYTES:
             raise ConfigError(f"{path} is larger than {STATE_LIMIT_BYTES} bytes; remove it")
-        state = json.loads(path.read_text(encoding="utf-8"))
+        state = parse_json(path.read_text(encoding="utf-8"))
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:

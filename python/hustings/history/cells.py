@@ -1,7 +1,8 @@
 """Converts events to the cells of a table and back, whatever pandas or a spreadsheet did to them.
 
 Both read text such as ``007`` as a number, and a spreadsheet runs ``=1+1``; so in a CSV file such
-text follows an apostrophe. A checksum finds the changes that cannot be undone.
+text follows an apostrophe. So does a formula within a text, where a spreadsheet that expects
+another separator would begin a cell. A checksum finds the changes that cannot be undone.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
+from .._base.json_text import parse_json
 from ..errors import ConfigError
 from .layout import Layout
 from .tables import ROW_TYPES
@@ -24,8 +26,13 @@ Row = dict[str, Any]
 SAVED_TYPES = {**ROW_TYPES, "cause": str, "name": str, "groups": str, "layout": str}
 _TEXTS = [column for column, kind in SAVED_TYPES.items() if kind not in (int, float)]
 _CHECKED = [x for x, kind in SAVED_TYPES.items() if kind is not float and x != "layout"]
+_FORMULA = r"=+\-@\uff1d\uff0b\uff0d\uff20"
+"""The signs that begin one, also in full width."""
+_SEPARATORS = r";\t\n-\r\x1c-\x1e\x85\u2028\u2029"
+_INNER_FORMULA = re.compile(rf"""(?<=[{_SEPARATORS}])(?=(?:[^\S{_SEPARATORS}]|")*[{_FORMULA}'])""")
+_INNER_APOSTROPHE = re.compile(rf"(?<=[{_SEPARATORS}])'")
 _MISREAD = re.compile(
-    r"[\s=+\-@'#<].*|.*\s|[\d.][\d\s.,:/e%+-]*|n/?a|nan|null|none|true|false|inf|infinity",
+    rf"[\s{_FORMULA}'#<].*|.*\s|[\d.][\d\s.,:/e%+-]*|n/?a|nan|null|none|true|false|inf|infinity",
     re.IGNORECASE | re.DOTALL,
 )
 _EPOCH, _MICROSECOND = datetime(1970, 1, 1, tzinfo=timezone.utc), timedelta(microseconds=1)
@@ -44,9 +51,15 @@ def to_cells(rows: Iterable[Row], layout: Layout) -> Iterator[Row]:
 def for_csv(cells: Row) -> Row:
     """Protect the text, and add the checksum and the time, which no spreadsheet rounds."""
     time = (_EPOCH + cells["at_us"] * _MICROSECOND).isoformat(timespec="microseconds")
-    quoted = {x: f"'{cells[x]}" for x in _TEXTS if _MISREAD.fullmatch(cells[x] or "")}
+    # The checksum does not cover the layout, so that has JSON's own escape.
+    cells = {**cells, "layout": cells["layout"].replace(";", "\\u003b")}
+    quoted = {x: _protect(cells[x]) for x in _TEXTS if cells[x]}
     check = f"{_checksum(cells)}_{cells['score'] + cells['value']:.3g}"
     return {"time": time, **cells, **quoted, "check": check}
+
+
+def _protect(text: str) -> str:
+    return "'" * bool(_MISREAD.fullmatch(text)) + _INNER_FORMULA.sub("'", text)
 
 
 def from_cells(table: Iterable[Mapping[str, Any]]) -> tuple[list[Row], Layout]:
@@ -59,7 +72,7 @@ def from_cells(table: Iterable[Mapping[str, Any]]) -> tuple[list[Row], Layout]:
                 f"events: the table has no column {lacking[0]!r}, only {str(list(cells))[:200]}; "
                 "EventLog.load(path) also reads files with other separators"
             )
-        if any(_text(cell).strip() for cell in cells.values()):
+        if any(isinstance(x, (list, dict)) or _text(x).strip() for x in cells.values()):
             try:
                 # Files that were saved one after the other and then joined have rows in common.
                 row = rows[cells.get("check") or number, cells.get("time")] = _read_row(cells)
@@ -68,6 +81,8 @@ def from_cells(table: Iterable[Mapping[str, Any]]) -> tuple[list[Row], Layout]:
                 raise ConfigError(
                     f"events, row {number}: its layout or groups were changed"
                 ) from None
+            except RecursionError:
+                raise ConfigError(f"events, row {number}: a cell is nested too deeply") from None
             except ValueError as error:
                 raise ConfigError(f"events, row {number}: {error}") from None
     return list(rows.values()), layout
@@ -91,7 +106,11 @@ def _read_row(cells: Mapping[str, Any]) -> Row:
         is_near = math.isclose(
             row["score"] + row["value"], float(total), rel_tol=0.01, abs_tol=1e-6
         )
-        if checksum != _checksum(row) or not is_near:
+        if checksum != (found := _checksum(row)):
+            # Only now, since such apostrophes are part of the text in files of earlier releases.
+            row |= {x: _INNER_APOSTROPHE.sub("", row[x]) for x in _TEXTS}
+            found = _checksum(row)
+        if checksum != found or not is_near:
             raise ValueError(
                 f"a name, a time or a number was changed since it was saved; {_REMEDY}"
             )
@@ -102,7 +121,7 @@ def _read_row(cells: Mapping[str, Any]) -> Row:
             elif "E+" in row[column]:
                 raise ValueError(f"the id {row[column]} was rounded as a number; {_REMEDY}")
     row.update(subject=row["subject"] or None, task_id=row["task_id"] or None)
-    row["groups"] = json.loads(row["groups"] or "[]")
+    row["groups"] = parse_json(row["groups"] or "[]")
     if "cause" not in cells:
         del row["cause"]  # so that the typed fields are read from the detail
     return row

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
+from .._base.json_text import TooDeepError, parse_json
 from ..errors import ConfigError
 from .cells import SAVED_TYPES, Row, for_csv
 from .tables import arrow_table, optional_module
@@ -23,11 +24,13 @@ def write_table(path: Path, table: Iterable[Row]) -> None:
     """Write the format that the suffix names. An error leaves an earlier file as it was."""
     if (suffix := path.suffix.lower()) not in SUFFIXES:
         raise ConfigError(f"path={str(path)!r}: give a name that ends in .csv, .jsonl or .parquet")
-    partial = path.with_name(f"{path.name}.{os.getpid()}.partial")
+    partial = path.with_name(f"events-{os.urandom(8).hex()}.partial")
     try:
         if suffix == ".parquet":
             parquet = optional_module("pyarrow.parquet", "a Parquet file")
-            parquet.write_table(arrow_table(list(table), SAVED_TYPES), partial)
+            # Arrow takes a path for a URL, and only in UTF-8.
+            with partial.open("wb") as binary:
+                parquet.write_table(arrow_table(list(table), SAVED_TYPES), binary)
         elif suffix == ".csv":
             # Without the byte order mark, Excel assumes another encoding.
             with partial.open("w", encoding="utf-8-sig", newline="") as file:
@@ -48,7 +51,7 @@ def read_table(path: Path) -> list[Row]:
     try:
         if data.startswith(b"PAR1"):
             parquet = optional_module("pyarrow.parquet", "a Parquet file")
-            return list(parquet.read_table(path).to_pylist())
+            return list(parquet.ParquetFile(io.BytesIO(data)).read(use_threads=False).to_pylist())
         if data.startswith(b"PK\x03\x04"):
             raise ValueError("it is a workbook or an archive; save it as CSV")
         text = _decode(data)
@@ -71,7 +74,9 @@ def _json_lines(text: str) -> list[Row]:
     rows = []
     for number, line in enumerate(text.split("\n"), 1):
         try:
-            rows += [dict(json.loads(line))] if line.strip() else []
+            rows += [dict(parse_json(line))] if line.strip() else []
+        except TooDeepError as error:
+            raise ValueError(f"line {number}: {error}") from None
         except (ValueError, TypeError):
             raise ValueError(f"line {number} is no JSON object") from None
     return rows

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._base.json_text import parse_json
+
 
 @dataclass(frozen=True)
 class Layout:
@@ -40,7 +42,7 @@ class Layout:
     @classmethod
     def from_json(cls, text: str) -> Layout:
         """The reverse of :meth:`to_json`."""
-        saved = json.loads(text)
+        saved = parse_json(text)
         positions = {name: (x, y) for name, (x, y) in saved["positions"].items()}
         return cls(positions, tuple(saved["reach"]), saved["missing_steals"], saved["began_s"])
 

@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._base.json_text import TOO_DEEP
 from .._base.tracebacks import with_source
 from .._serialization import typed
 from ..errors import CodecRefusedError, HustingsError
@@ -155,7 +156,10 @@ class FailedTask:
         elif self.codec == "safe":
             args, kwargs = typed.loads_call(self.function, payload)
         else:
-            call = json.loads(bytes(payload))
+            try:
+                call = json.loads(bytes(payload))
+            except RecursionError:
+                raise HustingsError(f"the arguments of task {self.task_id}: {TOO_DEEP}") from None
             args, kwargs = call.get("args", []), call.get("kwargs", {})
         return tuple(args), dict(kwargs)
 

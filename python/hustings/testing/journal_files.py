@@ -24,7 +24,7 @@ def write(path: str | os.PathLike[str], calls: Iterable[bytes]) -> int:
     """Replace the file once all calls are written, and return their number."""
     if _OTHER_FORMATS.fullmatch(Path(path).suffix.lower()):
         warn(f"{os.fspath(path)} will be gzip, as all journals are; give a name that ends in .gz")
-    partial, count = Path(f"{os.fspath(path)}.partial"), 0
+    partial, count = Path(path).parent / f"journals-{os.urandom(8).hex()}.partial", 0
     try:
         partial.touch(0o600)
         with gzip.open(partial, "wb", 1) as file:

@@ -20,13 +20,21 @@ pub(crate) const STORE_BYTES: u64 = 1 << 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreUrl<'a> {
     Folder(&'a str),
-    S3 { bucket: &'a str, prefix: &'a str },
+    /// `file:///PATH`, with the bytes of a name that is no text percent-encoded.
+    FolderUrl(&'a str),
+    S3 {
+        bucket: &'a str,
+        prefix: &'a str,
+    },
 }
 
 impl<'a> StoreUrl<'a> {
     /// Errors do not repeat the text, which may hold a password.
     pub fn parse(text: &'a str) -> Result<Self> {
         let refuse = |problem| Err(Error::config("external_store", problem));
+        if text.starts_with("file:///") {
+            return Ok(StoreUrl::FolderUrl(text));
+        }
         let Some(rest) = text.strip_prefix("s3://") else {
             let is_absolute = text.starts_with(['/', '\\']) || text.get(1..2) == Some(":");
             return match is_absolute && !text.contains("://") {

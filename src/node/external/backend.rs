@@ -41,35 +41,34 @@ pub(super) struct Backend {
     handle: Handle,
 }
 
-struct Root {
-    store: Box<dyn ObjectStore>,
-    prefix: Path,
-    folder: Option<PathBuf>,
-    /// The same as `store`, for uploads in parts.
-    bucket: Option<AmazonS3>,
+enum Root {
+    Folder(PathBuf),
+    Bucket { bucket: Box<AmazonS3>, prefix: Path },
 }
 
 impl Backend {
     pub(super) fn open(url: StoreUrl<'_>) -> Result<Self> {
-        let (store, prefix, folder, bucket): (Box<dyn ObjectStore>, _, _, _) = match url {
-            StoreUrl::Folder(path) => {
-                let files = LocalFileSystem::new().with_fsync(true);
-                (Box::new(files), Path::from_absolute_path(path), Some(path.into()), None)
+        let root = match url {
+            StoreUrl::Folder(path) => Root::Folder(path.into()),
+            StoreUrl::FolderUrl(url) => {
+                let path = reqwest::Url::parse(url).ok().and_then(|url| url.to_file_path().ok());
+                Root::Folder(path.ok_or_else(|| StoreError::Refused("it is no path".to_owned()))?)
             }
-            StoreUrl::S3 { bucket, prefix } => {
-                let bucket = s3::connect(bucket)?;
-                (Box::new(bucket.clone()), Path::parse(prefix), None, Some(bucket))
-            }
+            StoreUrl::S3 { bucket, prefix } => Root::Bucket {
+                bucket: Box::new(s3::connect(bucket)?),
+                prefix: Path::parse(prefix).map_err(|it| StoreError::Refused(it.to_string()))?,
+            },
         };
-        let prefix = prefix.map_err(|error| StoreError::Refused(error.to_string()))?;
+        if matches!(&root, Root::Folder(path) if !path.is_absolute()) {
+            return Err(StoreError::Refused("it is no absolute path on this system".to_owned()));
+        }
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
             .max_blocking_threads(MAX_THREADS)
             .thread_name("hustings-store")
             .enable_all()
             .build()?;
-        let (root, handle) =
-            (Arc::new(Root { store, prefix, folder, bucket }), runtime.handle().clone());
+        let (root, handle) = (Arc::new(root), runtime.handle().clone());
         Ok(Backend { root, runtime: Some(runtime), handle })
     }
 
@@ -94,28 +93,31 @@ impl Drop for Backend {
 impl Objects for Backend {
     fn create(&self, name: String) -> Pending<()> {
         self.run(|root| async move {
-            let Some(store) = root.folder.clone() else { return Ok(()) };
+            let Some(store) = root.folder().cloned() else { return Ok(()) };
             blocking(0, move || Ok(folder::create(&store, &name)?)).await
         })
     }
 
     fn write(&self, name: String, content: Bytes) -> Pending<()> {
         self.run(|root| async move {
-            if let Some(store) = root.folder.clone() {
+            if let Some(store) = root.folder().cloned() {
                 let name = name.clone();
                 blocking(0, move || Ok(folder::prepare_write(&store, &name)?)).await?;
-            } else if let Some(bucket) = root.bucket.as_ref().filter(|_| content.len() > PART) {
+            } else if let Root::Bucket { bucket, .. } = &*root
+                && content.len() > PART
+            {
                 return write_in_parts(bucket, &root.path(&name), &content).await;
             }
-            within(content.len() as u64, root.store.put(&root.path(&name), content.into()))
-                .await??;
+            let store = root.store().await?;
+            within(content.len() as u64, store.put(&root.path(&name), content.into())).await??;
             Ok(())
         })
     }
 
     fn read(&self, name: String, blob: BlobRef) -> Pending<Bytes> {
         self.run(|root| async move {
-            let found = within(0, root.store.get(&root.path(&name))).await??;
+            let store = root.store().await?;
+            let found = within(0, store.get(&root.path(&name))).await??;
             let mut collector = Collector::new(blob);
             match found.payload {
                 GetResultPayload::File(mut file, _) => {
@@ -140,11 +142,11 @@ impl Objects for Backend {
 
     fn size(&self, name: String) -> Pending<u64> {
         self.run(|root| async move {
-            let path = root.path(&name);
-            match within(0, root.store.head(&path)).await? {
+            let (store, path) = (root.store().await?, root.path(&name));
+            match within(0, store.head(&path)).await? {
                 // The answer to HEAD has no body that would name the cause.
                 Err(error) if s3::is_refusal(&error) => {
-                    Ok(within(0, root.store.get(&path)).await??.meta.size)
+                    Ok(within(0, store.get(&path)).await??.meta.size)
                 }
                 found => Ok(found?.size),
             }
@@ -154,9 +156,12 @@ impl Objects for Backend {
     // The library neither lists nor deletes the unfinished files of a writer that was killed.
     fn delete(&self, name: String) -> Pending<()> {
         self.run(|root| async move {
-            let deleted = match root.folder.as_ref().map(|folder| folder.join(&name)) {
+            let deleted = match root.folder().map(|folder| folder.join(&name)) {
                 Some(file) => blocking(0, move || Ok(std::fs::remove_file(file)?)).await,
-                None => within(0, root.store.delete(&root.path(&name))).await?.map_err(Into::into),
+                None => {
+                    let store = root.store().await?;
+                    within(0, store.delete(&root.path(&name))).await?.map_err(Into::into)
+                }
             };
             if let Err(StoreError::Missing(_)) = deleted { Ok(()) } else { deleted }
         })
@@ -164,13 +169,14 @@ impl Objects for Backend {
 
     fn list(&self, folder: String) -> Pending<Vec<String>> {
         self.run(|root| async move {
-            if let Some(path) = root.folder.as_ref().map(|path| path.join(&folder)) {
+            if let Some(path) = root.folder().map(|path| path.join(&folder)) {
                 let name = move |it: io::Result<std::fs::DirEntry>| {
                     Ok(format!("{folder}/{}", it?.file_name().display()))
                 };
                 return blocking(0, move || path.read_dir()?.map(name).collect()).await;
             }
-            let (mut found, mut names) = (root.store.list(Some(&root.path(&folder))), Vec::new());
+            let store = root.store().await?;
+            let (mut found, mut names) = (store.list(Some(&root.path(&folder))), Vec::new());
             while let Some(object) = within(0, found.next()).await? {
                 names.extend(object?.location.filename().map(|name| format!("{folder}/{name}")));
             }
@@ -180,8 +186,32 @@ impl Objects for Backend {
 }
 
 impl Root {
+    fn folder(&self) -> Option<&PathBuf> {
+        match self {
+            Root::Folder(path) => Some(path),
+            Root::Bucket { .. } => None,
+        }
+    }
+
+    /// The library takes any name for its root, but only text in the path of an object. A root must exist, so it is
+    /// opened for each request: its file system may be mounted later.
+    async fn store(&self) -> Result<Box<dyn ObjectStore>> {
+        let path = match self {
+            Root::Folder(path) => path.clone(),
+            Root::Bucket { bucket, .. } => return Ok(Box::new(AmazonS3::clone(bucket))),
+        };
+        let open = move || {
+            path.metadata()?;
+            Ok(LocalFileSystem::new_with_prefix(&path)?.with_fsync(true))
+        };
+        Ok(Box::new(blocking(0, open).await?))
+    }
+
     fn path(&self, name: &str) -> Path {
-        self.prefix.parts().chain(Path::from(name).parts()).collect()
+        match self {
+            Root::Folder(_) => Path::from(name),
+            Root::Bucket { prefix, .. } => prefix.parts().chain(Path::from(name).parts()).collect(),
+        }
     }
 }
 

@@ -100,7 +100,9 @@ fn table() -> Vec<Row> {
     }
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let row = |pid: u32| parse(pid, &std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?);
+    // The name of a program need not be UTF-8.
+    let line = |pid: u32| std::fs::read(format!("/proc/{pid}/stat")).ok();
+    let row = |pid: u32| parse(pid, &String::from_utf8_lossy(&line(pid)?));
     numbers.filter_map(row).collect()
 }
 

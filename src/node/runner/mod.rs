@@ -66,9 +66,9 @@ pub struct PoolOptions {
     /// Maximum number of attempts that run at once; at least 1.
     pub slots: usize,
     /// The runner's command line. It must exec the interpreter, not fork it.
-    pub argv: Vec<String>,
+    pub argv: Vec<OsString>,
     /// Added to the node's own environment.
-    pub env: Vec<(String, String)>,
+    pub env: Vec<(String, OsString)>,
     /// True if runners may unpickle.
     pub allow_pickle: bool,
     /// Maximum size of arguments or a result in bytes.
@@ -100,13 +100,13 @@ impl PoolOptions {
 
     /// The names of the GPUs, separated by commas.
     fn gpu_names(&self) -> String {
-        let own = self.variable("HUSTINGS_GPUS").map(str::to_owned);
+        let own = self.variable("HUSTINGS_GPUS").map(|names| names.display().to_string());
         own.or_else(|| std::env::var("CUDA_VISIBLE_DEVICES").ok()).unwrap_or_default()
     }
 
-    fn variable(&self, name: &str) -> Option<&str> {
+    fn variable(&self, name: &str) -> Option<&OsString> {
         let found = self.env.iter().find(|(known, value)| known == name && !value.is_empty());
-        found.map(|(_, value)| value.as_str())
+        found.map(|(_, value)| value)
     }
 }
 
@@ -401,7 +401,7 @@ impl Inner {
                 }
                 let mut words = runner.reap(child);
                 // Read everything that the runner sent before its end.
-                let output = match reader {
+                let mut output = match reader {
                     Ok(reader) => reader.join().unwrap_or_default(),
                     Err(error) => {
                         let words = format!("cannot start a thread for a runner: {error}");
@@ -409,14 +409,17 @@ impl Inner {
                         Bytes::new()
                     }
                 };
-                let frames = &lock(&runner.output).last_stack;
-                if let Some(frame) = stack::own_frame(frames).map(|at| &frames[at]) {
+                let tail = lock(&runner.output);
+                let frames = &tail.last_stack;
+                if tail.is_from_crash && !stack::is_crash(&words) {
+                    output = stack::without_heading(&output).into();
+                } else if let Some(frame) = stack::own_frame(frames).map(|at| &frames[at]) {
                     words += &format!(" in {} ({}:{})", frame.function, frame.file, frame.line);
                 }
                 (words, output)
             }
             Err(error) => {
-                let program = self.options.argv.first().map_or("", String::as_str);
+                let program = self.options.argv.first().cloned().unwrap_or_default();
                 (format!("cannot start runner {program:?}: {error}"), Bytes::new())
             }
         };

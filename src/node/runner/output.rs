@@ -88,6 +88,8 @@ pub(super) struct Tail {
     skipped: usize,
     /// Where the runner was when it died.
     pub(super) last_stack: Vec<StackFrame>,
+    /// That stack is from a crash, which may be that of a program of the task.
+    pub(super) is_from_crash: bool,
 }
 
 impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
@@ -142,8 +144,13 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
         (0..2).for_each(|stream| self.drain(stream));
         (0..2).for_each(|stream| self.end_line(stream));
         let mut tail = lock(&self.tail);
-        if let Some(dump) = self.crash.take() {
-            tail.last_stack = dump.crashed();
+        if let Some(frames) = self.crash.take().map(Dump::crashed) {
+            if tail.last_stack.is_empty() {
+                (tail.last_stack, tail.is_from_crash) = (frames, true);
+            } else {
+                // The runner has answered before it was killed, so the crash was that of a program of its task.
+                stack::lines(&frames).iter().skip(1).for_each(|line| tail.add(line));
+            }
         }
         stack::lines(&tail.last_stack).iter().for_each(|line| tail.add(line));
         tail.take()
@@ -285,7 +292,13 @@ impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
 
 impl Tail {
     pub(super) fn new(limit: usize) -> Self {
-        Tail { bytes: VecDeque::new(), limit, skipped: 0, last_stack: Vec::new() }
+        Tail {
+            bytes: VecDeque::new(),
+            limit,
+            skipped: 0,
+            last_stack: Vec::new(),
+            is_from_crash: false,
+        }
     }
 
     /// Like `take`, but keeps the output.

@@ -163,7 +163,7 @@ impl ThreadSlot {
     pub fn told(&self, variable: &str) -> Option<String> {
         let inner = self.inner.upgrade()?;
         let found = inner.options.env.iter().find(|(name, _)| name == variable);
-        found.map(|(_, value)| value.clone())
+        found.map(|(_, value)| value.display().to_string())
     }
 
     /// The attempt waits for tasks that it submitted. Its slot becomes free. The error is the maximum number of waiting

@@ -11,6 +11,7 @@ use super::identity::IDENTITY;
 use super::raft_types::{LogId, SnapshotMeta, StoredMembership, Voter};
 use super::{Identity, blobs, failed, snapshot_store};
 use crate::platform::files;
+use crate::platform::random::random_u64;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::BlobRef;
 use hustings_core::proto::backup_record::Record;
@@ -47,11 +48,11 @@ impl Writer {
         if path.exists() && !path.is_file() {
             return Err(at(path, "it is no regular file; give the name of a file"));
         }
-        let mut unfinished = path.as_os_str().to_owned();
-        unfinished.push(format!(".{}{UNFINISHED}", std::process::id()));
+        // The given name may be too long for a suffix.
+        let unfinished = path.with_file_name(format!("backup-{:016x}{UNFINISHED}", random_u64()));
         let file = files::private_options().write(true).create_new(true).open(&unfinished);
         let out = BufWriter::new(file.map_err(|error| at(path, error))?);
-        let (hasher, path, unfinished) = (Sha256::new(), path.to_owned(), unfinished.into());
+        let (hasher, path) = (Sha256::new(), path.to_owned());
         let mut writer = Writer { out, hasher, path, unfinished };
         writer.put(&[TITLE, FORMAT].concat())?;
         Ok(writer)

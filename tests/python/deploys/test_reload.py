@@ -6,6 +6,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually, running_node
+from odd_names import ODD
 from processes import free_ports
 
 CODE = "import hustings as hs\n@hs.task\ndef price(): return 1\n"
@@ -39,6 +40,17 @@ def test_reload_survives_a_syntax_error_and_follows_tasks_and_schedules(tmp_path
         edit(CODE)
         eventually(lambda: not cluster.schedules(), 60)
         assert cluster.submit("app.price").result(60) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["plain", ODD], ids=["plain", "odd"])
+def test_reload_takes_edits_among_names_that_are_not_utf8(tmp_path, name):
+    (folder := tmp_path / name).mkdir()
+    with node(folder, "--reload") as (cluster, edit, _):
+        for price in (2, 3):
+            (folder / f"{price}{ODD}").touch()
+            edit(CODE.replace("1", str(price)))
+            eventually(lambda new=price: cluster.submit("app.price").result(60) == new, 60)
 
 
 @pytest.mark.slow

@@ -1,6 +1,8 @@
 """A saved history gives the same rows and plots, or says what has damaged it."""
 
 import csv
+import io
+import json
 
 import pandas as pd
 import pytest
@@ -8,7 +10,9 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
 import hustings as hs
+from hustings.history import cells
 from hustings.history.layout import Layout
+from odd_names import LONGEST
 
 
 @pytest.fixture(scope="module")
@@ -82,6 +86,58 @@ def test_other_changes_are_named(live, tmp_path, cell):
     live.save(path := tmp_path / "x.csv")
     resave(path, lambda row: row.update(cell))
     with pytest.raises(hs.ConfigError, match=r"row 1: .*spreadsheet"):
+        hs.EventLog.load(path)
+
+
+FORMULAS = [
+    *(
+        f"Ann{x}{y}"
+        for x in ";\t\n\r"
+        for y in ("=1+1;", "+1", " -1", '"@x', "'=1", "''", "\uff1d1")
+    ),
+    ";=;=",
+    "a\r\n=1",
+    "=1;\n;'",
+]
+
+
+@pytest.mark.parametrize("delimiter", ",;\t")
+def test_text_stays_text_at_any_separator(simulated, tmp_path, delimiter):
+    rows = [
+        {**simulated[0], "seq": i, "detail": x, "groups": [[x]]} for i, x in enumerate(FORMULAS)
+    ]
+    events = hs.EventLog(rows)._with_layout(Layout(dict.fromkeys(FORMULAS, (1.0, 2.0))))
+    events.save(path := tmp_path / "x.csv")
+    lines = io.StringIO(path.read_bytes().decode("utf-8-sig"), newline="")
+    found = [x.lstrip(' "') for row in csv.reader(lines, delimiter=delimiter) for x in row]
+    assert [x for x in found if x.startswith((*"=+-@\uff1d",))] == []
+    for loaded in (hs.EventLog.load(path), hs.EventLog(pd.read_csv(path))):
+        assert (list(loaded), loaded.positions) == (list(events), events.positions)
+
+
+def test_apostrophes_within_text_stay_in_a_file_of_an_earlier_release(simulated, tmp_path):
+    events = hs.EventLog([{**simulated[0], "detail": "a;'=b;=c"}])
+    (row,) = cells.to_cells(events, Layout())
+    with (path := tmp_path / "x.csv").open("w", newline="") as file:
+        earlier = {**cells.for_csv(row), "detail": row["detail"]}
+        csv.writer(file).writerows([earlier, earlier.values()])
+    assert list(hs.EventLog.load(path)) == list(events)
+
+
+@pytest.mark.parametrize("suffix", ["csv", "jsonl", "parquet"])
+def test_a_file_may_have_any_name(simulated, tmp_path, suffix):
+    simulated.save(path := tmp_path / f"{LONGEST[: -len(suffix) - 1]}.{suffix}")
+    assert list(hs.EventLog.load(path)) == list(simulated)
+    assert list(tmp_path.iterdir()) == [path]
+
+
+@pytest.mark.parametrize("depth", [201, 100_000])
+@pytest.mark.parametrize("column", ["groups", "layout", None])
+def test_json_that_is_nested_too_deeply_is_named(tmp_path, column, depth):
+    deep = "[" * depth + "]" * depth
+    row = {"at_us": 1, "node": "1", "kind": "fault", column: deep}
+    (path := tmp_path / "x.jsonl").write_text(json.dumps(row) if column else f'{{"a": {deep}}}')
+    with pytest.raises(hs.ConfigError, match=r"(row|line) 1: .*nested too deeply"):
         hs.EventLog.load(path)
 
 

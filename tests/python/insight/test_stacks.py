@@ -4,6 +4,8 @@ import asyncio
 import json
 import os
 import signal
+import subprocess
+import sys
 import time
 import traceback
 
@@ -87,6 +89,25 @@ def test_a_crash_keeps_its_place_and_the_output_among_many_threads(nodes):
     assert f"(SIGSEGV) in crash ({stuck_tasks.__file__}:" in str(error)
     assert "in string_at" in str(error.__cause__)
     assert future.output().startswith("decoding\n")
+
+
+def test_a_crash_names_no_place_if_its_thread_is_not_listed(nodes):
+    error = nodes.submit(stuck_tasks.crash, 128).exception(60)
+    assert "(SIGSEGV)" in str(error)
+    assert ".py:" not in str(error)
+
+
+def test_the_crash_of_a_program_is_not_the_place_where_its_runner_ended(nodes):
+    def end_after_program():
+        code = "import ctypes; ctypes.string_at(0)"
+        subprocess.run([sys.executable, "-X", "faulthandler", "-c", code], check=False)
+        os._exit(3)
+
+    future = nodes.submit(end_after_program)
+    error = future.exception(60)
+    assert "exited with code 3" in str(error)
+    assert "<string>" not in f"{error} {error.__cause__}"
+    assert "in string_at" in future.output()
 
 
 def test_a_kill_at_the_timeout_keeps_the_stack(nodes):

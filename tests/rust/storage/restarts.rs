@@ -20,7 +20,7 @@ pub fn on(disk: Arc<dyn Disk>, name: &str, listen: &str) -> NodeOptions {
     let mut made = options(name, 0.5);
     made.listen = listen.to_owned();
     made.disk = Some(disk);
-    made.runner_argv = vec!["/bin/sleep".to_owned(), "1000".to_owned()];
+    made.runner_argv = vec!["/bin/sleep".into(), "1000".into()];
     made
 }
 

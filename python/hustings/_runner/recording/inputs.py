@@ -21,7 +21,7 @@ from ..._serialization.caching.files import (
     is_settled,
     stamp_of,
 )
-from ..._serialization.caching.listings import files_of, suffixes_of
+from ..._serialization.caching.listings import files_of, fixed_part, suffixes_of
 from ..._serialization.caching.record import File, Record
 from .. import messages
 from ..running import STARTED_NS
@@ -277,7 +277,7 @@ class Inputs:
         keyed, suffixes = {os.path.normpath(self._path_of(x)) for x in in_key}, suffixes_of(read)
 
         def is_whole(source: str) -> bool:
-            start, is_whole = len(os.path.normpath(source).partition("*")[0]), False
+            start, is_whole = len(fixed_part(os.path.normpath(source))), False
             for path in files_of(source):
                 if path.endswith(suffixes):
                     stem = os.path.splitext(path)[0][start:]

@@ -14,8 +14,23 @@ MAX_LISTED = 10_000
 
 def files_of(source: str) -> Iterator[str]:
     """Yield the files of a folder or a pattern, as far as the caller asks for them."""
-    found = _below(source) if os.path.isdir(source) else glob.iglob(source, recursive=True)
+    folder, pattern = _split(source)
+    found = glob.iglob(glob.escape(folder) + pattern, recursive=True) if pattern else _below(folder)
     return map(os.path.normpath, filter(os.path.isfile, itertools.islice(found, MAX_LISTED)))
+
+
+def fixed_part(source: str) -> str:
+    """Return a folder, or a pattern up to its first star."""
+    folder, pattern = _split(source)
+    return folder + pattern.partition("*")[0]
+
+
+def _split(source: str) -> tuple[str, str]:
+    """Return the folder that exists, whose name is no pattern whatever it has, and the rest."""
+    folder = source
+    while not os.path.isdir(folder) and folder != os.path.dirname(folder):
+        folder = os.path.dirname(folder)
+    return folder, source[len(folder) :]
 
 
 def suffixes_of(paths: Collection[str]) -> tuple[str, ...]:

@@ -6,6 +6,8 @@ archive's comment also says where they came from; earlier releases do not read i
 
 Large data files travel beside the archive, as pieces that stay the same values in the cluster when
 other files change. Their entries are empty, and have the place of the content as their comment.
+
+The names in a zip file are UTF-8, so files with other paths are percent-encoded, in another folder.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import shutil
 import stat
 import sys
@@ -22,6 +25,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO
+from urllib.parse import quote, unquote
 
 from ... import _core
 from ...errors import ConfigError, PayloadTooLargeError
@@ -37,6 +41,8 @@ asks before it sends a value of this size."""
 
 _MANIFEST = "manifest.json"
 _TREE = "tree/"
+_ENCODED_TREE = "encoded/"
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
 _SKIPPED = frozenset({".git", "__pycache__"})
 _METADATA = ".hustings-metadata"
 
@@ -141,8 +147,6 @@ def _walk(path: str, above: frozenset[tuple[int, int]]) -> Iterator[tuple[str, o
     """Yield a file, or a folder with all that is in it. Follows links, except in a circle."""
     status = os.stat(path)
     identity = status.st_dev, status.st_ino
-    if any("\ud800" <= letter <= "\udfff" for letter in path):
-        raise ConfigError(f"files: the name {path!a} is not text in UTF-8; rename it")
     if stat.S_ISREG(status.st_mode):
         yield path, status
     elif not stat.S_ISDIR(status.st_mode):
@@ -167,9 +171,11 @@ def pack(
     data: DataFiles,
     of_packages: tuple[Contents, dict[str, bytes]] | None,
     places: Mapping[str, Place],
+    *,
+    may_encode: bool = True,
 ) -> memoryview:
     """Return the archive. ``of_packages``: their data and metadata, for a launched cluster.
-    ``places``: of the files that travel in pieces."""
+    ``places``: of the files that travel in pieces. ``may_encode``: all nodes read encoded paths."""
     package_data, metadata = of_packages or ({}, {})
     sources = {path: (stat.S_IFREG, source) for path, source in modules.values()}
     contents = package_data | data.contents | sources
@@ -205,7 +211,11 @@ def pack(
         archive.writestr(zipfile.ZipInfo(_MANIFEST), json.dumps(asdict(manifest), sort_keys=True))
         for path, (mode, content) in sorted(contents.items()):
             ending = "/" if stat.S_ISDIR(mode) else ""
-            entry = zipfile.ZipInfo(_TREE + relative(path) + ending)
+            entry = zipfile.ZipInfo(_entry_name(relative(path)) + ending)
+            if not may_encode and entry.filename.startswith(_ENCODED_TREE):
+                raise ConfigError(
+                    f"the name {path!a} is not text in UTF-8; rename it, or upgrade all nodes"
+                )
             entry.external_attr = (mode & stat.S_IXUSR) << 16
             if path in places:
                 entry.comment, content = json.dumps(places[path]).encode(), b""
@@ -280,7 +290,7 @@ class Bundle:
 
     def source_of(self, module: str) -> bytes:
         """Return the source of one of its modules."""
-        return self._archive.read(_TREE + self.manifest.modules[module])
+        return self._archive.read(_entry_name(self.manifest.modules[module]))
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each file, by its path."""
@@ -319,5 +329,13 @@ def _size_of(entry: zipfile.ZipInfo) -> int:
     return max(0, int(json.loads(entry.comment)[3])) if entry.comment else entry.file_size
 
 
+def _entry_name(path: str) -> str:
+    if _SURROGATE.search(path):
+        return _ENCODED_TREE + quote(path, errors="surrogatepass")
+    return _TREE + path
+
+
 def _path_of(entry: zipfile.ZipInfo) -> str:
+    if entry.filename.startswith(_ENCODED_TREE):
+        return unquote(entry.filename.removeprefix(_ENCODED_TREE), errors="surrogatepass")
     return entry.filename.removeprefix(_TREE)

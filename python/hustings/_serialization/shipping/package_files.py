@@ -69,9 +69,8 @@ class PackageFiles:
             limit = f"{MAX_PACKAGE_BYTES >> 20} MiB in {MAX_PACKAGE_FILES} files"
             return f"beyond the limit for package data, {limit}"
         try:
-            path.encode()
             self.contents[path] = mode, Path(path).read_bytes()
-        except (OSError, UnicodeError):
+        except OSError:
             return "unreadable"
         self._bytes += size
         return ""
@@ -127,5 +126,9 @@ def _source_of(info: Path) -> str:
         return os.path.realpath(info.parent)
     with suppress(OSError, ValueError, KeyError, TypeError):
         url = urlsplit(json.loads((info / "direct_url.json").read_bytes())["url"])
-        return os.path.realpath(unquote(url.path)) if url.scheme == "file" else ""
+        return (
+            os.path.realpath(unquote(url.path, errors="surrogateescape"))
+            if url.scheme == "file"
+            else ""
+        )
     return ""

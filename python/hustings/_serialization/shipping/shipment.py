@@ -24,6 +24,7 @@ from .sources import ScriptSources
 LEVEL = _core.FEATURE_LEVELS["Bundles"]
 """The feature level from which nodes take bundles."""
 _PIECES_LEVEL = _core.FEATURE_LEVELS["BundleData"]
+"""The one from which they take pieces, and paths that are not UTF-8."""
 _STATUS_TIMEOUT_S = 1.0
 _RAISED_S = 2.0
 """A cluster that was just founded reaches its feature level within this time."""
@@ -91,9 +92,12 @@ class Shipment:
                 return None  # it refuses all tasks that could use them
             if status is not None and _known_level(status) < LEVEL:
                 raise ConfigError(f"it needs feature level {LEVEL}; upgrade all nodes")
-            if status is not None and _known_level(status) >= _PIECES_LEVEL and not self._pieces:
+            is_current = status is None or _known_level(status) >= _PIECES_LEVEL
+            if status is not None and is_current and not self._pieces:
                 self._make_pieces(client)
-            content = bundle.pack(modules, self._data, self._of_packages(modules), self._places)
+            content = bundle.pack(
+                modules, self._data, self._of_packages(modules), self._places, may_encode=is_current
+            )
             is_led = status is not None and status["leader_ready"]
             # Otherwise the first tasks would be refused and sent again, behind later ones.
             try:

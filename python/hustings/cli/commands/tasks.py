@@ -12,6 +12,7 @@ from typing import Any
 
 from ... import _core
 from ..._base.durations import as_seconds
+from ..._base.json_text import TooDeepError, parse_json
 from ..._client import retries, selection
 from ..._client.insight.arguments import show_call
 from ..._client.insight.description import MAX_TEXT
@@ -385,8 +386,10 @@ def signal(cluster: Cluster, arguments: Namespace) -> int:
 
 def _signal_value(text: str) -> Any:
     try:
-        return json.loads(text)
-    except (ValueError, RecursionError):
+        return parse_json(text)
+    except TooDeepError as error:
+        raise ConfigError(f"signal: {error}") from None
+    except ValueError:
         raise ConfigError(
             f"signal: the value {reprlib.repr(text)} is not JSON; text needs its quotes: '\"yes\"'"
         ) from None

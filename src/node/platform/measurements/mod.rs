@@ -287,11 +287,11 @@ fn unit(value: f64, otherwise: f64) -> f64 {
     if value.is_nan() { otherwise } else { value.clamp(0.0, 1.0) }
 }
 
-/// A small kernel file as text; `None` if it is missing, unreadable or not text.
+/// A small kernel file as text; `None` if it is missing or unreadable. The paths in it need not be UTF-8.
 fn read(path: &Path) -> Option<String> {
-    let mut text = String::new();
-    File::open(path).ok()?.take(MAX_FILE_BYTES).read_to_string(&mut text).ok()?;
-    Some(text)
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(MAX_FILE_BYTES).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]

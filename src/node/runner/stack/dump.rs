@@ -11,6 +11,8 @@ pub(in crate::runner) struct Dump {
     pub(super) threads: Vec<(u64, Vec<StackFrame>)>,
     /// The index of the thread that has crashed.
     current: Option<usize>,
+    /// The line after the last thread has come. `faulthandler` may crash itself before that.
+    has_ended: bool,
 }
 
 impl Dump {
@@ -29,14 +31,21 @@ impl Dump {
         {
             frames.insert(0, frame);
         } else {
-            return line.starts_with("Extension modules: ");
+            let is_end = line.starts_with("Extension modules: ");
+            self.has_ended |= is_end;
+            return is_end;
         }
         true
     }
 
     /// The frames of the thread that has crashed. If that runs no Python, those of the main thread, which comes last.
+    /// None if the list may lack it.
     pub(in crate::runner) fn crashed(mut self) -> Vec<StackFrame> {
-        self.threads.truncate(self.current.map_or(MAX_THREADS, |at| at + 1));
+        match self.current {
+            Some(at) => self.threads.truncate(at + 1),
+            None if self.has_ended && self.threads.len() < MAX_THREADS => {}
+            None => return Vec::new(),
+        }
         let (_, mut frames) = self.threads.pop().unwrap_or_default();
         super::trim(&mut frames);
         frames
@@ -60,4 +69,34 @@ fn unescape(text: &str) -> String {
     let mut parts = text.split('\\');
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |all, part| all + &decode(part).unwrap_or_else(|| format!("\\{part}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const END: &str = "Extension modules: hustings._core (total: 1)";
+
+    /// The function that is blamed. Each thread is in one that is named after its index.
+    fn blamed(threads: usize, current: Option<usize>, last_lines: &[&str]) -> Option<String> {
+        let mut dump = Dump::default();
+        for at in 0..threads {
+            let title = if current == Some(at) { "Current thread" } else { "Thread" };
+            dump.add(&format!("{title} 0x{at:x} (most recent call first):"));
+            dump.add(&format!("  File \"app.py\", line 1 in f{at}"));
+        }
+        for line in last_lines {
+            dump.add(line);
+        }
+        dump.crashed().pop().map(|frame| frame.function)
+    }
+
+    #[test]
+    fn only_the_current_thread_or_the_main_thread_is_blamed() {
+        assert_eq!(blamed(MAX_THREADS, Some(7), &["...", END]).as_deref(), Some("f7"));
+        assert_eq!(blamed(3, Some(1), &[]).as_deref(), Some("f1"));
+        assert_eq!(blamed(3, None, &[END]).as_deref(), Some("f2"));
+        assert_eq!(blamed(MAX_THREADS, None, &["...", END]), None);
+        assert_eq!(blamed(3, None, &[]), None);
+    }
 }

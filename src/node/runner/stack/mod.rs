@@ -22,6 +22,16 @@ const LAST_FRAMES: usize = 8;
 /// Frames of one thread.
 const MAX_FRAMES: usize = 100;
 
+/// True if these words for the end of a runner name a signal at which `faulthandler` writes a dump.
+pub(super) fn is_crash(words: &str) -> bool {
+    ["SIGSEGV", "SIGABRT", "SIGBUS", "SIGFPE", "SIGILL"].iter().any(|name| words.contains(name))
+}
+
+/// The output with its last [`lines`] as ordinary ones, which no longer count as the stack of the runner.
+pub(super) fn without_heading(output: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(output).replace(&format!("{HEADING}\n"), "").into_bytes()
+}
+
 /// Removes the frames of the runner itself.
 fn trim(frames: &mut Vec<StackFrame>) {
     let is_in = |frame: &StackFrame, parts: &[&str]| {
