@@ -31,7 +31,9 @@ def _installed_folders() -> tuple[str, ...]:
 
     paths = sysconfig.get_paths()
     folders = [paths[name] for name in ("stdlib", "platstdlib", "purelib", "platlib", "scripts")]
-    return tuple({*folders, site.getusersitepackages()})
+    folders.append(site.getusersitepackages())
+    # A node imports by paths without links.
+    return tuple({*folders, *map(os.path.realpath, folders)})
 
 
 def is_installed_path(file: str) -> bool:

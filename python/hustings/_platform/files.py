@@ -9,6 +9,7 @@ import os
 import stat
 import tempfile
 import weakref
+from collections.abc import Iterator
 from pathlib import Path
 
 from .. import _core
@@ -18,7 +19,7 @@ from . import IS_LINUX
 def lock(descriptor: int, *, shared: bool = False, wait: bool = True) -> None:
     """Lock an open file or folder until it is closed. Without ``wait``, raises ``BlockingIOError``.
 
-    Only runners and launchers lock files in Python, and Windows has neither.
+    Only runners, launchers and ``hustings node`` lock files in Python, and Windows has none.
     """
     import fcntl
 
@@ -41,11 +42,24 @@ def private_folder(prefix: str) -> Path:
     use it."""
     # Machines may share their temporary folder, but not its locks.
     path = Path(_folder_with_locks(), f"{prefix}-{os.getuid()}-{os.uname().nodename}")
-    path.mkdir(mode=0o700, exist_ok=True)
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
     status = path.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:
         raise PermissionError(f"{path} is not this user's private folder; remove it, or set TMPDIR")
     return path
+
+
+@contextlib.contextmanager
+def held_folder(prefix: str) -> Iterator[str]:
+    """Yield a new temporary folder with a lock, for which ``systemd-tmpfiles`` leaves it alone."""
+    with tempfile.TemporaryDirectory(prefix=prefix) as folder:
+        descriptor = os.open(folder, os.O_RDONLY)
+        try:
+            with contextlib.suppress(OSError):  # its file system has no locks
+                lock(descriptor, shared=True)
+            yield folder
+        finally:
+            os.close(descriptor)
 
 
 class TemporaryPath:

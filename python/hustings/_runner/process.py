@@ -55,6 +55,7 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
     """Run one attempt; never raises. Its items go through ``outlet``."""
     own, is_unwanted = scope.Scope(attempt.concurrency > 0), False
     attempt.host, _HOST.outlet = _HOST, outlet
+    answer: Answer | None = None
     try:
         try:
             decoded = execution.decode(fn, payload, attempt)
@@ -80,6 +81,8 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
                     "threads of the attempt go on, so its runner is replaced"
                 )
                 _core.NodeLine().spend(True)
+            if own.blocks and _was_cut_off(attempt, answer):
+                own.remove_blocks()
             alarm.end()
             if preemption.MARK:
                 preemption.check()
@@ -104,13 +107,19 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
         garbage.collect_if_grown()
 
 
+def _was_cut_off(attempt: Attempt, answer: Answer | None) -> bool:
+    """A task that catches its timeout keeps its result."""
+    has_failed = answer is None or type(answer) is Raised
+    return alarm.is_cancelled(attempt.fencing_token) or (has_failed and alarm.has_fired())
+
+
 def begin_work() -> None:
     """Prepare an idle runner for an attempt, or for calls that share it."""
     messages.begin_attempt()
     running.PROCESS.progress_at = 0.0  # the first progress of the attempt is passed on at once
     running.PROCESS.unsent_progress = None  # from a thread that an earlier attempt has left
     if loading.finder is not None:
-        loading.finder.copy.begin_attempt()
+        loading.finder.begin_attempt()
     elif time.monotonic() >= outdated.due:
         outdated.report()
     if preemption.MARK:

@@ -8,6 +8,7 @@ import importlib.util
 import os
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from typing import Any
@@ -49,10 +50,29 @@ class Finder:
             if self.manifest.folder is None and (preemption.MARK or origin.is_here()):
                 self.shared_root = Path(origin.root)
         self._own_path = list(sys.path)
+        self._was_restored = False
 
     def enter(self, client: int | None) -> None:
         """Give a client the files as it has shipped them, and go to the working folder."""
+        self._restore()
         self.copy.prepare(client)
+        self._enter_folder()
+
+    def begin_attempt(self) -> None:
+        """Write the files again if a cleaner has removed them."""
+        self._restore()
+        if self._was_restored:  # after each task the runner returns to the removed folder
+            with suppress(OSError):  # a task has removed it
+                self._enter_folder()
+        self.copy.begin_attempt()
+
+    def _restore(self) -> None:
+        if self.copy.has_lost_files():
+            self.copy.prepare(None)
+            self._was_restored = True
+            importlib.invalidate_caches()
+
+    def _enter_folder(self) -> None:
         if self.manifest.folder is not None:
             os.chdir(self.root / self.manifest.folder)
 
@@ -67,6 +87,7 @@ class Finder:
             return spec
         if name not in self.manifest.modules:
             return None
+        self._restore()
         place = file = str(self.root / self.manifest.modules[name])
         if self.shared_root and (real := self.shared_root / self.manifest.modules[name]).is_file():
             place = str(real)

@@ -57,7 +57,8 @@ def _set_up_process() -> None:
         except OSError as error:  # it was removed since: tasks that need none go on
             print(f"hustings: tasks cannot run in {folder}: {error}", file=sys.stderr)
     # Ignored signals stay ignored in programs that are started here, handled ones do not.
-    for number in signals.CAUGHT:
+    # A runner that has stopped itself in a Slurm job ends by SIGHUP when its node dies.
+    for number in signals.CAUGHT if preemption.MARK else signals.stop_signals():
         signal.signal(number, preemption.on_signal)
         signal.siginterrupt(number, False)
     signals.leave_to_children(preemption.on_signal)

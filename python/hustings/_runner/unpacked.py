@@ -3,6 +3,9 @@
 A runner holds a shared lock on its folder. Each runner that unpacks or exits removes the folders
 that nobody holds, so those of killed runners go too. On a launched node the folder has only a link
 to the files, which are in the run folder; there all stays that tasks have written.
+
+Some cleaners of the temporary folder ignore locks. The folder has a marker that is as old as its
+oldest file, and without that the files are written again.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from .._serialization.shipping.bundle import Bundle
 
 _PREFIX = "hustings-code"
 _KEPT = "kept"
+_MARKER = "complete"
 _EARLIER_S = 2
 """Unpacked files are dated back, so that a change in the same second shows."""
 
@@ -40,6 +44,9 @@ class UnpackedCopy:
             # With all folders above them, so that no path from a module's `__file__` leads outside.
             self.root = self._kept / "tree" / bundle.origin.root.lstrip("/")
         self._held: int | None = None
+        self._marker = str(self._folder / _MARKER)
+        self._marked_ns: int | None = None
+        """When the marker was made that this process has seen last."""
         atexit.register(self._release, os.getpid())
 
     def prepare(self, client: int | None) -> None:
@@ -47,21 +54,36 @@ class UnpackedCopy:
         tasks of other clients have changed. ``None``: for a task that another has submitted, which
         finds the files as that one has left them."""
         done = self._folder / f"client-{client}"
-        if self._is_held() and done.exists():
+        if self._is_held() and done.exists() and not self.has_lost_files():
             return
         with _locked(private_folder(_PREFIX)):
             if not self._is_held():
                 _remove_unused(self._folder.parent)
                 self._folder.mkdir(exist_ok=True)
-                self._held = os.open(self._folder, os.O_RDONLY)
+                removed, self._held = self._held, os.open(self._folder, os.O_RDONLY)
                 lock(self._held, shared=True)
-            if not done.exists():
+                if removed is not None:
+                    os.close(removed)
+            lacks_marker = self._kept is None and not os.path.exists(self._marker)
+            if lacks_marker or not done.exists():
                 with (self._folder / "began").open("ab") as file:
                     began = int(os.fstat(file.fileno()).st_mtime)
                 if self._kept is None or self._prepare_kept(self._kept, began - _EARLIER_S):
                     self._bundle.unpack(self.root, began - _EARLIER_S)
                 done.touch()
                 (self._folder / f"client-{None}").touch()
+                if lacks_marker:
+                    Path(self._marker).touch()
+                    os.utime(self._marker, (began - _EARLIER_S,) * 2)
+            with suppress(FileNotFoundError):
+                self._marked_ns = os.stat(self._marker).st_ctime_ns
+
+    def has_lost_files(self) -> bool:
+        """Return True if a cleaner was here since :meth:`prepare`."""
+        try:
+            return self._kept is None and os.stat(self._marker).st_ctime_ns != self._marked_ns
+        except FileNotFoundError:
+            return True
 
     def begin_attempt(self) -> None:
         """Until :meth:`end_attempt`, no other client restores the files of a launched node."""

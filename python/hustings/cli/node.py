@@ -1,4 +1,4 @@
-"""``hustings node``: one node in the foreground until SIGTERM or Ctrl-C."""
+"""``hustings node``: one node in the foreground until SIGTERM, SIGHUP or Ctrl-C."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import json
 import os
 import signal
 import sys
-import tempfile
 import threading
 import time
 import warnings
@@ -18,6 +17,8 @@ from .. import _core, certs, loads
 from .._base import logs
 from .._base.text_file import read_text
 from .._client.registry import import_initializer
+from .._local import release
+from .._platform import files, log_streams, orphans
 from .._platform.signals import CUT_SHORT, SignalWaiter
 from ..config import Config, read_toml
 from ..errors import (
@@ -45,7 +46,10 @@ NODE_FAILED = 0
 
 def run(arguments: argparse.Namespace) -> int:
     """Runs the node; 0 if its stop cut nothing off, else 3."""
-    waiter = SignalWaiter()  # first of all: from here on a signal asks, and does not end us
+    log_streams.protect()  # before a pipe can get the number of a closed stream
+    waiter = SignalWaiter()  # from here on a signal asks, and does not end us
+    orphans.collect()
+    release.keep()
     _core.share_arenas()
     manager = ServiceManager()
     try:
@@ -219,7 +223,7 @@ def _certificate(arguments: argparse.Namespace, cleanup: contextlib.ExitStack) -
             "--token: say where the certificate goes (--tls FOLDER); a node that votes needs a "
             "token of its own, not that of workers"
         )
-    folder = folder or cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hustings-tls-"))
+    folder = folder or cleanup.enter_context(files.held_folder("hustings-tls-"))
     if not certs.needs_certificate(folder):
         return folder  # it came for this token at an earlier start
     if token.startswith("@"):

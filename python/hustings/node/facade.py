@@ -12,6 +12,7 @@ import time
 import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -26,6 +27,7 @@ from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, register
 from .._client.schedules import warn_never_runs
+from .._local import release
 from .._local.arguments import (
     MAX_SLOTS as MAX_SLOTS,
     MAX_VOTERS as MAX_VOTERS,
@@ -42,7 +44,7 @@ from .._local.node_spec import NodeSpec
 from .._local.runners import name_gpus, pack_initializer, runner_argv, runner_env, runner_settings
 from .._local.scoring import ScoreFn, check_score_fn
 from .._local.seats import wait_seat
-from .._platform import require_processes
+from .._platform import log_streams, orphans, require_processes, signals
 from ..config import Config, with_store
 from ..errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..future import Results
@@ -266,6 +268,8 @@ class Node(FixedSettings):
         founders = check_founders(join, voters)
         tls = certs.check_folder(tls)
         modules = check_modules(tasks)
+        if modules or allow_threads:
+            release.keep()
         functions = import_tasks(modules)
         self.task_count = len(functions)
         """How many tasks ``tasks`` led to."""
@@ -289,7 +293,7 @@ class Node(FixedSettings):
             load=_own_load(name, choose_load("load", idle, load)),
             config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
             data_dir=check_data_dir(data_dir),
-            runner_argv=runner_argv(),
+            runner_argv=release.resolve_command(runner_argv()),
             runner_env=runner_env(
                 modules,
                 cores=cores() / max(places, 1),
@@ -307,6 +311,7 @@ class Node(FixedSettings):
             otlp=_check_otlp(otlp),
             score_fn=score_fn,
         )
+        spec = replace(spec, runner_env=release.resolve_variables(spec.runner_env))
         self._single = SingleNode(spec, config.faults, join, founders, voter)
         weakref.finalize(self, self._single.release)
         self._is_started_alone = self._is_starting = False
@@ -632,18 +637,29 @@ class Node(FixedSettings):
         return call_blocking(self._node.drain, 30.0 if timeout is None else timeout)
 
     def run_forever(self) -> None:
-        """Starts the node and blocks until Ctrl-C, SIGTERM, or ``stop()`` from another thread.
-        It waits for the other nodes without a time limit, and logs for whom.
+        """Starts the node and blocks until Ctrl-C, SIGTERM, SIGHUP, or ``stop()`` from another
+        thread. It waits for the other nodes without a time limit, and logs for whom.
 
-        SIGTERM is only heard in the main thread, and if the script has no handler for it. Raises
-        :attr:`failure` if the node ends by itself.
+        A signal is only heard in the main thread, and if the script neither handles nor ignores it.
+        Called there, it also makes stdout and stderr drop what nobody reads. As process 1 it
+        collects orphans. Raises :attr:`failure` if the node ends by itself.
         """
         logs.prints_failures = True
         gone = threading.Event()
-        is_main = threading.current_thread() is threading.main_thread()
-        hears = is_main and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
-        if hears:
-            signal.signal(signal.SIGTERM, lambda *_: gone.set())
+        orphans.collect()
+        release.keep()
+        heard = []
+
+        def on_signal(*_: object) -> None:
+            gone.set()
+
+        if threading.current_thread() is threading.main_thread():
+            log_streams.protect()
+            signals.leave_to_children(on_signal)
+            for number in (signal.SIGTERM, *signals.HANGUP):
+                if signal.getsignal(number) == signal.SIG_DFL:
+                    signal.signal(number, on_signal)
+                    heard.append(number)
         try:
             is_ready = self.state != "new"
             if not is_ready:
@@ -658,8 +674,8 @@ class Node(FixedSettings):
         except KeyboardInterrupt:
             self.stop()
         finally:
-            if hears:
-                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            for number in heard:
+                signal.signal(number, signal.SIG_DFL)
 
     def _becomes_ready(self, timeout: float) -> bool:
         with self._ending_if_refused(), contextlib.suppress(WaitTimeoutError, StoppedError):

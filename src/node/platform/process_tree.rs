@@ -3,12 +3,15 @@
 //! A program belongs to a runner if it is in the runner's process group or below the runner in the process tree. So a
 //! program that a shell started is found even after the shell has ended. A daemon that has left both is not found and
 //! continues.
+//!
+//! Python's resource trackers are not killed. Each ends by itself after the processes that it serves, and first removes
+//! their shared memory and semaphores.
 
 use super::runners::{self, Signal};
 use super::system::is_linux;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
-use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
 
 /// Maximum number of times that the process table is read again to find new programs.
 const ROUNDS: usize = 16;
@@ -36,9 +39,39 @@ pub fn find(root: u32, roots: &[Program], since: u64) -> BTreeSet<Program> {
 
 /// Kills the same programs. All are stopped first, so that none starts another one or reacts to the death of its child.
 pub fn end(root: u32, roots: &[Program], since: u64) {
-    let mut stopped = BTreeSet::new();
+    end_but_trackers(root, roots, since);
+}
+
+/// Kills a runner, which must not be reaped yet, and all its programs.
+pub(crate) fn end_runner(runner: u32) {
+    let has_tracker = end_but_trackers(runner, &[], 0);
+    kill(runner, has_tracker);
+}
+
+/// In a runner: kills all its programs, and then this process.
+pub fn end_with_programs() {
+    let own = std::process::id();
+    let has_tracker = end_but_trackers(own, &[], 0);
+    super::shared_memory::clean_up(true);
+    kill(own, has_tracker);
+}
+
+fn kill(runner: u32, has_tracker: bool) {
+    // The group has the programs that the process table does not show.
+    if !has_tracker {
+        runners::signal(runner, Signal::KillGroup);
+    }
+    runners::signal(runner, Signal::Kill);
+}
+
+/// Returns true if a resource tracker goes on.
+fn end_but_trackers(root: u32, roots: &[Program], since: u64) -> bool {
+    let (mut stopped, mut has_tracker) = (BTreeSet::new(), false);
     for _ in 0..ROUNDS {
-        let found = find(root, roots, since);
+        let (trackers, found): (BTreeSet<_>, BTreeSet<_>) = find(root, roots, since)
+            .into_iter()
+            .partition(|program| !stopped.contains(program) && is_tracker(program.pid));
+        has_tracker = !trackers.is_empty();
         let mut fresh = found.difference(&stopped).peekable();
         if fresh.peek().is_none() {
             break;
@@ -47,16 +80,27 @@ pub fn end(root: u32, roots: &[Program], since: u64) {
         fresh.for_each(|program| runners::signal(program.pid, Signal::Stop));
         stopped.extend(found);
     }
-    stopped.iter().for_each(|program| runners::signal(program.pid, Signal::Kill));
+    // Children first: a group that loses its leader while a member is stopped gets SIGHUP, which ends a tracker.
+    stopped.iter().rev().for_each(|program| runners::signal(program.pid, Signal::Kill));
+    has_tracker
 }
 
-/// In a runner: kills all its programs, and then this process.
-pub fn end_with_programs() {
-    let own = std::process::id();
-    end(own, &[], 0);
-    super::shared_memory::clean_up(true);
-    runners::signal(own, Signal::KillGroup);
-    runners::signal(own, Signal::Kill);
+fn is_tracker(pid: u32) -> bool {
+    if is_linux() {
+        let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        return String::from_utf8_lossy(&command).split('\0').any(starts_tracker);
+    }
+    let details = ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always);
+    let found = figure(pid, details, |process| {
+        process.cmd().iter().filter_map(|argument| argument.to_str()).any(starts_tracker)
+    });
+    found.unwrap_or(false)
+}
+
+/// True for the code by which `multiprocessing`, and its copy in joblib, start their trackers.
+fn starts_tracker(argument: &str) -> bool {
+    let module = argument.strip_prefix("from ").and_then(|rest| rest.split_once(" import main;"));
+    module.is_some_and(|(module, _)| module.ends_with(".resource_tracker"))
 }
 
 /// The lowest [`Program::started`] of a program that was started within the time `ago`.
@@ -127,11 +171,11 @@ fn read(processes: ProcessesToUpdate<'_>, details: ProcessRefreshKind) -> Option
 }
 
 /// A figure of one process, by the portable interface.
-fn figure(
+fn figure<T>(
     pid: u32,
     details: ProcessRefreshKind,
-    of: impl FnOnce(&sysinfo::Process) -> u64,
-) -> Option<u64> {
+    of: impl FnOnce(&sysinfo::Process) -> T,
+) -> Option<T> {
     let pid = Pid::from_u32(pid);
     read(ProcessesToUpdate::Some(&[pid]), details)?.process(pid).map(of)
 }
@@ -195,6 +239,14 @@ mod tests {
         assert_eq!(parse(7, line), Some(row(7, 3, 5, 812)));
         assert_eq!(parse(7, &line.replace(" S ", " Z ")), None);
         assert_eq!(parse(7, "7 (x"), None);
+    }
+
+    #[test]
+    fn a_tracker_is_known_by_its_code() {
+        assert!(starts_tracker("from multiprocessing.resource_tracker import main;main(5)"));
+        assert!(starts_tracker("from loky.backend.resource_tracker import main; main(5, False)"));
+        assert!(!starts_tracker("from multiprocessing.forkserver import main; main(5)"));
+        assert!(!starts_tracker("resource_tracker.py"));
     }
 
     #[test]

@@ -166,8 +166,7 @@ impl Runner {
         if *alive {
             // The runner is stopped first, so that it does not react to the end of its programs.
             runners::signal(self.pid, Signal::Stop);
-            process_tree::end(self.pid, &[], 0);
-            self.kill_group();
+            process_tree::end_runner(self.pid);
         }
     }
 
@@ -193,26 +192,20 @@ impl Runner {
         }
     }
 
-    /// The process must not be reaped yet, so that neither id can belong to another one.
-    fn kill_group(&self) {
-        runners::signal(self.pid, Signal::KillGroup);
-        runners::signal(self.pid, Signal::Kill);
-    }
-
     /// Lets an idle runner exit by itself: it reads the end of the stream.
     pub(super) fn close(&self) {
         // An error means that the socket is closed already.
         let _ = self.socket.shutdown(Shutdown::Write);
     }
 
-    /// Waits for the end of the process, kills the rest of its process group, and closes the socket. Returns a
+    /// Waits for the end of the process, kills the rest of its programs, and closes the socket. Returns a
     /// description of how it ended. It waits for the process, not the stream, since a grandchild may keep the stream
     /// open.
     pub(super) fn reap(&self, mut child: Child) -> String {
         runners::wait_unreaped(&child);
         {
             let mut alive = lock(&self.alive);
-            self.kill_group();
+            process_tree::end_runner(self.pid);
             *alive = false;
         }
         let words = match child.wait() {

@@ -1,5 +1,7 @@
 //! The present TLS configuration, from the files in one folder. When the files change, they are read again, so
 //! certificates can be renewed without a restart. Open connections keep their configuration.
+//!
+//! If files are gone, as after a cleaner of the temporary folder, a renewed certificate is kept only in memory.
 
 use super::files::{self, CA, CERT, KEY, Stamp};
 use super::identity::Identity;
@@ -11,6 +13,7 @@ use hustings_core::error::{Error, Result};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -48,6 +51,9 @@ pub struct Material {
     pub client: Arc<ClientConfig>,
     /// For incoming connections of new nodes with a token. It also sends the authority's certificate.
     pub enrolling: Arc<ServerConfig>,
+    /// With these a new certificate can be used without the files.
+    authorities: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
 }
 
 struct Loaded {
@@ -104,14 +110,32 @@ impl Tls {
     /// The public key of this process, for a new certificate.
     pub(crate) fn public_key(&self) -> Result<Vec<u8>> {
         let at = self.folder.join(KEY);
-        let key = KeyPair::try_from(&files::read_key(&at, REMEDY)?);
-        Ok(key.map_err(|e| files::problem(&at, e))?.der_bytes().to_vec())
+        let key = match self.has_files() {
+            true => files::read_key(&at, REMEDY)?,
+            false => self.current().key.clone_key(),
+        };
+        Ok(KeyPair::try_from(&key).map_err(|e| files::problem(&at, e))?.der_bytes().to_vec())
+    }
+
+    fn has_files(&self) -> bool {
+        stamps(&self.folder).iter().all(Option::is_some)
     }
 
     /// Stores a new certificate for the same key, and uses it at once. Only one file changes, so that a crash leaves a
     /// usable folder. If the certificate cannot be used, the old one is put back.
     pub(crate) fn replace(&self, certificate: &str) -> Result<()> {
         let at = self.folder.join(CERT);
+        if !self.has_files() {
+            let chain = CertificateDer::from_pem_slice(certificate.as_bytes());
+            let chain = vec![chain.map_err(|e| files::problem(&at, e))?];
+            let old = self.current();
+            let new = build(&self.folder, old.authorities.clone(), chain, old.key.clone_key())?;
+            if new.me.uri() != old.me.uri() {
+                return Err(files::problem(&at, format!("the new certificate is of {}", new.me)));
+            }
+            lock(&self.loaded).material = Arc::new(new);
+            return Ok(());
+        }
         let before = files::read(&at, REMEDY)?;
         files::write(&at, certificate.as_bytes())?;
         if let Err(error) = load(&self.folder) {
@@ -170,12 +194,21 @@ pub(super) fn now() -> UnixTime {
 fn load(folder: &Path) -> Result<Material> {
     let authorities = files::read_certificates(&folder.join(CA), REMEDY)?;
     let chain = files::read_certificates(&folder.join(CERT), REMEDY)?;
-    let key = files::read_key(&folder.join(KEY), REMEDY)?;
+    build(folder, authorities, chain, files::read_key(&folder.join(KEY), REMEDY)?)
+}
+
+/// `folder` is only named in errors.
+fn build(
+    folder: &Path,
+    authorities: Vec<CertificateDer<'static>>,
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<Material> {
     let me = check(folder, &authorities, &chain)?;
     let shown = chain[0].clone();
     let whole = chain.iter().chain(&authorities).cloned().collect();
     let sent_whole = certified(folder, whole, key.clone_key())?;
-    let sent = certified(folder, chain, key)?;
+    let sent = certified(folder, chain, key.clone_key())?;
     let roots = roots(folder, &authorities)?;
     let unusable = |e: &dyn fmt::Display| files::problem(&folder.join(CA), e);
     let client = client_config(roots.clone(), sent.clone(), &me).map_err(|e| unusable(&e))?;
@@ -193,6 +226,8 @@ fn load(folder: &Path) -> Result<Material> {
         server: Arc::new(server.map_err(|e| unusable(&e))?),
         client: Arc::new(client),
         enrolling: Arc::new(enrolling.map_err(|e| unusable(&e))?),
+        authorities,
+        key,
     })
 }
 
@@ -303,4 +338,34 @@ fn client_config(
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::platform::random::random_u64;
+    use crate::tls::Role;
+    use crate::tls::authority::{Authority, Subject};
+
+    #[test]
+    fn a_certificate_is_renewed_after_its_files_were_removed() {
+        let root = std::env::temp_dir().join(format!("hustings-tls-{:x}", random_u64()));
+        let authority = Authority::create(&root.join("ca")).unwrap();
+        let subject = |name, days| Subject::new(Role::Worker, name, &[], days).unwrap();
+        authority.issue(&subject("w", 1), &root.join("w")).unwrap();
+        let tls = Tls::open(&root.join("w")).unwrap();
+        std::fs::remove_dir_all(&root).unwrap();
+        let renew = |name, days| {
+            let key = tls.public_key().unwrap();
+            tls.replace(&authority.issue_for(&subject(name, days), &key).unwrap())
+        };
+        for days in [2, 3] {
+            let before = tls.current().expires_s;
+            renew("w", days).unwrap();
+            lock(&tls.loaded).looked_us = 0;
+            assert!(tls.current().expires_s > before);
+        }
+        assert!(renew("other", 4).is_err());
+        assert!(!root.exists());
+    }
 }

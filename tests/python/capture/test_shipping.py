@@ -187,6 +187,35 @@ def test_each_connection_finds_the_files_as_it_has_shipped_them(address, tmp_pat
 
 
 @pytest.mark.slow
+def test_a_runner_outlives_a_cleaner_that_ignores_locks(address, tmp_path):
+    write(tmp_path, {"rows.txt": "rows", "late.py": "NAME = 'late'"})
+    run(
+        tmp_path,
+        address,
+        """
+        import pathlib, shutil
+        def copies():
+            return next(x for x in pathlib.Path.cwd().parents if "hustings-code" in x.name)
+        def read():
+            return pathlib.Path("rows.txt").read_text()
+        def import_late():
+            shutil.rmtree(copies())
+            import late
+            return late.NAME
+        def remove_files(folder):
+            for path in [x for x in folder.rglob("*") if x.is_file()]:
+                path.unlink()
+        with connect(files=["rows.txt"]) as c:
+            folder = c.submit(copies).result()
+            for clean in (remove_files, shutil.rmtree):
+                clean(folder)
+                assert [c.submit(read).result() for _ in range(2)] == ["rows", "rows"]
+            assert c.submit(import_late).result() == "late"
+        """,
+    )
+
+
+@pytest.mark.slow
 def test_children_of_multiprocessing_need_no_file_of_the_script(address, tmp_path):
     write(tmp_path, helper("script"))
     run(

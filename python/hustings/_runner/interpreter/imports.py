@@ -13,9 +13,15 @@ def install() -> None:
 
     def _load_unlocked(spec: Any) -> Any:
         if scope.current.get() is None:
-            return load(spec)
-        with variables.Initializing():
-            return load(spec)
+            module = load(spec)
+        else:
+            with variables.Initializing():
+                module = load(spec)
+        if spec.name == "multiprocessing.shared_memory":
+            from . import shared_blocks
+
+            shared_blocks.install(module)
+        return module
 
     # Tracebacks and warnings skip the frames of this file.
     _load_unlocked.__code__ = _load_unlocked.__code__.replace(co_filename=load.__code__.co_filename)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import traceback
 import weakref
+from collections.abc import Callable
 from contextvars import ContextVar
 from types import FrameType
 from typing import Any
@@ -19,7 +20,7 @@ _WAITERS = ("gather.", "_wait.", "as_completed.", "_AsCompletedIterator.")
 class Scope:
     """The running coroutines and threads of an attempt, a step or an initializer."""
 
-    __slots__ = ("call", "is_lasting", "loop", "parent", "primitives", "tasks", "threads")
+    __slots__ = ("blocks", "call", "is_lasting", "loop", "parent", "primitives", "tasks", "threads")
 
     def __init__(self, is_lasting: bool, call: Any = None, parent: Scope | None = None) -> None:
         self.is_lasting = is_lasting
@@ -35,6 +36,14 @@ class Scope:
         """Work that cannot be cancelled: threads, calls in thread pools, shielded tasks."""
         self.primitives: weakref.WeakValueDictionary[int, object] | None = None
         """The locks, events and queues that it has created, by their ids."""
+        self.blocks: dict[str, Callable[[str], None]] | None = None
+        """The names of the shared memory that it has created, each with what removes it."""
+
+    def remove_blocks(self) -> None:
+        """Remove its shared memory, after it was interrupted."""
+        blocks, self.blocks = self.blocks or {}, None
+        for name, remove in list(blocks.items()):
+            remove(name)
 
     def add_task(self, task: asyncio.Task[Any]) -> None:
         """Note a task that its code has created."""

@@ -227,6 +227,8 @@ class Call(running.Process):
                 _core.end_descendants(program.pid)
                 with contextlib.suppress(OSError):
                     os.kill(program.pid, signal.SIGKILL)
+        if self._is_cancelled or (self._is_interrupted and self._error is not None):
+            self._scope.remove_blocks()
         if self._is_interrupted or self.attempt.has_retries:
             threads.cancel_unstarted(self._scope)
             while self._scope.threads:
