@@ -370,9 +370,11 @@ class Node:
         own: str = "{}",
         signature: str = "",
         code_version: int = 0,
+        files: Sequence[str] = ...,
     ) -> None:
         """Lets this node run a function under a name. ``own``: its options as fields of
-        ``TaskSpec``, as JSON, for tasks with ``own_options``.
+        ``TaskSpec``, as JSON, for tasks with ``own_options``. Without its ``files``, the node is
+        not ready.
         """
     def declare(self, name: str, codec: str, payload: bytes, options: str, pace: str) -> None:
         """Its code declares a schedule of a registered task: its codec, its encoded arguments, its
@@ -716,6 +718,7 @@ class Client:
         ``uptime_s``, ``allow_pickle``, ``allow_faults``, ``faults`` (list of ``{source, target,
         cut, drop, delay_s, jitter_s}``), ``clock_rate``, ``removed``, ``problem`` (why it can never
         be a member, or ``None``), ``refusals`` (``{wrong_cluster, wrong_node, strangers}``),
+        ``conditions`` (list of ``{kind, subject, text, is_severe, task_id, node_name}``),
         ``steals`` (``{asked, granted, refused}``, or ``None`` where it does not lead), ``limits``
         (``{key, concurrent, per_second, running, tasks}`` of those with most unfinished tasks),
         ``limited_keys`` (how many limits there are),

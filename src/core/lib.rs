@@ -6,6 +6,7 @@ mod convert;
 
 pub mod batching;
 pub mod client;
+pub mod conditions;
 pub mod config;
 pub mod election;
 pub mod engine;

@@ -3,6 +3,7 @@
 //!
 //! Elections have their own messages in [`crate::election`], because a heartbeat must never wait behind tasks.
 
+use crate::conditions::Condition;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::load::{Load, Position};
 use crate::proto as pb;
@@ -532,11 +533,13 @@ pub struct NodeStatus {
     pub values: ValueStatus,
     /// In seconds since 1970; 0: the node has no certificate.
     pub certificate_expires_s: u64,
+    pub conditions: Vec<Condition>,
 }
 
 record! {
     NodeStatus = pb::NodeStatus {
-        score, queued, runners, running, paused, starting, draining, certificate_expires_s, progress
+        score, queued, runners, running, paused, starting, draining, certificate_expires_s, progress,
+        conditions
     }
     write(it) {
         load: Some(it.load.to_proto()),

@@ -19,6 +19,7 @@
 pub mod blobs;
 pub mod client;
 pub mod clock;
+mod conditions;
 pub mod content;
 pub mod dashboard;
 pub mod disk_watch;

@@ -291,14 +291,15 @@ impl Node {
         self.parts().pool.renew();
     }
 
-    /// Registers a function together with its own task options, and what it adds to the project.
+    /// Registers a function with its own task options, what it adds to the project, and the files that it needs.
     pub fn register_with(
         &self,
         name: String,
         source: FunctionSource,
-        (options, project): (Declaration, Project),
+        (options, project, files): (Declaration, Project, Vec<std::path::PathBuf>),
     ) -> Result<()> {
         self.parts().functions.update_project(project);
+        self.parts().functions.set_files(name.clone(), files);
         self.parts().functions.set_options(name.clone(), options);
         self.register(name, source)
     }

@@ -10,7 +10,8 @@ use hustings_core::scheduler::extensions::calendar::Plan;
 use hustings_core::state::command::{Function, FunctionRef, FunctionSource};
 use hustings_core::state::schedules::{MAX_SCHEDULES, Schedule};
 use hustings_core::task::Declaration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 /// Registered functions by name, and schedules.
@@ -22,6 +23,8 @@ pub struct OwnFunctions {
     since_ms: Mutex<u64>,
     options: Mutex<BTreeMap<String, Declaration>>,
     project: Mutex<Project>,
+    /// By function: the files that a new runner imports for it.
+    files: Mutex<BTreeMap<String, Vec<PathBuf>>>,
     allow_pickle: bool,
 }
 
@@ -74,6 +77,7 @@ impl OwnFunctions {
     pub(crate) fn keep_only(&self, functions: &[String], schedules: &[String], now_ms: u64) {
         lock(&self.by_name).retain(|name, _| functions.contains(name));
         lock(&self.options).retain(|name, _| functions.contains(name));
+        lock(&self.files).retain(|name, _| functions.contains(name));
         lock(&self.project).signatures.retain(|name, _| functions.contains(name));
         lock(&self.schedules).retain_mut(|schedule| {
             Arc::make_mut(schedule).declared_ms = now_ms;
@@ -89,6 +93,19 @@ impl OwnFunctions {
             true => drop(options.remove(&name)),
             false => drop(options.insert(name, own)),
         }
+    }
+
+    pub(crate) fn set_files(&self, name: String, files: Vec<PathBuf>) {
+        lock(&self.files).insert(name, files);
+    }
+
+    pub(crate) fn files(&self) -> BTreeSet<PathBuf> {
+        lock(&self.files).values().flatten().cloned().collect()
+    }
+
+    /// Number of registered functions.
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.by_name).len()
     }
 
     /// Adds signatures, and replaces the version of the code.

@@ -4,6 +4,7 @@ use crate::blobs::executor::BlobExecutor;
 use crate::blobs::local::{LocalCopies, Medium};
 use crate::blobs::{Values, ValuesOptions};
 use crate::clock::Clock;
+use crate::conditions::{ConditionWatch, FileCheck};
 use crate::dashboard::{Scrape, Served};
 use crate::disk_watch::DiskWatch;
 use crate::driver::committer::{Commit, Committer};
@@ -66,6 +67,7 @@ use hustings_core::messages::{Ended, Event};
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::state::command::Member;
 use hustings_core::values::capacity::{Capacity, fit_log};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -226,6 +228,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
             values: values.clone(),
             functions: functions.clone(),
             tls: listeners.tls.clone(),
+            conditions: Vec::new(),
         },
         history: history.clone(),
         driver: driver.clone(),
@@ -311,7 +314,8 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     };
     let (tls, authority) = (listeners.tls.clone(), listeners.authority.clone());
     let services = services(&parts, &admission, authority.clone());
-    listeners.serve(&services, scrape(&parts, &clock, (tally, spans), tls.clone()));
+    let files = watch_conditions(&parts, &clock, &services, &listeners);
+    listeners.serve(&services, scrape(&parts, &clock, (tally, spans), tls.clone(), files));
     spawn(server::serve_tunnels(services.clone(), tunnels, tls.clone()));
     if let Some(tls) = tls {
         let (admission, driver, lifecycle) =
@@ -409,11 +413,43 @@ fn services(
     Services { client: Arc::new(client), peer: Arc::new(peer), relay: Arc::new(relay), blobs }
 }
 
+fn watch_conditions(
+    parts: &Parts,
+    clock: &Clock,
+    services: &Services,
+    listeners: &Listeners,
+) -> Arc<FileCheck> {
+    let NodeOptions { runner_argv, endpoints, .. } = &parts.options;
+    let of_page = endpoints.page_tls.as_ref().and_then(|folder| Tls::open(folder).ok());
+    let files = Arc::new(FileCheck {
+        holder: format!("node {}", parts.view.me.name),
+        has_slots: parts.view.me.slots > 0,
+        // Another name is looked up in `PATH`.
+        interpreter: runner_argv.first().map(PathBuf::from).filter(|it| it.is_absolute()),
+        functions: parts.functions.clone(),
+        authority: listeners.authority.clone(),
+        found: Default::default(),
+    });
+    let watch = ConditionWatch {
+        config: parts.config.clone(),
+        clock: clock.clone(),
+        view: parts.view.clone(),
+        driver: parts.driver.clone(),
+        callers: services.client.streams.callers.clone(),
+        pool: parts.pool.clone(),
+        certificates: listeners.tls.iter().cloned().chain(of_page).collect(),
+        files: files.clone(),
+    };
+    spawn(watch.run());
+    files
+}
+
 fn scrape(
     parts: &Parts,
     clock: &Clock,
     (tally, spans): (SharedTally, Option<Arc<SpanQueue>>),
     tls: Option<Arc<Tls>>,
+    files: Arc<FileCheck>,
 ) -> Scrape {
     let (view, driver, leader) = (parts.view.clone(), parts.driver.clone(), parts.leader.clone());
     let sources = Sources {
@@ -433,6 +469,7 @@ fn scrape(
         leader,
         lifecycle,
         values,
+        files,
     }
 }
 

@@ -788,6 +788,14 @@ impl Future {
 fn unsettled(home: &Home, handle: &Handle, waited: Duration) -> Error {
     let (trouble, leaderless) = (home.client.trouble(), home.client.leaderless());
     let (task, phase) = (handle.task(), handle.phase());
+    match home.client.locked_out() {
+        Some(expired) if phase == Phase::Submitted => return expired,
+        // The task goes on, and its outcome arrives after a renewal.
+        Some(expired) => {
+            return Error::WaitTimeout { what: format!("task {task} ({expired})"), waited };
+        }
+        None => {}
+    }
     if let (Phase::Submitted, Some(quorum)) = (phase, leaderless) {
         let detail = format!("{quorum}; task {task} was not accepted within {waited:?}");
         return Error::NoQuorum { detail };

@@ -26,10 +26,11 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
 use std::io::Write;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 
-type Registration = (String, FunctionSource, (Declaration, Project));
+type Registration = (String, FunctionSource, (Declaration, Project, Vec<PathBuf>));
 
 /// The fields of [`NodeRequests`].
 type Requests = (u64, Vec<String>);
@@ -94,7 +95,8 @@ impl Node {
     }
 
     /// Registers a function under a name. `own` are its own options: fields of `TaskSpec` in `proto/`, as JSON.
-    #[pyo3(signature = (name, reference=None, pickled=None, own="{}", signature="", code_version=0))]
+    #[pyo3(signature = (name, reference=None, pickled=None, own="{}", signature="", code_version=0, files=Vec::new()))]
+    #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn register(
         &self,
         name: String,
@@ -103,11 +105,13 @@ impl Node {
         own: &str,
         signature: &str,
         code_version: u64,
+        files: Vec<PathBuf>,
     ) -> PyResult<()> {
         let invalid = |problem: String| errors::config("own", problem);
         let own: TaskSpec = serde_json::from_str(own).map_err(|e| invalid(e.to_string()))?;
         let signatures = [(name.clone(), signature.to_owned())].into();
-        let own = (Declaration::new(own).map_err(invalid)?, Project { code_version, signatures });
+        let own =
+            (Declaration::new(own).map_err(invalid)?, Project { code_version, signatures }, files);
         check_fork(self.generation, "node")?;
         let source = function_source(reference, pickled)?;
         match self.running.get() {

@@ -134,6 +134,7 @@ impl Place {
                 executor: BlobExecutor::start(values.clone(), Arc::new(runners), ended),
                 values,
                 functions: crate::work::registered(),
+                conditions: Vec::new(),
                 tls: None,
             },
             history: history.clone(),

@@ -50,26 +50,18 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Tasks of {{ $labels.task }} went past their crash budget and are quarantined
-      - alert: HustingsCertificateExpiresSoon
-        # Nodes renew after half of the lifetime, so short-lived certificates alert only if that fails.
-        expr: >-
-          hustings_certificate_expiry_timestamp_seconds - time() < 30 * 86400
-          and hustings_certificate_expiry_timestamp_seconds - time() < hustings_certificate_lifetime_seconds / 3
+      - alert: HustingsProblemAhead
+        # A node and its leader both report the node's problems.
+        expr: max by (job, kind, subject, member) (hustings_problem{level="warning"}) == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: The node's log says why it was not renewed.
-      - alert: HustingsDiskSick
-        expr: hustings_disk_full == 1 or hustings_disk_hung == 1
+          summary: "Will soon end or reach its limit: {{ $labels.kind }} {{ $labels.subject }} {{ $labels.member }}"
+          description: "`hustings status` says when, and what to do."
+      - alert: HustingsWorkStopped
+        expr: max by (job, kind, subject, member) (hustings_problem{level="critical"}) == 1
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: The disk of {{ $labels.instance }} is full or hangs
-      - alert: HustingsLimitsExceeded
-        expr: hustings_limits_exceeded == 1
-        for: 5m
-        labels: {severity: page}
-        annotations:
-          summary: A voter has too little free disk space, so work that needs more room is refused
-          description: "`hustings_disk_free_bytes` shows which one."
+          summary: "Has ended, stopped or reached its limit: {{ $labels.kind }} {{ $labels.subject }} {{ $labels.member }}"
+          description: "`hustings status` says what to do."

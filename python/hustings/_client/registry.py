@@ -99,10 +99,13 @@ def warn_of_undeclared(modules: Sequence[str]) -> None:
             warn_never_runs(value.name, stacklevel=4)
 
 
-def register(node: _core.Node, name: str, source: str | bytes, task: Any = None) -> None:
+def register(
+    node: _core.Node, name: str, source: str | bytes, task: Any = None, modules: Sequence[str] = ()
+) -> None:
     """Register a function with the options that it declares, for calls by its name.
 
     ``source`` is ``module:qualname`` or a pickle. Without ``task``, a reference is imported.
+    Runners import ``modules`` first.
     """
     if task is None and isinstance(source, str):
         # Its calls report the error. The module may also be importable only in runners.
@@ -111,11 +114,20 @@ def register(node: _core.Node, name: str, source: str | bytes, task: Any = None)
     own = task._options.to_json(b"", task._hints()) if _is_a(task, Task) else "{}"
     signature = project.parameters_of(task)
     if isinstance(source, str):
-        version = project.code_version(source.partition(":")[0])
-        node.register(name, reference=source, own=own, signature=signature, code_version=version)
+        module = source.partition(":")[0]
+        version, files = project.code_version(module), _files_of([module, *modules])
+        node.register(
+            name, reference=source, own=own, signature=signature, code_version=version, files=files
+        )
     else:
         version = project.code_version(str(getattr(task, "__module__", "")))
         node.register(name, pickled=source, own=own, signature=signature, code_version=version)
+
+
+def _files_of(modules: Iterable[str]) -> list[str]:
+    """Return the files that a new runner needs. It needs no script, whose functions travel."""
+    found = (getattr(sys.modules.get(x), "__file__", None) for x in modules if x != "__main__")
+    return [os.path.abspath(x) for x in found if isinstance(x, str) and os.path.isfile(x)]
 
 
 def imported_tasks() -> dict[str, str]:

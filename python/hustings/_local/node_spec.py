@@ -70,7 +70,7 @@ def create_native(spec: NodeSpec) -> _core.Node:
     """Return a node in this process that does not listen yet."""
     functions, node = import_tasks(spec.tasks), _core.Node(spec)
     for name, reference in functions.items():
-        register(node, name, reference)
+        register(node, name, reference, modules=spec.tasks)
     declare_schedules(node, functions, spec.allow_pickle)
     return node
 

@@ -318,15 +318,17 @@ class Node(FixedSettings):
         self._callbacks = Callbacks(self._single)
         self._registrations: dict[str, Registration] = {}
         for function, reference in functions.items():
-            self._register(function, reference)
+            self._register(function, reference, modules=modules)
         self._single.set_up(None, lambda x: declare_schedules(x, functions, bool(allow_pickle)))
 
     @property
     def _node(self) -> _core.Node:
         return self._single.core
 
-    def _register(self, name: str, source: str | bytes, declared: object = None) -> None:
-        self._single.set_up(name, lambda node: register(node, name, source, declared))
+    def _register(
+        self, name: str, source: str | bytes, declared: object = None, modules: Sequence[str] = ()
+    ) -> None:
+        self._single.set_up(name, lambda node: register(node, name, source, declared, modules))
 
     def register(self, name: str, fn: Callable[..., Any] | str) -> None:
         """Lets this node run ``fn`` (a callable, or ``"module:qualname"``) under ``name``. Tasks of

@@ -27,6 +27,7 @@ pub mod retries;
 pub mod rivals;
 pub mod schedules;
 mod snapshot;
+mod usage;
 pub mod values;
 
 pub use cluster_state::ClusterState;

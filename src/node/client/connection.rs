@@ -103,6 +103,7 @@ async fn serve(shared: &Arc<Shared>, target: &Found) -> End {
         found = await_successor(shared, target) => End::Moved(found),
         found = await_successor(shared, target) => End::Moved(found),
         () = flush(shared, target, &submit, &ids) => End::Closed,
+        () = shared.renewed.notified() => End::Broken("the certificate was renewed".into()),
     }
 }
 

@@ -3,8 +3,8 @@
 use super::found::{Respondent, mark_silent, names_leader, own_id, quorum_of};
 use super::peers::STATUS_TIMEOUT;
 use super::refused::{
-    Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, no_quorum, refused,
-    schedule_refused, wait_for,
+    Attempt, NOT_ADMITTED, change_refused, from_status, is_passing, refused, schedule_refused,
+    wait_for,
 };
 use super::{Client, Grpc, Handle, Phase, ScheduleChange, wire};
 use crate::clock::Clock;
@@ -59,7 +59,7 @@ impl Client {
         if let Some(address) = address {
             let address = address::check(address)?;
             let answer = self.shared.peers.status(&address, timeout).await;
-            return answer.map_err(|why| no_quorum(&format!("{address}: {why}")));
+            return answer.map_err(|why| self.shared.no_quorum(&format!("{address}: {why}")));
         }
         self.within(timeout, "status", || async {
             let asked = self.shared.peers.candidates();
@@ -124,7 +124,7 @@ impl Client {
                     others.len(),
                     self.shared.peers.candidates().len()
                 );
-                return Err(no_quorum(&detail));
+                return Err(self.shared.no_quorum(&detail));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(Duration::from_millis(50));
@@ -634,8 +634,12 @@ impl Client {
         match tokio::time::timeout(timeout.max(PAUSE), tries).await {
             Ok(answer) => answer,
             Err(_) => Err(match (lock(&trouble).take(), self.leaderless()) {
-                (Some(problem), _) => no_quorum(&format!("{what} found nobody: {problem}")),
-                (None, Some(quorum)) => no_quorum(&format!("{quorum}; {what} has to wait")),
+                (Some(problem), _) => {
+                    self.shared.no_quorum(&format!("{what} found nobody: {problem}"))
+                }
+                (None, Some(quorum)) => {
+                    self.shared.no_quorum(&format!("{quorum}; {what} has to wait"))
+                }
                 (None, None) => Error::WaitTimeout { what: what.into(), waited: timeout },
             }),
         }

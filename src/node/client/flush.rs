@@ -135,7 +135,8 @@ impl Client {
     ) -> String {
         let mut parts = Vec::new();
         if !open.is_empty() {
-            let why = self.leaderless().unwrap_or_else(|| self.trouble());
+            let expired = self.locked_out().map(|error| error.to_string());
+            let why = expired.or_else(|| self.leaderless()).unwrap_or_else(|| self.trouble());
             let why = if why.is_empty() { why } else { format!("; {why}") };
             let (count, ids) = (open.len(), shown(open.iter().copied()));
             parts.push(format!("{count} tasks are not accepted after {timeout:?}: {ids}{why}"));

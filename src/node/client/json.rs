@@ -6,6 +6,7 @@ use crate::client::messages::{
 };
 use crate::client::words::{author, node_text, number, task_text};
 use crate::proto::SlowPart;
+use hustings_core::conditions::Condition;
 use hustings_core::ids::ClusterId;
 use hustings_core::proto::{Recovery, StoreStatus, WaitingTasks};
 use hustings_core::record::Fields;
@@ -239,6 +240,14 @@ fn slow_part(slow: &SlowPart) -> Value {
     })
 }
 
+fn condition(it: &Condition) -> Value {
+    object!(it => {
+        kind, subject, text, is_severe,
+        task_id: text(&it.task_id),
+        node_name: text(&it.node_name),
+    })
+}
+
 pub fn status(status: &StatusResponse) -> Value {
     object!(status => {
         me: status.me.as_ref().map(me),
@@ -282,6 +291,7 @@ pub fn status(status: &StatusResponse) -> Value {
         recovery: status.recovery.as_ref().map(recovery),
         slow: status.slow.iter().map(slow_part).collect::<Vec<_>>(),
         missing_founders,
+        conditions: status.conditions.iter().map(condition).collect::<Vec<_>>(),
         ranking: status.ranking.iter().map(ranked).collect::<Vec<_>>(),
     })
 }

@@ -4,6 +4,7 @@
 mod attachments;
 mod blobs;
 mod cancel;
+mod certificate;
 mod completion;
 mod connection;
 mod control;
@@ -151,6 +152,8 @@ struct Shared {
     on_warning: OnceLock<Box<dyn Fn(String) + Send + Sync>>,
     on_misses: OnceLock<Box<dyn Fn() + Send + Sync>>,
     deadline_moved: Notify,
+    /// This client has a new certificate.
+    renewed: Notify,
     /// Closed together with the client, which wakes all waiting tasks.
     closing: Semaphore,
     contact: Mutex<Contact>,
@@ -195,6 +198,7 @@ impl Shared {
             on_warning: OnceLock::new(),
             on_misses: OnceLock::new(),
             deadline_moved: Notify::new(),
+            renewed: Notify::new(),
             closing: Semaphore::new(0),
             contact: Mutex::default(),
             records: Mutex::default(),
@@ -246,7 +250,7 @@ impl Shared {
         let (trouble, timeout) = (lock(&self.contact).trouble.clone(), self.options.timeout);
         let asked = addresses.join(", ");
         let detail = format!("no node answered within {timeout:?} at {asked}; {trouble}");
-        Error::NoQuorum { detail }
+        self.peers.dialler().check_expiry().err().unwrap_or(Error::NoQuorum { detail })
     }
 }
 
@@ -331,6 +335,9 @@ impl Client {
         shared.runtime.get_or_init(tokio::runtime::Handle::current);
         if shared.options.watch {
             spawn(watch::watch_members(shared.clone()));
+        }
+        if shared.options.tls.is_some() {
+            spawn(certificate::follow(shared.clone()));
         }
         let (run, uncache) =
             (connection::run(shared.clone(), found), parts::uncache_dropped(shared.clone()));
@@ -455,6 +462,12 @@ impl Client {
     /// The state of the quorum while there is no leader; otherwise `None`.
     pub fn leaderless(&self) -> Option<String> {
         lock(&self.shared.contact).leaderless.clone()
+    }
+
+    /// The error of this client's certificate, if that has expired and no leader is in reach.
+    pub fn locked_out(&self) -> Option<Error> {
+        let is_led = self.connected_to().is_some() && self.leaderless().is_none();
+        self.shared.peers.dialler().check_expiry().err().filter(|_| !is_led)
     }
 
     /// Replaces the addresses that were given at the start, for a cluster whose nodes move.

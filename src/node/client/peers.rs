@@ -269,6 +269,11 @@ impl Peers {
         Ok(grpc)
     }
 
+    /// Lets later calls open new connections.
+    pub(crate) fn forget_channels(&self) {
+        lock(&self.channels).clear();
+    }
+
     /// Like [`Peers::grpc`], with a connection that no other call uses. The shared one is not replaced, since the
     /// session's probes must use the connection of its streams.
     pub(crate) fn separate_grpc(&self, address: &str) -> Result<Grpc> {

@@ -3,7 +3,7 @@
 use super::Client;
 use super::control::PAUSE;
 use super::peers::STATUS_TIMEOUT;
-use super::refused::{Attempt, from_status, no_quorum, refused};
+use super::refused::{Attempt, from_status, refused};
 use crate::clock::Clock;
 use crate::platform::background::aside;
 use crate::proto::backup_record::Record;
@@ -69,7 +69,9 @@ impl Client {
         match tokio::time::timeout(timeout, grpc.force_new_cluster(request)).await {
             Ok(Ok(_)) => Ok(survey),
             Ok(Err(status)) => Err(from_status("force-new-cluster", address, &status)),
-            Err(_) => Err(no_quorum(&format!("{address} did not answer within {timeout:?}"))),
+            Err(_) => {
+                Err(self.shared.no_quorum(&format!("{address} did not answer within {timeout:?}")))
+            }
         }
     }
 
@@ -86,7 +88,9 @@ impl Client {
                 Err(Attempt::Again(problem)) => problem,
             };
             if clock.now().since(*first_failure.get_or_insert(clock.now())) >= timeout {
-                return Err(no_quorum(&format!("no leader completed the backup: {problem}")));
+                return Err(self
+                    .shared
+                    .no_quorum(&format!("no leader completed the backup: {problem}")));
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -3,6 +3,7 @@
 use super::answer::{self, Answer};
 use super::server::{Line, Site};
 use crate::blobs::Values;
+use crate::conditions::FileCheck;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
 use crate::membership::{ClusterView, Lifecycle};
@@ -28,6 +29,7 @@ pub(crate) struct Scrape {
     pub leader: Arc<LeaderTracker>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub values: Arc<Values>,
+    pub files: Arc<FileCheck>,
 }
 
 impl Site for Scrape {
@@ -75,6 +77,9 @@ impl Scrape {
         }
         if self.view.storage.as_ref().is_some_and(|storage| storage.health().is_hung()) {
             return unwell("the disk of this node hangs (limits.disk_timeout_s)");
+        }
+        if let Some(why) = self.files.why_not_ready() {
+            return unwell(why);
         }
         // The connection to a leader that was cut off stays open for up to half a minute.
         let voter = self

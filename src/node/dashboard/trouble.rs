@@ -11,6 +11,7 @@ use crate::client::{Client, TaskSpec};
 use crate::clock::Clock;
 use crate::net::task_filter::TaskFilter;
 use bytes::Bytes;
+use hustings_core::conditions::Kind as ConditionKind;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use hustings_core::proto::StackKind;
@@ -385,6 +386,12 @@ pub(crate) fn hide_keys(status: &mut StatusResponse, texts: Texts) {
         status.avoided_nodes.iter_mut().for_each(|one| one.error.clear());
         status.paused_workflows.iter_mut().for_each(|one| one.difference.clear());
         (1..).zip(&mut status.clients).for_each(|(at, one)| one.name = format!("client {at}"));
+        for one in &mut status.conditions {
+            if one.is(ConditionKind::ClientCertificate) || one.is(ConditionKind::Code) {
+                let subject = std::mem::take(&mut one.subject);
+                one.text = one.text.replace(&format!("{subject:?}"), "(hidden)");
+            }
+        }
     }
     let limits = status.limits.iter_mut().filter_map(|known| known.limit.as_mut());
     for (number, limit) in (1..).zip(limits).filter(|_| texts < Texts::All) {

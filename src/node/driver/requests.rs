@@ -2,6 +2,7 @@
 
 use super::task_loop::TaskLoop;
 use super::views::{self, Figures, Listed, LoopStatus, WorkerView};
+use hustings_core::conditions::Condition;
 use hustings_core::engine::Environment;
 use hustings_core::error::Error;
 use hustings_core::feature::Feature;
@@ -35,6 +36,8 @@ pub enum Request {
     CheckNewcomer(Member, Sender<Option<Error>>),
     /// See [`hustings_core::scheduler::Scheduler::code_versions`].
     CodeVersions(TaskId, Sender<Option<Box<[u64]>>>),
+    /// Takes this node's own conditions, and checks those of the cluster if this node leads.
+    Conditions(Vec<Condition>, Sender<Vec<Condition>>),
     Describe(Box<pb::DescribeRequest>, Sender<pb::DescribeResponse>),
     Explain(TaskId, Sender<Explanation>),
     Figures(Sender<Figures>),
@@ -120,6 +123,11 @@ impl TaskLoop {
                 let spec = host.state().live().get(&task).map(|live| live.spec.clone());
                 let none = Some(Box::default());
                 reply(answer, spec.map_or(none, |spec| scheduler.code_versions(now, &spec)));
+            }
+            Request::Conditions(own, answer) => {
+                let found = scheduler.conditions(now, &host.state(), &mut self.condition_scan);
+                reply(answer, found.clone());
+                (self.host.conditions, self.cluster_conditions) = (own, found);
             }
             Request::Describe(request, answer) => {
                 reply(answer, views::describe(&host.state(), (scheduler, now), &request));

@@ -24,6 +24,7 @@ use crate::runner::executor::TaskExecutor;
 use crate::tls::Tls;
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
+use hustings_core::conditions::Condition;
 use hustings_core::config::Config;
 use hustings_core::engine::{Engine, EngineOptions, Environment};
 use hustings_core::feature::Feature;
@@ -33,6 +34,7 @@ use hustings_core::messages::{
 };
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::registry::Registry;
+use hustings_core::scheduler::explain::conditions::ConditionScan;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Member, Report};
 use hustings_core::values::{Stamp, ValueStatus};
@@ -69,6 +71,8 @@ pub struct Host {
     /// Functions that this node registered, and whether it accepts pickled ones.
     pub functions: Arc<OwnFunctions>,
     pub tls: Option<Arc<Tls>>,
+    /// This node's own, as of their last check.
+    pub conditions: Vec<Condition>,
 }
 
 impl Environment for Host {
@@ -95,6 +99,7 @@ impl Environment for Host {
             starting: self.executor.loading(),
             values: ValueStatus { waiting, ..self.values.status() },
             certificate_expires_s: self.tls.as_ref().map_or(0, |tls| tls.current().expires_s),
+            conditions: self.conditions.clone(),
             ..NodeStatus::default()
         }
     }
@@ -148,6 +153,9 @@ pub struct TaskLoop {
     /// Uploads that wait until their value is listed.
     pub(super) store_answers: BTreeMap<Stamp, oneshot::Sender<()>>,
     pub(super) journal_writes: JournalWrites,
+    /// As of their last check; empty unless this node led then.
+    pub(super) cluster_conditions: Vec<Condition>,
+    pub(super) condition_scan: ConditionScan,
 }
 
 impl TaskLoop {
@@ -179,6 +187,8 @@ impl TaskLoop {
             cancel_answers: BTreeMap::new(),
             store_answers: BTreeMap::new(),
             journal_writes: JournalWrites::default(),
+            cluster_conditions: Vec::new(),
+            condition_scan: ConditionScan::default(),
             me,
             host,
             driver,

@@ -1,6 +1,7 @@
 //! A node's event history and log lines.
 
 pub(crate) mod assignments;
+pub(crate) mod conditions;
 pub(crate) mod failures;
 pub mod filter;
 pub mod history;

@@ -1,5 +1,4 @@
-//! Keeps a node's certificate valid: renews it after half of its time at a voter that has the authority, and warns if
-//! that does not happen.
+//! Keeps a node's certificate valid: renews it after half of its time at a voter that has the authority.
 
 use super::admission::{AdmissionCalls, Refused};
 use super::lifecycle::Lifecycle;
@@ -8,7 +7,7 @@ use crate::net::address;
 use crate::tls::authority::{Authority, Subject};
 use crate::tls::terms::now_s;
 use crate::tls::verify::date;
-use crate::tls::{Identity, Role, Tls, tokens};
+use crate::tls::{Identity, Tls, tokens};
 use hustings_core::error::{Error, Result};
 use hustings_core::messages::Event;
 use hustings_core::proto as pb;
@@ -17,10 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A certificate that nobody has renewed so far is warned about from this time before its end.
-const WARNING: Duration = Duration::from_secs(30 * 86_400);
-/// Time between two warnings in seconds.
-const WARN_AGAIN_S: u64 = 86_400;
 /// The certificate is checked this many times in its remaining time, with pauses between these two.
 const CHECKS: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
@@ -60,18 +55,13 @@ impl Renewal {
     /// Runs as long as the node. Without a valid certificate it cannot move large values, so it must not keep tasks: a
     /// worker ends, and a voter, which its cluster may still need, takes no more until it has a new one.
     pub(crate) async fn run(self) {
-        let is_renewed = self.tls.current().me.role == Role::Worker;
-        let (mut is_renewed, mut warned_s, mut why) = (is_renewed, 0, String::new());
         let mut was_expired = false;
         loop {
             let terms = self.tls.current().me.terms.clone();
             if terms.left() < terms.lifetime() / 2 && !terms.left().is_zero() {
-                match self.renew().await {
-                    Ok(()) => (is_renewed, warned_s, why) = (true, 0, String::new()),
-                    Err(problem) => why = format!("; it was not renewed: {problem}"),
-                }
+                self.tls.note_renewal(self.renew().await.err());
             }
-            let material = self.tls.current();
+            let (material, why) = (self.tls.current(), self.tls.why_not_renewed());
             let left = Duration::from_secs(material.expires_s.saturating_sub(now_s()));
             let end = date(UnixTime::since_unix_epoch(Duration::from_secs(material.expires_s)));
             if left.is_zero() && !self.admission.view.member().voter {
@@ -94,13 +84,6 @@ impl Renewal {
                 [stopping, removed, draining].iter().any(|is| is.load(Ordering::Acquire));
             if std::mem::take(&mut was_expired) && !is_drained {
                 self.driver.handle(Event::DrainEnded);
-            }
-            let warning = if is_renewed { WARNING.min(terms.lifetime() / 3) } else { WARNING };
-            if left < warning && now_s() >= warned_s + WARN_AGAIN_S {
-                warned_s = now_s();
-                tracing::warn!(
-                    "the certificate of this node expires on {end}{why}; see: hustings certs"
-                );
             }
             tokio::time::sleep((left / CHECKS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         }

@@ -18,6 +18,7 @@ pub(super) fn write(sources: &Sources, seen: &Figures, counted: &Counted) -> Str
     // A copy, so that the task loop does not wait while the text is written.
     let tally = lock(&sources.tally).clone();
     node(&mut text, sources);
+    problems(&mut text, seen);
     leadership(&mut text, sources, counted);
     fitness(&mut text, seen);
     tasks(&mut text, &tally);
@@ -61,6 +62,20 @@ fn node(text: &mut Exposition, Sources { view, tls, .. }: &Sources) {
     let value =
         certificate.as_ref().map(|certificate| certificate.me.terms.lifetime().as_secs_f64());
     text.single("certificate_lifetime_seconds", Kind::Gauge, help, value);
+}
+
+fn problems(text: &mut Exposition, seen: &Figures) {
+    let help = "1 for what will soon end or reach its limit (warning), or has (critical).";
+    text.family("problem", Kind::Gauge, help);
+    for it in &seen.conditions {
+        let labels = [
+            ("kind", it.kind.as_str()),
+            ("subject", &it.subject),
+            ("member", &it.node_name),
+            ("level", if it.is_severe { "critical" } else { "warning" }),
+        ];
+        text.sample(&labels, 1.0);
+    }
 }
 
 fn leadership(text: &mut Exposition, sources: &Sources, counted: &Counted) {

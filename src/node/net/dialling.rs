@@ -107,9 +107,14 @@ impl Dialler {
 
     /// Returns an error if this process's certificate has expired: no new connection would be accepted.
     pub(crate) fn check_expiry(&self) -> hustings_core::error::Result<()> {
+        self.tls().map_or(Ok(()), |tls| tls.check_expiry())
+    }
+
+    /// The certificate files of this process, if it uses any.
+    pub(crate) fn tls(&self) -> Option<&Arc<Tls>> {
         match &self.secrecy {
-            Some(TlsSource::Files(tls)) => tls.check_expiry(),
-            Some(TlsSource::Fixed(_)) | None => Ok(()),
+            Some(TlsSource::Files(tls)) => Some(tls),
+            Some(TlsSource::Fixed(_)) | None => None,
         }
     }
 

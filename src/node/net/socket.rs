@@ -11,6 +11,7 @@ use crate::tls::{Identity, Role};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
@@ -118,6 +119,8 @@ pub struct Socket {
     traffic: Option<Traffic>,
     /// Counts this connection against the limit.
     _place: Option<OwnedSemaphorePermit>,
+    /// See [`Socket::counted`].
+    _count: Option<Arc<()>>,
 }
 
 /// The first data that the other end must send.
@@ -140,6 +143,7 @@ impl Socket {
             end: None,
             traffic: None,
             _place: None,
+            _count: None,
         }
     }
 
@@ -166,6 +170,11 @@ impl Socket {
     /// For a connection that carries HTTP/2: its transfers mark `progress`, and `silence` closes it.
     pub(crate) fn watched(self, progress: Progress, silence: Option<Silence>) -> Self {
         Socket { traffic: Some(Traffic::new(progress, silence)), ..self }
+    }
+
+    /// Holds `count` while it is open, so that the references tell the number of connections.
+    pub(crate) fn counted(self, count: Arc<()>) -> Self {
+        Socket { _count: Some(count), ..self }
     }
 
     fn write_with(

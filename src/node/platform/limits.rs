@@ -11,6 +11,17 @@ pub(crate) fn open_files() -> Option<u64> {
     }
 }
 
+/// Number of open files; 0 if the system does not tell it.
+pub(crate) fn files_in_use() -> u64 {
+    let folder = if super::system::is_linux() { "/proc/self/fd" } else { "/dev/fd" };
+    // Since Linux 6.2 this is the size of the folder, which costs less than a listing.
+    let told = std::fs::metadata(folder).map_or(0, |it| it.len());
+    match super::system::is_linux() && told > 0 {
+        true => told,
+        false => std::fs::read_dir(folder).map_or(0, |entries| entries.count() as u64),
+    }
+}
+
 /// Maximum number of bytes that can be allocated.
 pub(super) fn memory() -> Option<u64> {
     cfg_select! {

@@ -213,6 +213,11 @@ impl Pool {
         })
     }
 
+    /// Number of attempts that are paused.
+    pub(crate) fn waiting_parents(&self) -> usize {
+        self.inner.lock().waiting_parents()
+    }
+
     /// The attempt wants to continue. `resume` is called once there is a slot; new attempts start after it.
     pub fn resume(&self, process: u32, resume: Resume) {
         self.inner.update(|roster, _| match roster.runner_of(process) {

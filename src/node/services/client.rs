@@ -146,7 +146,7 @@ impl ClientService for Client {
         request: Request<Streaming<pb::SubmitRequest>>,
     ) -> Reply<Answers<pb::SubmitResponse>> {
         self.streams.refuse_when_stopping()?;
-        let permit = self.streams.take_permit()?;
+        let permit = self.streams.take_session_permit()?;
         if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.submit(request).await };
             let requests = until_broken(request.into_inner());

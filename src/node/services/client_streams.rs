@@ -1,11 +1,13 @@
 //! Reads the two streams of a client and passes the messages to the task loop in order.
 
+use crate::conditions::Callers;
 use crate::driver::sessions::{OutcomesOutbox, SubmitOutbox};
 use crate::driver::{DriverHandle, Input, Request, intake};
 use crate::membership::Lifecycle;
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::{access, wire};
 use crate::proto as pb;
+use crate::tls::Identity;
 use futures::StreamExt;
 use hustings_core::config::Config;
 use hustings_core::ids::SessionId;
@@ -21,7 +23,10 @@ const INTAKE_KIB: usize = 64 << 10;
 const MANY_FOLLOWED: usize = 1_024;
 
 /// Counts a client's open stream until it is dropped.
-pub(crate) type StreamPermit = OwnedSemaphorePermit;
+pub(crate) struct StreamPermit {
+    _place: OwnedSemaphorePermit,
+    _client: Option<Arc<Identity>>,
+}
 
 /// The streams of all clients of this node.
 pub struct ClientStreams {
@@ -33,8 +38,7 @@ pub struct ClientStreams {
     lifecycle: Arc<Lifecycle>,
     /// Permits for submissions on their way to the task loop, in KiB.
     intake: Arc<Semaphore>,
-    /// Permits for open streams.
-    streams: Arc<Semaphore>,
+    pub(crate) callers: Arc<Callers>,
 }
 
 impl ClientStreams {
@@ -46,16 +50,29 @@ impl ClientStreams {
         lifecycle: Arc<Lifecycle>,
     ) -> Self {
         let intake = Arc::new(Semaphore::new(INTAKE_KIB));
-        let streams = Arc::new(Semaphore::new(2 * config.limits.sessions as usize));
-        ClientStreams { name, config, allow_pickle, driver, lifecycle, intake, streams }
+        let callers = Callers::new(config.limits.sessions);
+        ClientStreams { name, config, allow_pickle, driver, lifecycle, intake, callers }
     }
 
     pub(super) fn take_permit(&self) -> Result<StreamPermit, Status> {
-        self.streams.clone().try_acquire_owned().map_err(|_| {
+        let place = self.callers.streams.clone().try_acquire_owned().map_err(|_| {
             let most = self.config.limits.sessions;
             let text = format!("this node serves {most} sessions, its limit (limits.sessions)");
             Status::resource_exhausted(text)
-        })
+        })?;
+        Ok(StreamPermit { _place: place, _client: None })
+    }
+
+    /// For the one stream that each connected client has, and opens again when its certificate is renewed.
+    pub(super) fn take_session_permit(&self) -> Result<StreamPermit, Status> {
+        let permit = self.take_permit()?;
+        let client = match access::caller() {
+            access::Caller::Known(them) if !them.role.is_node() && !access::is_own_task() => {
+                Some(self.callers.add_client(&them))
+            }
+            _ => None,
+        };
+        Ok(StreamPermit { _client: client, ..permit })
     }
 
     /// Returns an error if this node takes no new work. Its own tasks need their children to finish, and reach no other

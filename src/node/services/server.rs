@@ -85,6 +85,8 @@ pub(crate) fn serve_all(
 }
 
 async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, entrance: Entrance) {
+    let count = Arc::downgrade(&services.client.streams.callers.connections);
+    let count = move || count.upgrade().unwrap_or_default();
     let bytes = services.client.config.limits.message_bytes as usize;
     let peer_bytes = crate::net::peer_message_bytes(&services.client.config.limits);
     let peer = PeerServiceServer::from_arc(services.peer)
@@ -120,9 +122,9 @@ async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, e
         .add_service(client)
         .add_service(RelayServiceServer::from_arc(services.relay))
         .add_service(BlobServiceServer::new(Blobs { room: Room::default(), ..services.blobs }))
-        .serve_with_incoming(
-            incoming.map_ok(|socket| socket.watched(Progress::default(), Some(SILENCE))),
-        );
+        .serve_with_incoming(incoming.map_ok(move |socket| {
+            socket.counted(count()).watched(Progress::default(), Some(SILENCE))
+        }));
     // The server ends only with the node; it retries after accept errors.
     let _ = server.await;
 }

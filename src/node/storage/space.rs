@@ -48,6 +48,11 @@ impl Space {
         self.free < 2 * RESERVE_BYTES
     }
 
+    /// True if four fifths of the capacity are used. Others may fill the disk, so little free space counts too.
+    pub(crate) fn is_short(self) -> bool {
+        self.free < (self.capacity / 5).max(8 * RESERVE_BYTES)
+    }
+
     /// True if a large value of `size` bytes may be written.
     pub(crate) fn has_room_for(self, size: u64) -> bool {
         self.free >= size + RESERVE_BYTES

@@ -4,7 +4,7 @@
 //! If files are gone, as after a cleaner of the temporary folder, a renewed certificate is kept only in memory.
 
 use super::files::{self, CA, CERT, KEY, Stamp};
-use super::identity::Identity;
+use super::identity::{Identity, Role};
 use super::terms::{Terms, now_s};
 use super::verify::{Callers, Nodes, date};
 use crate::clock::Clock;
@@ -35,6 +35,8 @@ const REMEDY: &str = "make it with: hustings certs node|client|admin NAME --ca D
 pub struct Tls {
     folder: PathBuf,
     loaded: Mutex<Loaded>,
+    /// The last failure of an automatic renewal.
+    not_renewed: Mutex<Option<String>>,
 }
 
 /// The configuration made from the files.
@@ -45,6 +47,7 @@ pub struct Material {
     pub shown: CertificateDer<'static>,
     /// When it expires, or the authority's if that is earlier; in seconds since 1970.
     pub expires_s: u64,
+    pub(super) authority_expires_s: u64,
     /// For incoming connections.
     pub server: Arc<ServerConfig>,
     /// For outgoing connections.
@@ -60,6 +63,7 @@ struct Loaded {
     material: Arc<Material>,
     stamps: [Stamp; 3],
     looked_us: u64,
+    is_renewed: bool,
 }
 
 impl fmt::Debug for Tls {
@@ -73,8 +77,9 @@ impl Tls {
     pub fn open(folder: &Path) -> Result<Arc<Tls>> {
         let stamps = stamps(folder);
         let material = Arc::new(load(folder)?);
-        let loaded = Loaded { material, stamps, looked_us: Clock::wall_us() };
-        Ok(Arc::new(Tls { folder: folder.to_owned(), loaded: Mutex::new(loaded) }))
+        let is_renewed = material.me.role == Role::Worker;
+        let loaded = Loaded { material, stamps, looked_us: Clock::wall_us(), is_renewed }.into();
+        Ok(Arc::new(Tls { folder: folder.to_owned(), loaded, not_renewed: Mutex::default() }))
     }
 
     /// Like [`Tls::open`], for a node: the certificate must belong to a node with this name.
@@ -105,6 +110,21 @@ impl Tls {
         }
         let end = UnixTime::since_unix_epoch(Duration::from_secs(expires_s));
         Err(expired(&self.folder.join(CERT), end))
+    }
+
+    /// True if renewals can be expected: there was one, or the certificate is a worker's.
+    pub(super) fn is_renewed(&self) -> bool {
+        lock(&self.loaded).is_renewed
+    }
+
+    pub(crate) fn note_renewal(&self, problem: Option<String>) {
+        *lock(&self.not_renewed) = problem;
+    }
+
+    /// The end of a sentence about the expiry; empty unless a renewal has failed.
+    pub(crate) fn why_not_renewed(&self) -> String {
+        let problem = lock(&self.not_renewed);
+        problem.as_ref().map(|it| format!("; it was not renewed: {it}")).unwrap_or_default()
     }
 
     /// The public key of this process, for a new certificate.
@@ -162,6 +182,8 @@ impl Tls {
             match load(&self.folder) {
                 Ok(material) if material.me.uri() == loaded.material.me.uri() => {
                     tracing::info!(folder = %self.folder.display(), "the certificate was renewed");
+                    self.note_renewal(None);
+                    loaded.is_renewed |= material.shown != loaded.material.shown;
                     loaded.material = Arc::new(material);
                 }
                 Ok(material) => {
@@ -219,8 +241,10 @@ fn build(
     let server = serving(callers, sent);
     let enrolling = serving(WebPkiClientVerifier::no_client_auth(), sent_whole);
     let authority_expires_s = authorities.iter().filter_map(Terms::of).map(|t| t.expires_s).max();
+    let authority_expires_s = authority_expires_s.unwrap_or(u64::MAX);
     Ok(Material {
-        expires_s: me.terms.expires_s.min(authority_expires_s.unwrap_or(u64::MAX)),
+        expires_s: me.terms.expires_s.min(authority_expires_s),
+        authority_expires_s,
         me,
         shown,
         server: Arc::new(server.map_err(|e| unusable(&e))?),

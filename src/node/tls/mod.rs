@@ -9,6 +9,7 @@
 
 pub mod authority;
 pub mod enrolment;
+pub(crate) mod expiry;
 pub mod files;
 pub(crate) mod identity;
 pub(crate) mod material;

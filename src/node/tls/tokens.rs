@@ -173,6 +173,12 @@ pub fn list(authority: &Authority) -> Vec<(String, u64)> {
     listed
 }
 
+/// When a token of workers was stored, in seconds since 1970.
+pub(super) fn made_s(authority: &Authority, id: &str) -> Option<u64> {
+    let stored = fs::metadata(of_workers(authority, id)?.0).and_then(|it| it.modified()).ok()?;
+    Some(stored.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs())
+}
+
 fn used(at: &Path) -> PathBuf {
     at.with_extension("used")
 }

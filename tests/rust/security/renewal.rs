@@ -118,9 +118,20 @@ async fn at_expiry_a_worker_ends_a_voter_drains_and_a_client_gets_an_error() {
     assert!(matches!(refused, Error::Auth { .. }), "{refused}");
     assert!(refused.to_string().contains("cert.pem expired on"), "{refused}");
 
+    let is_reported = async || {
+        let all = voter.status().await.unwrap().conditions;
+        let has = |name: &str| all.iter().any(|it| it.is_severe && it.subject == name);
+        (has("a") && has("c")).then_some(())
+    };
+    for_condition("both expiries in the status", is_reported).await;
+
     issue(&ca, &place, Role::Peer, "a");
     for_condition("the end of the drain", async || drains(false).await).await;
+    voter.abort();
+    let ask = async || client.wait_leader(Duration::from_millis(50)).await.err();
+    let refused = for_condition("the end of the client's connection", ask).await;
+    assert!(refused.to_string().contains("cert.pem expired on"), "{refused}");
+    assert!(matches!(refused, Error::Auth { .. }), "{refused}");
     client.close().await;
     worker.abort();
-    voter.abort();
 }

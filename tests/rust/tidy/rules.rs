@@ -198,7 +198,7 @@ const NODE_LAYERS: &[&[&str]] = &[
     &["blobs"],
     &["driver"],
     &["membership", "spans"],
-    &["metrics", "shutdown", "upkeep", "disk_watch", "loop_watch", "peer_watch"],
+    &["conditions", "metrics", "shutdown", "upkeep", "disk_watch", "loop_watch", "peer_watch"],
     &["services", "dashboard"],
     &["options"],
     &["listeners"],

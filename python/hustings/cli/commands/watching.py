@@ -190,6 +190,8 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
             print(_wrap("", problem["advice"]))
         if problem["command"]:
             print(" " * 8 + escape(shlex.join(["hustings", *problem["command"]])))
+    if more := problems[MAX_PROBLEMS:]:
+        print(_wrap("", f"hustings status --json lists {len(more)} more."))
     print(f"leader  {'none' if leader is None else f'{in_one_line(leader.name)}, term {now.term}'}")
     if now.succession:
         print(_wrap("next", ", ".join(now.succession)))
@@ -234,9 +236,6 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     has_schedules = status["feature_level"] >= _core.FEATURE_LEVELS["Schedules"]
     if leader is not None and has_schedules and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
-        if ahead := [x["name"] for x in cluster._client.schedules() if x["is_ahead"]]:
-            why = "runs are left out, since the clock was set back; pause and resume to end that"
-            print(_wrap("warning", f"schedule {', '.join(ahead)}: {why}"))
     if (store := status["store"]) and (store["values"] or store["overfull"]):
         print(_wrap("values", _values(store, now)))
     print("\n" + "\n".join(_member_lines(now)))

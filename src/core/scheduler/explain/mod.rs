@@ -1,5 +1,6 @@
 //! Tells people and launchers what the scheduler waits for. Nothing here changes a task.
 
+pub mod conditions;
 mod deadlocks;
 pub mod demand;
 mod diagnoses;

@@ -123,7 +123,7 @@ impl Schedules {
         self.wall = Some((now, wall_ms));
     }
 
-    pub(super) fn wall_now(&self, now: MonotonicTime, log_clock: &LogClock) -> u64 {
+    pub(crate) fn wall_now(&self, now: MonotonicTime, log_clock: &LogClock) -> u64 {
         match self.wall {
             Some((read, wall_ms)) => wall_ms + now.since(read).as_millis() as u64,
             None => log_clock.wall_ms(now),

@@ -6,6 +6,7 @@ mod bundles;
 mod cancellations;
 mod client_names;
 mod clients;
+mod conditions;
 mod copies;
 mod diagnoses;
 mod full_store;

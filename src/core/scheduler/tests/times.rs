@@ -139,5 +139,8 @@ fn a_cron_schedule_tells_that_it_waits_for_a_clock_that_was_set_back() {
             is_ahead,
             "{back_ms}"
         );
+        let (now, scan) = (bench.cluster.now, &mut Default::default());
+        let found = bench.leader().conditions(now, bench.state(), scan);
+        assert_eq!(found.iter().any(|it| it.text.contains("clock was set back")), is_ahead);
     }
 }

@@ -246,12 +246,16 @@ impl Journals {
         }
     }
 
+    /// The bytes that count for `limits.journal_bytes`.
+    pub(in crate::state) fn kept_bytes(&self, rules: &Rules) -> u64 {
+        self.kept_bytes - self.kept_blob_bytes + rules.counted(self.kept_blob_bytes)
+    }
+
     /// The next outcome or journal to drop, while they exceed their limit.
     pub(in crate::state) fn excess(&self, rules: &Rules) -> Option<Kept> {
         let (&(.., first), ()) = self.kept.first_key_value()?;
-        let bytes = self.kept_bytes - self.kept_blob_bytes + rules.counted(self.kept_blob_bytes);
         // The rules of this feature level follow the entry that raises it.
-        (rules.journal_bytes > 0 && bytes > rules.journal_bytes).then_some(first)
+        (rules.journal_bytes > 0 && self.kept_bytes(rules) > rules.journal_bytes).then_some(first)
     }
 
     /// What frees a large value if it is dropped.

@@ -24,12 +24,16 @@ enum Kind {
     ExternalStore,
     LastMajority,
     CutOff,
+    /// A severe condition.
+    Stopped,
     NotLoaded,
     Failing,
     Unplaceable,
     Paused,
     Backlog,
     NodeGone,
+    /// Any other condition.
+    Ahead,
     UnreadSignal,
     Retrying,
     Failed,
@@ -37,6 +41,8 @@ enum Kind {
 
 struct Problem {
     kind: Kind,
+    /// The kind that readers see.
+    name: String,
     /// The parts of a sentence: text, `{"quote": text of users}` and `{"at": seconds since 1970}`, also in lists.
     parts: Value,
     advice: String,
@@ -48,7 +54,8 @@ struct Problem {
 
 impl Problem {
     fn new(kind: Kind, parts: Value, advice: impl Into<String>) -> Self {
-        Problem { kind, parts, advice: advice.into(), command: None, remedy: Value::Null }
+        let name = kind.into_str().to_owned();
+        Problem { kind, name, parts, advice: advice.into(), command: None, remedy: Value::Null }
     }
 
     fn with_command(self, words: &[&str]) -> Self {
@@ -100,6 +107,7 @@ impl Problems {
         let has_leader = !status["leader_node"].is_null();
         self.led_at = has_leader.then(now).or(self.led_at);
         let mut found = nodes::find(status, &self.history, apart, self.led_at);
+        found.extend(list(&status["conditions"]).iter().map(of_condition));
         let knows_tasks = has_leader && now() - self.tasks.1 < STALE_S;
         if has_leader {
             let trouble = if knows_tasks { &self.tasks.0 } else { &Value::Null };
@@ -108,7 +116,7 @@ impl Problems {
         found.sort_by_key(|problem| problem.kind);
         let problems = found.into_iter().map(|it| {
             json!({
-                "kind": it.kind.into_str(),
+                "kind": it.name,
                 "is_severe": it.kind < Kind::NodeGone,
                 "parts": flatten(it.parts),
                 "advice": it.advice,
@@ -118,6 +126,18 @@ impl Problems {
         });
         json!({ "problems": Vec::from_iter(problems), "knows_tasks": knows_tasks })
     }
+}
+
+fn of_condition(condition: &Value) -> Problem {
+    let kind = if condition["is_severe"] == true { Kind::Stopped } else { Kind::Ahead };
+    let mut sentence = text(&condition["text"]).to_owned();
+    sentence.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+    let parts = json!([{ "quote": sentence }, "."]);
+    let problem = match condition["task_id"].as_str() {
+        Some(task) => Problem::new(kind, parts, "The task:").with_command(&["show", task]),
+        None => Problem::new(kind, parts, ""),
+    };
+    Problem { name: text(&condition["kind"]).to_owned(), ..problem }
 }
 
 fn flatten(parts: Value) -> Vec<Value> {

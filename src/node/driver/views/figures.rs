@@ -2,6 +2,7 @@
 
 use super::status::store_status;
 use crate::driver::task_loop::TaskLoop;
+use hustings_core::conditions::Condition;
 use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::NodeStatus;
@@ -23,6 +24,7 @@ pub struct Figures {
     /// Large values of which this node has no copy, and results that wait here for room.
     pub(crate) missing_copies: u64,
     pub(crate) waiting_results: usize,
+    pub(crate) conditions: Vec<Condition>,
     /// Only on the leader.
     pub(crate) leader_metrics: Option<LeaderMetrics>,
 }
@@ -60,6 +62,7 @@ pub(crate) fn figures(task_loop: &TaskLoop) -> Figures {
     Figures {
         missing_copies: values.missing,
         waiting_results: values.waiting.len(),
+        conditions: super::conditions::conditions(task_loop),
         load,
         score,
         running: task_loop.engine.worker().running().len(),

@@ -1,5 +1,6 @@
 //! The answers of the task loop to questions about its state.
 
+mod conditions;
 mod description;
 mod figures;
 mod status;

@@ -113,6 +113,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             limited_keys: state.limited_keys().len() as u64,
             clients,
             client_count,
+            conditions: super::conditions::conditions(task_loop),
             missing_functions: missing.take(MAX_FUNCTIONS).map(waiting_out).collect(),
             paused_functions: paused.map(waiting_out).collect(),
             paused_workflows: paused_workflows(&state),

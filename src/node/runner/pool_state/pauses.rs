@@ -39,6 +39,10 @@ impl Slot {
 }
 
 impl PoolState {
+    pub(in crate::runner) fn waiting_parents(&self) -> usize {
+        self.pauses.count
+    }
+
     /// The runner with this process id.
     pub(in crate::runner) fn runner_of(&self, process: u32) -> Option<RunnerId> {
         self.runners.iter().find(|(_, slot)| slot.process() == Some(process)).map(|(id, _)| *id)

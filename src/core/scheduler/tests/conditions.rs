@@ -1,0 +1,106 @@
+//! Tests the conditions of the cluster: limits that are nearly reached, and schedules that have stopped.
+
+use super::*;
+use crate::conditions::Condition;
+use crate::scheduler::explain::conditions::ConditionScan;
+use crate::state::journal::entry::{Entry, EntryState, JournalChange, Key, Signal};
+use crate::state::schedules::{CatchUp, Overlap, Pace, Schedule};
+
+impl Bench {
+    fn conditions(&self, scan: &mut ConditionScan) -> Vec<Condition> {
+        self.leader().conditions(self.cluster.now, self.state(), scan)
+    }
+
+    /// Subject and severity of what a first check finds.
+    fn found(&self) -> Vec<(String, bool)> {
+        let all = self.conditions(&mut ConditionScan::default());
+        all.into_iter().map(|it| (it.subject, it.is_severe)).collect()
+    }
+
+    fn pass_seconds(&mut self, seconds: u64) {
+        (0..seconds).for_each(|_| self.pass(1_000));
+    }
+}
+
+fn latest(options: EngineOptions) -> Bench {
+    Bench::latest(options, 1, &Member { slots: 1, ..Member::default() })
+}
+
+/// A schedule that is due now.
+fn scheduled(pace: Pace, overlap: Overlap, declared_ms: u64) -> Bench {
+    let mut bench = latest(options());
+    let (name, task) = ("invoices".to_owned(), Arc::new(spec(1)));
+    let (catch_up, module) = (CatchUp::Once, String::new());
+    let schedule = Arc::new(Schedule { name, task, pace, catch_up, overlap, declared_ms, module });
+    bench.commit(vec![Command::PutSchedule { schedule, due_ms: NOON_MS }]);
+    bench
+}
+
+#[test]
+fn the_queue_is_reported_from_four_fifths_until_it_shrinks() {
+    let mut config = Config::default();
+    config.limits.queued_tasks = 10;
+    let mut bench = Bench::with(config, 1);
+    for id in 1..=10 {
+        bench.submit(spec(id));
+        let expected = (id >= 8).then(|| ("limits.queued_tasks".to_owned(), id == 10));
+        assert_eq!(bench.found(), Vec::from_iter(expected), "{id}");
+    }
+    (1..=3).for_each(|id| bench.report(id, value()));
+    assert_eq!(bench.found(), []);
+}
+
+#[test]
+fn the_steps_and_signals_of_one_task_are_found_behind_a_backlog_and_stay_reported() {
+    let (mut bench, task) = (latest(options()), TaskId(9_000));
+    bench.submit(spec(task.0));
+    (1..=5_000).for_each(|id| bench.submit(with_terms(id, HOUR_MS, 0, 0)));
+    let token = bench.state().live()[&task].token();
+    let changes = |number: u128| {
+        let (key, value) = (Key((1 << 127) + number), Payload::inline(Codec::Json, "1".into()));
+        let step = Entry::new(key, "f", EntryState::Returned(value.clone()));
+        [JournalChange::Store(token, step), JournalChange::Signal(Signal::new(key, "go", value))]
+            .map(|change| Command::journal(task, change))
+    };
+    bench.commit((1..8_000).flat_map(changes).collect());
+    let mut scan = ConditionScan::default();
+    assert!((0..2).all(|_| bench.conditions(&mut scan).is_empty()));
+    bench.commit(changes(8_000).into());
+    assert_eq!(bench.conditions(&mut scan), [], "the first slice does not reach it");
+    for _ in 0..3 {
+        let found = bench.conditions(&mut scan);
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|it| &*it.subject)),
+            ["signals of f", "steps of f"]
+        );
+        assert!(found[1].text.starts_with("a task of f has 8000 of at most 10000 steps"));
+        assert_eq!(found[1].task_id, task.to_string());
+    }
+    bench.report(task.0, value());
+    assert_eq!(bench.conditions(&mut scan), []);
+}
+
+#[test]
+fn a_schedule_has_stopped_after_two_skipped_runs_and_half_a_minute_also_under_a_new_leader() {
+    let minutely = Pace::Cron { pattern: "* * * * *".into(), timezone: String::new() };
+    for (pace, quiet_s) in [(Pace::Every(1_000), 28), (Pace::Every(50_000), 98), (minutely, 118)] {
+        let mut bench = scheduled(pace, Overlap::Skip, 0);
+        bench.pass_seconds(quiet_s);
+        assert_eq!(bench.found(), []);
+        bench.pass_seconds(4);
+        bench.elect(NOON_MS + (quiet_s + 4) * 1_000);
+        assert_eq!(bench.found(), [("invoices".to_owned(), true)]);
+        let (name, due_ms) = ("invoices".to_owned(), 0);
+        bench.commit(vec![Command::PauseSchedule { name, paused: true, due_ms }]);
+        assert_eq!(bench.found(), []);
+    }
+}
+
+#[test]
+fn a_schedule_whose_runs_overlap_goes_on_and_one_that_no_node_declares_has_stopped() {
+    for (declared_ms, stopped) in [(0, 0), (1, 1)] {
+        let mut bench = scheduled(Pace::Every(1_000), Overlap::Allow, declared_ms);
+        bench.pass_seconds(40);
+        assert_eq!(bench.found().len(), stopped);
+    }
+}

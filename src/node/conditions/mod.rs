@@ -1,0 +1,94 @@
+//! Checks the [conditions](hustings_core::conditions) of a node at intervals, and logs them.
+//!
+//! ```text
+//!   this node's ──▶ task loop ──▶ its status for the leader
+//!                       │ adds those of the cluster and of the other members, if it leads
+//!                       └──▶ status, page, metric
+//! ```
+
+mod callers;
+mod files;
+
+pub(crate) use callers::Callers;
+pub(crate) use files::FileCheck;
+
+use crate::clock::Clock;
+use crate::driver::{DriverHandle, Request};
+use crate::log::conditions::ConditionLog;
+use crate::membership::ClusterView;
+use crate::platform::lock;
+use crate::runner::Pool;
+use crate::tls::Tls;
+use hustings_core::conditions::{Condition, Kind, Usage, worst};
+use hustings_core::config::Config;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// The parts of a node that have conditions.
+pub(crate) struct ConditionWatch {
+    pub config: Arc<Config>,
+    pub clock: Clock,
+    pub view: Arc<ClusterView>,
+    pub driver: DriverHandle,
+    pub callers: Arc<Callers>,
+    pub pool: Arc<Pool>,
+    /// The certificates of the node and of its page.
+    pub certificates: Vec<Arc<Tls>>,
+    pub files: Arc<FileCheck>,
+}
+
+impl ConditionWatch {
+    /// Runs as long as the node.
+    pub(crate) async fn run(self) {
+        let (mut log, mut reading) = (ConditionLog::default(), None);
+        loop {
+            let done = reading.get_or_insert_with(|| self.files.start());
+            if tokio::time::timeout(CHECK_EVERY, done).await.is_ok() {
+                reading = None;
+            }
+            let own = worst(self.find());
+            let asked = self.driver.ask(|answer| Request::Conditions(own.clone(), answer));
+            let Ok(of_cluster) = asked.await else { return };
+            log.tell(self.clock.now(), &[own, of_cluster].concat());
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    fn find(&self) -> Vec<Condition> {
+        let (holder, limits) = (&self.files.holder, &self.config.limits);
+        let mut found = lock(&self.files.found).clone();
+        found.extend(self.certificates.iter().flat_map(|tls| tls.conditions()));
+        found.extend(self.callers.expiries());
+        let parents = Usage {
+            limit: "limits.waiting_parents",
+            unit: "tasks that wait for tasks which they submitted",
+            used: self.pool.waiting_parents() as u64,
+            most: limits.waiting_parents as u64,
+            remedy: "make them workflows, or raise the limit",
+        };
+        let functions = Usage {
+            limit: "limits.functions",
+            unit: "registered functions",
+            used: self.files.functions.count() as u64,
+            most: limits.functions,
+            remedy: "raise the limit",
+        };
+        let usage = self.callers.usage().into_iter().chain([parents, functions]);
+        found.extend(usage.filter_map(|it| it.condition(holder)));
+        let Some(storage) = &self.view.storage else { return found };
+        if storage.health().is_hung() {
+            let text = format!("the disk of {holder} hangs (limits.disk_timeout_s); look at it");
+            found.push(Condition::new(Kind::DiskHung, "", true, text));
+        }
+        found.extend(storage.space().filter(|space| space.is_short()).map(|space| {
+            let (how, mib) = (if space.is_full() { "full" } else { "nearly full" }, space.free >> 20);
+            let text = format!(
+                "the disk of {holder} is {how}, with {mib} MiB free; make room where its data directory is"
+            );
+            Condition::new(Kind::DiskSpace, "", space.is_full(), text)
+        }));
+        found
+    }
+}
