@@ -177,6 +177,10 @@ impl<K: Ord, T: Default> ByPeer<K, T> {
         value
     }
 
+    pub(crate) fn remove(&mut self, peer: &K) {
+        self.peers.remove(peer);
+    }
+
     pub fn get<Q: Ord + ?Sized>(&self, peer: &Q) -> Option<&T>
     where
         K: Borrow<Q>,

@@ -76,6 +76,10 @@ impl Contacts {
         }
     }
 
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.heard.remove(&node);
+    }
+
     /// False if the leader of `term` has said that it lost its quorum.
     pub(crate) fn is_leased(&self, term: Term) -> bool {
         self.told.is_none_or(|told| told.term != term || told.leased)

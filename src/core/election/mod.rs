@@ -291,8 +291,22 @@ impl Elector {
             self.record(Record::new(RecordKind::Followed).term(view.term).subject(leader));
         }
         self.detector.on_term(view.term);
-        self.view = view;
+        let before = std::mem::replace(&mut self.view, view);
+        if before.voters != self.view.voters {
+            self.forget_former_voters(&before.voters);
+        }
         self.follow_paces(now);
+    }
+
+    /// The tables of peers are bounded, so former voters would in the end keep new ones out.
+    fn forget_former_voters(&mut self, before: &[NodeId]) {
+        for node in before.iter().filter(|node| !self.view.voters.contains(node)) {
+            self.paces.remove(node);
+            self.synthetic.remove(node);
+            self.contacts.forget(*node);
+            self.peers.forget(*node);
+            self.sanitizer.forget(*node);
+        }
     }
 
     /// Voters that could have become leader instead of this node. An early handover to them is not allowed. `None`:

@@ -86,6 +86,10 @@ impl PeerScores {
         self.heard.get(&node).is_some_and(|heard| heard.itself && now.since(heard.at) <= fresh)
     }
 
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.heard.remove(&node);
+    }
+
     /// Builds the table of `voters`. `own` is the score of `me`.
     pub(crate) fn table(
         &self,

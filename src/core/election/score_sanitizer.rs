@@ -28,6 +28,10 @@ impl ScoreSanitizer {
         ScoreSanitizer { bounds, corrected: BTreeMap::new() }
     }
 
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.corrected.remove(&node);
+    }
+
     /// Returns the score to use for the reported one; 0 if that is NaN or infinite. A record of the correction is
     /// returned the first, second, fourth, eighth time and so on.
     pub(crate) fn take(&mut self, author: NodeId, told: f64) -> (f64, Option<Record>) {

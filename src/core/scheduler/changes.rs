@@ -113,7 +113,10 @@ impl Scheduler {
                 }
             }
             Change::Registered { function } => self.functions.on_registered(function.hash),
-            Change::Forgotten { functions } => self.functions.on_forgotten(&functions),
+            Change::Forgotten { functions } => {
+                self.functions.on_forgotten(&functions);
+                self.failing_nodes.forget_functions(&functions);
+            }
             Change::Paused { name, paused: true } => self.on_paused(step.state, &name),
             Change::Paused { name, paused: false } => self.on_resumed(&name),
             Change::Admitted { member } => self.on_admitted(step, member),

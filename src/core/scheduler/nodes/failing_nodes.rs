@@ -6,7 +6,7 @@
 use crate::MonotonicTime;
 use crate::ids::{FunctionHash, NodeId};
 use crate::state::command::{Failure, FunctionRef};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a node is skipped at first. Doubles with each further try, up to [`LONGEST`].
@@ -221,6 +221,13 @@ impl FailingNodes {
     /// Allows all nodes again, because the function was removed or changed.
     pub(crate) fn forget(&mut self, function: &FunctionRef) {
         self.bans.remove(function);
+    }
+
+    /// Forgets the failures of functions that the log has dropped. Their bans end by time.
+    pub(crate) fn forget_functions(&mut self, functions: &[FunctionHash]) {
+        let gone = BTreeSet::from_iter(functions);
+        self.last.retain(|(hash, _), _| !gone.contains(hash));
+        self.streaks.retain(|function, _| !gone.contains(&function.hash));
     }
 
     /// Forgets the failures of a node that was restarted or removed.
