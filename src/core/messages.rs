@@ -617,6 +617,8 @@ pub enum Refusal {
         timeout_ms: u64,
         limit_ms: u64,
     },
+    /// The task has more unfinished ancestors than [`MAX_DEPTH`](crate::state::depth::MAX_DEPTH).
+    TooDeep,
     /// The id is known, with different content.
     Conflict,
     /// An option of the task needs a feature level that not every member knows.

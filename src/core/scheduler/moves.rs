@@ -95,7 +95,7 @@ impl Scheduler {
                 .or_else(|| self.refusals.of(live.spec.id).map(|refused| refused.node));
             let turn = if cost.avoids.is_some() || cost.in_order { Turn::First } else { turn };
             let number = turn.number(live, self.scan.accepted);
-            self.pending.push(live, number, cost);
+            self.pending.push(live, (live.spec.depth(), number), cost);
         }
     }
 

@@ -9,9 +9,15 @@ use std::collections::BTreeSet;
 
 impl ClusterState {
     /// The parent of an unfinished task, or the ancestor that has taken its place.
-    fn ancestor_of(&self, spec: &TaskSpec) -> Option<TaskId> {
+    pub(super) fn ancestor_of(&self, spec: &TaskSpec) -> Option<TaskId> {
         let parent = spec.parent.as_ref()?;
         Some(self.adopted.get(&spec.id).copied().unwrap_or(parent.journal))
+    }
+
+    /// The unfinished task that has this journal.
+    pub(super) fn owner_of(&self, journal: TaskId) -> Option<&TaskSpec> {
+        let owner = self.journals.get(journal).map_or(journal, |journal| journal.owner());
+        Some(&self.live.get(&owner)?.spec)
     }
 
     pub(super) fn join_family(&mut self, spec: &TaskSpec) {
@@ -115,10 +121,7 @@ impl ClusterState {
         let Some(wanted) = self.live.get(&task).map(|live| live.spec.journal()) else {
             return false;
         };
-        let above = |journal: &TaskId| {
-            let owner = self.journals.get(*journal).map_or(*journal, |journal| journal.owner());
-            self.ancestor_of(&self.live.get(&owner)?.spec)
-        };
+        let above = |journal: &TaskId| self.ancestor_of(self.owner_of(*journal)?);
         let ancestors = std::iter::successors(self.ancestor_of(spec), above);
         // A client chooses the parent, so the chain may be a cycle.
         ancestors.take(spec.depth() as usize).any(|journal| journal == wanted)

@@ -5,6 +5,7 @@ pub mod active;
 pub mod cache;
 pub(crate) mod cluster_state;
 pub mod command;
+pub mod depth;
 mod endings;
 pub mod evictions;
 pub mod failures;

@@ -150,7 +150,8 @@ impl ClusterState {
             journal.is_some_and(|journal| journal.has_compensated(false))
         };
         let line = std::iter::successors(Some(failed), above);
-        line.take(failed.spec.depth() as usize).any(|it| self.is_handled(it) || has_compensated(it))
+        // A client chooses the parent, so the line may be a cycle.
+        line.take(self.failures.len()).any(|it| self.is_handled(it) || has_compensated(it))
     }
 
     /// The names of the finished steps and children that a planned retry runs again, in their order.
@@ -190,7 +191,7 @@ impl ClusterState {
         request: RetryRequest,
     ) -> Option<(TaskId, bool)> {
         let (mut child, mut found) = (failed, None);
-        for _ in 0..failed.spec.depth() {
+        for _ in 0..self.failures.len() {
             let parent = child.spec.parent.as_deref();
             let Some(parent) = parent.and_then(|parent| self.failures.get(parent.task)) else {
                 break;

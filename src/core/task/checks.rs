@@ -12,8 +12,6 @@ const MAX_RETRIES: u32 = 1_000_000;
 const MAX_INPUTS: usize = 10_000;
 /// Longest duration that an option or a wait may have: 366 days.
 pub const MAX_TIME_MS: u64 = 366 * 24 * 3600 * 1000;
-/// Deepest nesting of tasks that submit tasks.
-const MAX_DEPTH: u32 = 100_000;
 /// Shared buffers of one task.
 const MAX_PARTS: usize = 16_384;
 /// How far in the future the time in a task id may be: one day.
@@ -64,10 +62,6 @@ impl TaskSpec {
         }
         if self.shared.len() > MAX_PARTS {
             let text = format!("shared: {} parts, the limit is {MAX_PARTS}", self.shared.len());
-            return Err(invalid(text));
-        }
-        if self.depth() > MAX_DEPTH {
-            let text = format!("parent.depth: {} exceeds {MAX_DEPTH}", self.depth());
             return Err(invalid(text));
         }
         if let Some(dedup_key) = &self.dedup_key {

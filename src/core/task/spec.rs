@@ -183,7 +183,7 @@ impl Bundle {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parent {
     pub task: TaskId,
-    /// Number of ancestors of the child, this parent included.
+    /// The unfinished ancestors of the child at its submission, and at least 1; see `state/depth.rs`.
     pub depth: u32,
     /// The id of the parent's journal.
     pub journal: TaskId,
@@ -337,7 +337,7 @@ impl TaskSpec {
         self.limit.as_ref().is_some_and(|limit| limit.per_second > 0)
     }
 
-    /// Number of ancestors: the tasks that submitted one another down to this one.
+    /// The [`Parent::depth`]; 0 without a parent.
     pub fn depth(&self) -> u32 {
         self.parent.as_ref().map_or(0, |parent| parent.depth)
     }

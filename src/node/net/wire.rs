@@ -7,6 +7,7 @@ use hustings_core::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use hustings_core::messages::{NodeStatus, Progress, Refusal};
 use hustings_core::registry::{Project, Registry};
 use hustings_core::state::command::Member;
+use hustings_core::state::depth::MAX_DEPTH;
 use hustings_core::state::needs;
 pub(crate) use hustings_core::state::needs::{MAX_WORD as MAX_NAME, check_word as check_name};
 use hustings_core::state::schedules::Schedule;
@@ -139,6 +140,13 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             let text = format!(
                 "timeout: no node has {timeout} s left, the most is {limit} s (limits.longest_timeout_s); give the \
                  task a shorter one, or the jobs a longer time limit"
+            );
+            (pb::Refusal::Invalid, text)
+        }
+        Refusal::TooDeep => {
+            let text = format!(
+                "parent.depth: more than {MAX_DEPTH} unfinished tasks have submitted one another; let a task return \
+                 after it has submitted its next round"
             );
             (pb::Refusal::Invalid, text)
         }

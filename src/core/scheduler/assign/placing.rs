@@ -79,7 +79,11 @@ impl Scheduler {
                 handled += 1;
                 continue;
             };
-            if self.set_aside(step.now, head, live) {
+            // Ancestors that end lower the depth of all below them. Each finds that out when its turn comes.
+            if self.set_aside(step.now, head, live)
+                || (cost.is_child
+                    && self.pending.demote(head, live, step.state.depth_of(&live.spec), &cost))
+            {
                 handled += 1;
             } else if let Some(node) =
                 self.place(step, (head, live), cost, unplaced.get_or_insert_default())

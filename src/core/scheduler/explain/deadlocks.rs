@@ -69,7 +69,7 @@ impl<'a> WaitGraph<'a> {
     /// The waiting attempts, the deepest first.
     pub(crate) fn paused(&self) -> Vec<TaskId> {
         let mut tasks: Vec<_> = self.paused.values().collect();
-        tasks.sort_by_key(|live| std::cmp::Reverse(live.spec.depth()));
+        tasks.sort_by_cached_key(|live| std::cmp::Reverse(self.state.depth_of(&live.spec)));
         tasks.into_iter().map(|live| live.spec.id).collect()
     }
 

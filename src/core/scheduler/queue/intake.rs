@@ -12,6 +12,7 @@ use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
+use crate::state::depth::MAX_DEPTH;
 use crate::state::values::distinct_bytes;
 use crate::task::{Client, Declaration, mapped_function};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,15 @@ fn inherit_client(state: &ClusterState, spec: &mut Arc<TaskSpec>) {
     let done = || state.done(parent.task).map(|done| (&done.client, done.session));
     let Some((client, session)) = live.or_else(done) else { return };
     Arc::make_mut(spec).client = Some(Client::passed_on(client, session));
+}
+
+/// Corrects the depth of a child. Its submitter cannot know which ancestors have ended.
+fn set_depth(state: &ClusterState, spec: &mut Arc<TaskSpec>) -> Result<(), Refusal> {
+    let depth = state.depth_of(spec).max(1);
+    if depth != spec.depth() {
+        Arc::make_mut(spec).parent.iter_mut().for_each(|parent| parent.depth = depth);
+    }
+    if depth > MAX_DEPTH { Err(Refusal::TooDeep) } else { Ok(()) }
 }
 
 impl Scheduler {
@@ -97,7 +107,10 @@ impl Scheduler {
             false => spec,
         };
         let mut spec = fit_to_nodes(step.state, limits, without_unused_code(step.state, spec));
-        inherit_client(step.state, &mut spec);
+        if spec.parent.is_some() {
+            inherit_client(step.state, &mut spec);
+            set_depth(step.state, &mut spec)?;
+        }
         spec.fit_to_level(step.state.level());
         check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {

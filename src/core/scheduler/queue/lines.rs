@@ -35,6 +35,10 @@ impl Spot {
     pub(crate) fn class(self) -> u64 {
         self.key.0 >> TURN_BITS
     }
+
+    pub(super) fn turn(self) -> u64 {
+        self.key.0 & ((1 << TURN_BITS) - 1)
+    }
 }
 
 /// Why a group is skipped.

@@ -11,7 +11,8 @@ use crate::scheduler::extensions::{Limited, Lot};
 use crate::scheduler::nodes::TaskCost;
 use crate::shared_map::SharedMap;
 use crate::state::active::ActiveTask;
-use crate::task::mapped_function;
+use crate::task::rank::{TURN_BITS, rank_of};
+use crate::task::{TaskSpec, mapped_function};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,24 +119,49 @@ impl PendingTasks {
     }
 
     /// Queues a task at this [`number`](super::Turn::number). The order of a limit is that of acceptance in any case.
-    pub(crate) fn push(&mut self, live: &ActiveTask, number: u64, cost: TaskCost) {
+    pub(crate) fn push(&mut self, live: &ActiveTask, (depth, number): (u32, u64), cost: TaskCost) {
         let (spec, task) = (&live.spec, live.spec.id);
-        // A task with large inputs goes before others of its priority, because its end makes room in the store.
-        let lead =
-            if spec.has_large_inputs() { 2 } else { u32::from(self.preferred.contains(&task)) };
-        let rank = (spec.priority, spec.depth().saturating_add(lead), number);
+        let depth = depth.saturating_add(self.lead_of(spec));
         let place = match &spec.limit {
             Some(limit) => {
-                let order = (spec.priority, spec.depth(), live.number);
+                let order = (spec.priority, depth, live.number);
                 Place::Limited(self.limited.push(task, order, live.ready_ms, cost, &limit.key))
             }
             None => {
                 let since_ms =
                     if cost.avoids.is_some() { live.story.submitted_ms } else { live.ready_ms };
-                Place::Queued(self.queue.push(task, rank, since_ms, cost))
+                Place::Queued(self.queue.push(task, (spec.priority, depth, number), since_ms, cost))
             }
         };
         self.places.insert(task, place);
+    }
+
+    /// What a task adds to its depth. One with large inputs goes before others of its priority, because its end makes
+    /// room in the store.
+    #[inline]
+    fn lead_of(&self, spec: &TaskSpec) -> u32 {
+        match spec.limit {
+            Some(_) => 0,
+            None if spec.has_large_inputs() => 2,
+            None => u32::from(self.preferred.contains(&spec.id)),
+        }
+    }
+
+    /// Queues the task again, with the same turn, if it was queued at more than its present `depth`.
+    pub(crate) fn demote(
+        &mut self,
+        head: Head,
+        live: &ActiveTask,
+        depth: u32,
+        cost: &TaskCost,
+    ) -> bool {
+        let rank = rank_of(live.spec.priority, depth.saturating_add(self.lead_of(&live.spec)));
+        let is_ahead = head.spot.class() < rank >> TURN_BITS;
+        if is_ahead {
+            self.drop_head(head);
+            self.push(live, (depth, head.spot.turn()), cost.clone());
+        }
+        is_ahead
     }
 
     /// Lets the task go before others whenever it is queued from now on. Returns false if it did so already.

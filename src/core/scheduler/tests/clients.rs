@@ -33,7 +33,7 @@ impl Bench {
     }
 
     /// Lets `count` tasks run for a second each, one after the other. Returns their ids.
-    fn work_off(&mut self, count: usize) -> Vec<u128> {
+    pub(super) fn work_off(&mut self, count: usize) -> Vec<u128> {
         let next = |_| {
             let task = self.in_turn(|_| true)[0];
             self.pass(1_000);

@@ -8,6 +8,7 @@ mod client_names;
 mod clients;
 mod conditions;
 mod copies;
+mod depth;
 mod diagnoses;
 mod full_store;
 mod identity;
