@@ -138,6 +138,12 @@ pub enum Bug {
     OwnSignalIdDropped,
     /// The result of a step is dropped if its workflow was cancelled meanwhile.
     LateStepDropped,
+    /// A child is deeper than its parent, whichever ancestors have ended.
+    EndedAncestorsCount,
+    /// Every child has the depth 1, so no recursion would be stopped.
+    AncestorsNotCounted,
+    /// The ids of finished tasks are remembered for ever.
+    IdsLeaked,
     /// A large value is listed although only the leader has it.
     CopyNotAwaited,
     /// A voter drops its copy of a large value before it has seen whether the log lists it.
@@ -318,6 +324,17 @@ pub(super) fn distort(
                 parent.key = None;
             }
             vec![Command::Submit { spec, to }]
+        }
+        (Bug::EndedAncestorsCount | Bug::AncestorsNotCounted, Command::Submit { mut spec, to }) => {
+            if let Some(parent) = &mut Arc::make_mut(&mut spec).parent {
+                let above =
+                    state.live().get(&parent.task).filter(|_| bug == Bug::EndedAncestorsCount);
+                parent.depth = above.map_or(0, |live| live.spec.depth()) + 1;
+            }
+            vec![Command::Submit { spec, to }]
+        }
+        (Bug::IdsLeaked, Command::Adopt(rules)) => {
+            vec![Command::Adopt(Rules { id_memory_ms: u64::MAX, ..rules })]
         }
         (Bug::StepFailuresDropped, Command::Submit { mut spec, to }) => {
             Arc::make_mut(&mut spec).parent.iter_mut().for_each(|it| it.step_failures = 0);

@@ -32,6 +32,8 @@ pub(crate) enum Input {
     Workflow(super::strict_workflows::Attempt),
     /// So does that of a workflow in `resumes.rs`.
     Alerting(TaskId, FencingToken),
+    /// So does that of a round in `rounds.rs`.
+    Round(TaskId, FencingToken),
     /// An attempt or a client asks the leader to change a journal, or an operator to pause a function.
     Write(Command),
     Wake,
@@ -89,4 +91,8 @@ pub(crate) enum Action {
     Rerun,
     /// An operator compares the schedules with what they should be.
     Operate,
+    /// A worker goes for good, and a new one comes.
+    ReplaceWorker,
+    /// A new client comes, submits and goes.
+    Visit,
 }

@@ -31,10 +31,10 @@ pub(super) const CALL: &[u8] = b"versioned";
 /// The arguments of a workflow, before a byte with its round. `strict_workflows.rs` runs its attempts.
 pub(super) const ORDER: &[u8] = b"strict order";
 const CHILD: &[u8] = b"child of a step";
+/// Each deploy has a new version, which takes the same calls as that of so many deploys before.
 const VERSIONS: u64 = 3;
-/// Mean time between the restarts of two machines, and between two deploys.
+/// Mean time between the restarts of two machines.
 const NEXT_MACHINE: Duration = Duration::from_secs(180);
-const NEXT_DEPLOY: Duration = Duration::from_secs(1_800);
 /// Mean time of a restart, and of an attempt.
 const TAKES: Duration = Duration::from_secs(3);
 const STEP_ATTEMPTS: u32 = 3;
@@ -72,6 +72,11 @@ struct Step {
 }
 
 impl Deploys {
+    /// Gives a machine the target. Returns false if it had that version.
+    pub(super) fn install(&mut self, machine: usize) -> bool {
+        self.installed.insert(machine, self.target).unwrap_or(0) != self.target
+    }
+
     pub(super) fn registry(&self, machine: usize) -> Registry {
         let code_version = 1 + self.installed.get(&machine).copied().unwrap_or(0);
         let function = function();
@@ -81,7 +86,7 @@ impl Deploys {
 }
 
 fn bit_of(registry: &Registry) -> u8 {
-    1 << (registry.project().code_version - 1)
+    1 << ((registry.project().code_version - 1) % VERSIONS)
 }
 
 /// The byte after `prefix` in the arguments.
@@ -97,7 +102,7 @@ impl HoursSim {
             return;
         }
         let Deploys { target, former, .. } = self.deploys;
-        let is_new = self.deploys.installed.insert(machine, target).unwrap_or(0) != target;
+        let is_new = self.deploys.install(machine) && !self.pace.keeps_process(machine);
         if is_new && self.is_able(machine) && self.node(machine).side() == 0 {
             *self.run.faults.entry("deploys").or_default() += 1;
             self.kill(machine);
@@ -107,10 +112,10 @@ impl HoursSim {
         }
         let (next, machine, pause) = if self.once_in(15) {
             (former, 0, NEXT_MACHINE)
-        } else if machine + 1 < self.machines.len() {
+        } else if machine + 1 < self.permanent {
             (target, machine + 1, NEXT_MACHINE)
         } else {
-            ((target + 1) % VERSIONS, 0, NEXT_DEPLOY)
+            (target + 1, 0, self.pace.deploys)
         };
         if next != target {
             (self.deploys.target, self.deploys.former) = (next, target);

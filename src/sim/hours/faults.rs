@@ -5,15 +5,13 @@ use super::actions::Action;
 use crate::machines::id_of;
 use std::time::Duration;
 
-/// Mean time between two faults of one machine.
-const CALM: Duration = Duration::from_secs(900);
 /// Mean time between two blackouts, and their length.
 const BLACKOUTS: Duration = Duration::from_secs(15 * 3_600);
 const BLACKOUT: Duration = Duration::from_secs(3_600);
 
 impl HoursSim {
     pub(super) fn plan_fault(&mut self, machine: usize) {
-        let at = self.cluster.now.after(self.about(CALM));
+        let at = self.cluster.now.after(self.about(self.pace.calm));
         self.agenda.add(at, Action::Fault { machine });
     }
 
@@ -34,13 +32,13 @@ impl HoursSim {
     }
 
     pub(super) fn inject_fault(&mut self, machine: usize) {
-        if self.cluster.now >= self.end || !self.is_able(machine) || self.node(machine).side() != 0
-        {
+        let is_spared = self.cluster.now >= self.end || self.pace.only_leader() == Some(machine);
+        if is_spared || !self.is_able(machine) || self.node(machine).side() != 0 {
             return;
         }
         let kind = match self.rng.below(10) {
-            0..4 => "kills",
-            4..7 => "freezes",
+            0..4 if !self.pace.keeps_process(machine) => "kills",
+            0..7 => "freezes",
             7..9 => "partitions",
             _ => "handovers",
         };
@@ -81,17 +79,17 @@ impl HoursSim {
     }
 
     pub(super) fn repair_all(&mut self) {
-        (0..self.machines.len()).for_each(|machine| self.repair(machine));
+        (0..self.permanent).for_each(|machine| self.repair(machine));
     }
 
     pub(super) fn black_out(&mut self) {
         self.plan_blackout();
-        if self.cluster.now >= self.end {
+        if self.cluster.now >= self.end || self.pace.keeps_process(0) {
             return;
         }
         *self.run.faults.entry("blackouts").or_default() += 1;
         let dark = self.about(BLACKOUT);
-        for machine in 0..self.machines.len() {
+        for machine in 0..self.permanent {
             self.kill(machine);
             let back = self.cluster.now.after(dark + self.about(Duration::from_secs(5)));
             self.agenda.add(back, Action::Repair { machine });

@@ -14,8 +14,6 @@ use std::time::Duration;
 
 /// How long a leader may dispatch after it has lost its majority. No other is elected in this time.
 const LEASE: Duration = Duration::from_millis(250);
-/// One in so many entries about runs, waiting tasks and journals is followed at once by a fault of its leader.
-const STRIKE_ONE_IN: usize = 40;
 
 impl HoursSim {
     /// The machine whose entries are committed.
@@ -79,7 +77,8 @@ impl HoursSim {
     /// A voter other than the present leader wins an election. It restores its state from the stored log.
     pub(super) fn replace_leader(&mut self) {
         let may = |at: &usize| Some(*at) != self.leader() && self.has_majority(*at);
-        let able: Vec<usize> = (0..self.voters).filter(may).collect();
+        let voters = self.pace.only_leader().map_or(0..self.voters, |only| only..only + 1);
+        let able: Vec<usize> = voters.filter(may).collect();
         let Some(next) = able.get(self.rng.below(able.len())).copied() else { return };
         if let Some(term) = self.term_of(next) {
             self.depose(next, term);
@@ -146,7 +145,7 @@ impl HoursSim {
         let slow = if self.once_in(200) { 1_000_000 } else { 4_000 };
         let takes = Duration::from_micros(500 + self.rng.below(slow) as u64);
         self.tell(at, takes, Input::Committed { term: self.term_of(at).unwrap_or(0), count });
-        if is_delicate && self.once_in(STRIKE_ONE_IN) {
+        if is_delicate && self.once_in(self.pace.strike_one_in) {
             self.strike(at);
         }
     }
@@ -177,6 +176,7 @@ impl HoursSim {
             }
         }
         self.read_for_deploys(changes);
+        self.read_rounds(changes);
         let flaws = [self.sweeps.read(batch.at_ms, changes), self.services.read(changes)].concat();
         let state = self.cluster.state();
         let of_state = [self.sweeps.check_unread(state), self.sweeps.check_held(state)];

@@ -18,8 +18,11 @@ use std::time::Duration;
 /// How long a machine waits before it asks again to join, at first and at most.
 const JOIN_AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(20));
 pub(super) const SLOTS: u32 = 4;
-/// The last machine plans to stop this long after each of its starts.
+/// The last permanent machine plans to stop this long after each of its starts.
 const LIFETIME_MS: u64 = 30 * 60_000;
+/// How many workers that come and go there are at once, and the time after which the oldest is replaced.
+const TEMPORARY_WORKERS: usize = 2;
+const REPLACEMENT: Duration = Duration::from_secs(90 * 60);
 
 #[derive(Default)]
 pub(crate) struct Machine {
@@ -39,7 +42,7 @@ impl HoursSim {
         let life = self.machines[at].life + 1;
         self.machines[at] = Machine { life, ..Machine::default() };
         let mut ends_ms = 0;
-        if at + 1 == self.machines.len() {
+        if at + 1 == self.permanent {
             ends_ms = wall_ms + self.cluster.now.since(START).as_millis() as u64 + LIFETIME_MS;
             self.time_left.expect(id_of(at), ends_ms);
         }
@@ -114,6 +117,7 @@ impl HoursSim {
             Input::Replay(replay) => self.replay(machine, replay),
             Input::Alerting(task, token) => self.continue_alerting(machine, task, token),
             Input::Workflow(attempt) => self.continue_workflow(machine, attempt),
+            Input::Round(task, token) => self.continue_round(machine, task, token),
             Input::Write(command) => self.on_write(machine, command),
             Input::Wake => {
                 if self.machines[machine].wakes.take_if(|wakes| *wakes <= now).is_some() {
@@ -202,6 +206,9 @@ impl HoursSim {
         if assignment.spec.payload == super::resumes::PAYLOAD {
             return self.tell(machine, Duration::ZERO, Input::Alerting(task, token));
         }
+        if assignment.spec.payload.starts_with(super::rounds::PAYLOAD) {
+            return self.begin_round(machine, task, token);
+        }
         if self.begin_for_deploys(machine, assignment) || self.begin_request(machine, assignment) {
             return;
         }
@@ -217,11 +224,27 @@ impl HoursSim {
     /// Restarts the last machine after its planned end, for the time without faults. A task with a timeout that other
     /// code has refused would else wait for ever for a node that neither takes it nor leaves.
     pub(super) fn restart_if_over(&mut self) {
-        let last = self.machines.len() - 1;
+        let last = self.permanent - 1;
         if self.node(last).process.wall_ms(self.cluster.now) > self.node(last).member.ends_ms {
             self.kill(last);
             self.repair(last);
         }
+    }
+
+    /// Starts a worker with a new id. The oldest one is removed by an operator, or now and then just disappears.
+    pub(super) fn replace_worker(&mut self) {
+        let new = self.machines.len();
+        self.machines.push(Machine::default());
+        self.deploys.install(new);
+        self.start(new);
+        if new >= self.permanent + TEMPORARY_WORKERS {
+            let old = new - TEMPORARY_WORKERS;
+            self.kill(old);
+            if !self.once_in(10) {
+                self.ask(Event::RemovalAsked { node: id_of(old) });
+            }
+        }
+        self.agenda.add(self.cluster.now.after(REPLACEMENT), Action::ReplaceWorker);
     }
 
     /// The process ends without a word.

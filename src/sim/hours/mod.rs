@@ -12,20 +12,26 @@
 //! ```
 
 mod actions;
+mod clients;
 mod deploys;
+mod electors;
 mod faults;
 mod leaders;
 mod limits;
 mod log;
 mod machines;
+mod pace;
 mod resumes;
 mod retries;
+mod rounds;
 mod services;
+mod sizes;
 mod strict_workflows;
 mod sweeps;
 mod time_left;
 mod workflows;
 mod workload;
+pub mod year;
 
 pub use crate::invariants::Broken;
 
@@ -45,6 +51,7 @@ use hustings_node::clock::START;
 use limits::Limits;
 use log::Log;
 use machines::Machine;
+use pace::Pace;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,8 +64,6 @@ pub(crate) const MAX_HOURS: f64 = 10_000.0;
 const HOUR: Duration = Duration::from_secs(3_600);
 /// After the last hour everything is repaired, and all tasks must end within this time.
 const DRAINING: Duration = Duration::from_secs(6 * 3_600);
-/// Silence after which a worker's tasks are given to others. Longer than usual, so that statuses can be rare.
-const WORKER_LEASE: Duration = Duration::from_secs(60);
 /// Findings that one run keeps.
 const MAX_FINDINGS: usize = 100;
 /// 1 January 2026, when the wall clocks start.
@@ -108,6 +113,8 @@ pub struct HoursRun {
     pub children_again: u64,
     /// Signals that were taken in the last round of a workflow, amid repetitions of earlier ones.
     pub last_rounds: u64,
+    /// Rounds of the endless chains in a [`year`].
+    pub rounds: u64,
     pub leaders: u64,
     pub entries: u64,
     /// Faults, by kind.
@@ -119,6 +126,7 @@ pub struct HoursRun {
 
 pub(super) struct HoursSim {
     bug: Option<Bug>,
+    pace: Pace,
     cluster: TestCluster,
     end: MonotonicTime,
     agenda: Agenda<Action>,
@@ -126,6 +134,8 @@ pub(super) struct HoursSim {
     machines: Vec<Machine>,
     /// The first so many machines vote.
     voters: usize,
+    /// The first so many machines stay. Later ones are workers that come and go.
+    permanent: usize,
     electing: bool,
     /// Since when the leader has had its majority.
     steady_since: MonotonicTime,
@@ -142,6 +152,7 @@ pub(super) struct HoursSim {
     sweeps: Sweeps,
     services: services::Services,
     deploys: deploys::Deploys,
+    rounds: rounds::Rounds,
     run: HoursRun,
 }
 
@@ -151,38 +162,30 @@ pub fn run(spec: &HoursSpec) -> Result<HoursRun> {
         let problem = format!("{} is out of bounds; it must lie in (0, {MAX_HOURS}]", spec.hours);
         return Err(Error::config("hours", problem));
     }
-    let mut sim = HoursSim::open(spec);
+    let mut sim = HoursSim::open(spec, Pace::DENSE, Config::default());
     sim.pass_until(sim.end);
-    sim.repair_all();
-    sim.drain();
-    Ok(HoursRun {
-        runs: sim.schedules.runs,
-        hours: spec.hours,
-        trace: sim.log.trace(),
-        cache_hits: sim.sweeps.hits,
-        most_held: sim.sweeps.most_held,
-        ..sim.run
-    })
+    Ok(sim.close())
 }
 
 impl HoursSim {
-    fn open(spec: &HoursSpec) -> Self {
-        let mut config = Config::default();
-        config.limits.worker_lease = WORKER_LEASE;
+    fn open(spec: &HoursSpec, pace: Pace, mut config: Config) -> Self {
+        config.limits.worker_lease = pace.worker_lease;
         config.limits.unread_ttl = sweeps::UNREAD_TTL;
         // Idle nodes ask for work now and then, not every two seconds.
-        config.steal.cooldown = WORKER_LEASE;
-        let intervals = Intervals { heartbeat: HOUR, ..Intervals::all(WORKER_LEASE / 3) };
+        config.steal.cooldown = pace.worker_lease;
+        let intervals = Intervals { heartbeat: HOUR, ..Intervals::all(pace.worker_lease / 3) };
         let options = EngineOptions { intervals, slice: 4, ..EngineOptions::new(Arc::new(config)) };
         let voters = if spec.seed.is_multiple_of(2) { 3 } else { 5 };
         let mut sim = HoursSim {
             bug: spec.bug,
+            pace,
             cluster: TestCluster::new(START, options),
             end: START.after(HOUR.mul_f64(spec.hours)),
             agenda: Agenda::new(),
             rng: SeededRng::seeded(spec.seed),
             machines: (0..voters + 2).map(|_| Machine::default()).collect(),
             voters,
+            permanent: voters + 2,
             electing: false,
             steady_since: START,
             lease_until: START,
@@ -197,7 +200,8 @@ impl HoursSim {
             sweeps: Sweeps::default(),
             services: Default::default(),
             deploys: Default::default(),
-            run: HoursRun::default(),
+            rounds: Default::default(),
+            run: HoursRun { hours: spec.hours, ..HoursRun::default() },
         };
         sim.reconsider();
         for machine in 0..sim.machines.len() {
@@ -209,6 +213,19 @@ impl HoursSim {
         sim.agenda.add(START, Action::Operate);
         sim.agenda.add(START, Action::Deploy { machine: 0 });
         sim
+    }
+
+    /// Ends all faults, and lets the tasks end.
+    fn close(mut self) -> HoursRun {
+        self.repair_all();
+        self.drain();
+        HoursRun {
+            runs: self.schedules.runs,
+            trace: self.log.trace(),
+            cache_hits: self.sweeps.hits,
+            most_held: self.sweeps.most_held,
+            ..self.run
+        }
     }
 
     fn pass_until(&mut self, end: MonotonicTime) {
@@ -236,6 +253,8 @@ impl HoursSim {
             Action::Resume { task } => self.resume(task),
             Action::Rerun => self.rerun(),
             Action::Operate => self.operate(),
+            Action::ReplaceWorker => self.replace_worker(),
+            Action::Visit => self.visit(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::actions::{Action, Input};
 use super::strict_workflows;
-use super::{Broken, EPOCH_MS, HoursSim, sweeps, workflows};
+use super::{Broken, EPOCH_MS, HoursSim, clients, sweeps, workflows};
 use crate::machines::id_of;
 use hustings_core::feature::Feature;
 use hustings_core::ids::{SessionId, TaskId};
@@ -18,10 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const SESSION: SessionId = SessionId(1);
-/// Mean time between two graphs.
-const ORDERS: Duration = Duration::from_secs(90);
 const RESEND: Duration = Duration::from_secs(10);
-const OPERATE: Duration = Duration::from_secs(60);
 /// How long a leader must have been there before nothing may be overdue.
 const STEADY: Duration = Duration::from_secs(90);
 /// One in so many looks of the operator pauses the function.
@@ -37,6 +34,7 @@ const LIMITS: &[(&str, u32, u64)] = &[("alone", 1, 0), ("pairs", 2, 0), ("slowly
 /// Name, `every` in seconds or `cron`, rules, and the mean time of a run in seconds.
 type Wanted = (&'static str, Result<u64, &'static str>, CatchUp, Overlap, u64);
 
+/// The last two are rare enough for a sparse [`Pace`](super::pace::Pace).
 const SCHEDULES: &[Wanted] = &[
     ("each minute", Ok(60), CatchUp::Once, Overlap::Skip, 25),
     ("each 95 s, all", Ok(95), CatchUp::All, Overlap::Allow, 5),
@@ -79,6 +77,10 @@ impl Workload {
         self.open.contains_key(&task)
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed
+    }
+
     /// No more orders and schedules.
     pub(crate) fn close(&mut self) {
         self.closed = true;
@@ -96,7 +98,7 @@ fn schedule(&(name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
 }
 
 impl HoursSim {
-    fn new_id(&mut self) -> TaskId {
+    pub(super) fn new_id(&mut self) -> TaskId {
         let ms = u128::from(EPOCH_MS + self.cluster.now.since(START).as_millis() as u64);
         // Ids of one millisecond keep their order, so that inputs come before what waits for them.
         self.workload.numbered = (self.workload.numbered + 1) % (1 << 12);
@@ -222,7 +224,7 @@ impl HoursSim {
         if self.workload.closed {
             return;
         }
-        let next = self.cluster.now.after(self.about(ORDERS));
+        let next = self.cluster.now.after(self.about(self.pace.orders));
         self.agenda.add(next, Action::Order);
         let old = self.workload.recent.get(self.rng.below(40)).copied();
         let old: Vec<TaskId> = old.filter(|_| self.once_in(4)).into_iter().collect();
@@ -256,14 +258,14 @@ impl HoursSim {
         self.submit_until_accepted();
     }
 
-    fn submit_until_accepted(&mut self) {
+    pub(super) fn submit_until_accepted(&mut self) {
         self.submit_open();
         if !std::mem::replace(&mut self.workload.resends, true) {
             self.agenda.add(self.cluster.now.after(RESEND), Action::Resend);
         }
     }
 
-    fn ask(&mut self, event: Event) {
+    pub(super) fn ask(&mut self, event: Event) {
         if let Some(leader) = self.leader() {
             self.send(leader, Input::Asked(event));
         }
@@ -283,6 +285,7 @@ impl HoursSim {
             // Nobody waits for the runs of schedules.
             ToClient::Outcomes(_) if session == SessionId::default() => {}
             ToClient::Outcomes(_) if session == sweeps::SESSION => {}
+            ToClient::Outcomes(_) if clients::forgets(session) => {}
             ToClient::Outcomes(outcomes) => {
                 let message =
                     FromClient::Acknowledge(outcomes.iter().map(|one| one.task).collect());
@@ -343,7 +346,7 @@ impl HoursSim {
 
     /// An operator sees to it that all schedules are there, and now and then changes one.
     pub(super) fn operate(&mut self) {
-        self.agenda.add(self.cluster.now.after(OPERATE), Action::Operate);
+        self.agenda.add(self.cluster.now.after(self.pace.looks), Action::Operate);
         let Some(leader) = self.leader().filter(|leader| self.has_majority(*leader)) else {
             return;
         };
@@ -360,7 +363,8 @@ impl HoursSim {
         self.pause_or_resume(leader);
         self.end_holds(leader);
         let mut changes = Vec::new();
-        for wanted in SCHEDULES {
+        let schedules = &SCHEDULES[self.pace.skipped_schedules..];
+        for wanted in schedules {
             let name = wanted.0;
             let paused = self.cluster.state().schedules().get(name).map(|known| known.paused);
             let is_paused = self.workload.paused.contains(name);
@@ -373,7 +377,7 @@ impl HoursSim {
                 _ => None,
             });
         }
-        let name = SCHEDULES[self.rng.below(SCHEDULES.len())].0;
+        let name = schedules[self.rng.below(schedules.len())].0;
         match self.rng.below(600) {
             _ if self.workload.closed || !changes.is_empty() => {}
             0..=3 => drop(self.workload.paused.insert(name)),

@@ -133,8 +133,8 @@ pub enum Broken {
     CreatedTwice,
     /// A due run was not created.
     Forgotten,
-    /// A run that `catch_up` or `overlap` forbids, a retry on the node that has just failed it, or a refusal that
-    /// counts although other code is left.
+    /// A run that `catch_up` or `overlap` forbids, a retry on the node that has just failed it, a refusal that
+    /// counts although other code is left, or a wrong depth.
     AgainstRule,
     /// A task started before its inputs had succeeded, or ended otherwise than they did.
     BeforeInputs,
