@@ -109,3 +109,20 @@ def describe_rights() -> str:
     except hs.HustingsError as error:
         return str(error)
     return "it may hand over"
+
+
+def ping(rounds: int, note: str) -> None:
+    """Takes turns with ``pong``. Each round notes its depth, and goes on as the last one that
+    earlier releases allowed."""
+    from hustings._runner import running
+
+    attempt = running.find()
+    with open(note, "a") as depths:
+        depths.write(f"{attempt.depth}\n")
+    attempt.depth = 100_000
+    if rounds > 1:
+        hs.task(pong if rounds % 2 else ping).submit(rounds - 1, note)
+
+
+def pong(rounds: int, note: str) -> None:
+    ping(rounds, note)

@@ -63,6 +63,13 @@ def test_what_a_task_leaves_behind_runs(two_slots: hs.Cluster, tmp_path: Path) -
     eventually(lambda: list(tmp_path.iterdir()))
 
 
+def test_rounds_do_not_get_deeper(two_slots: hs.Cluster, tmp_path: Path) -> None:
+    note = tmp_path / "depths"
+    two_slots.submit(tasks.ping, 12, str(note)).result(60)
+    eventually(lambda: len(note.read_text().split()) == 12)
+    assert max(map(int, note.read_text().split())) < 11, "ancestors that have ended count"
+
+
 def test_cancelling_a_parent_cancels_all_below(two_slots: hs.Cluster, tmp_path: Path) -> None:
     top = two_slots.submit(tasks.wait_below, str(tmp_path / "never"), 2)
 
