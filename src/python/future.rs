@@ -19,14 +19,15 @@ use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::{node_text, task_text};
 use hustings_node::client::{Handle, Phase, Settled};
 use hustings_node::log::names::name_of;
+use hustings_node::platform::lock;
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::{PyRuntimeError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyCFunction, PyDict, PyTuple};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Longest time for the cluster to report the state of a task.
@@ -330,11 +331,34 @@ impl Future {
 
     /// Passes `job` to the resolver when `handle` settles.
     fn on_settled(py: Python<'_>, handle: &Handle, job: Job) -> PyResult<()> {
+        Self::take_on_settled(py, handle, || Some(job))
+    }
+
+    /// Like `on_settled`, but drops `job` when the `asyncio` future `waiter` is done. A wait that has timed out would
+    /// otherwise keep its future, and so the connection, until the task ends.
+    fn on_settled_before(waiter: &Bound<'_, PyAny>, handle: &Handle, job: Job) -> PyResult<()> {
+        let (py, job) = (waiter.py(), Arc::new(Mutex::new(Some(job))));
+        let take = move || lock(&job).take();
+        let take_early = take.clone();
+        let forget = PyCFunction::new_closure(py, None, None, move |_, _| drop(take_early()))?;
+        waiter.call_method1(intern!(py, "add_done_callback"), (forget,))?;
+        Self::take_on_settled(py, handle, take)
+    }
+
+    fn take_on_settled(
+        py: Python<'_>,
+        handle: &Handle,
+        take: impl FnOnce() -> Option<Job> + Send + 'static,
+    ) -> PyResult<()> {
         let resolver = process(py)?.resolver.clone();
         resolver
             .start()
             .map_err(|error| raise(Error::Runner { problem: format!("no thread: {error}") }))?;
-        let registered = handle.on_settled(move || resolver.push(job));
+        let registered = handle.on_settled(move || {
+            if let Some(job) = take() {
+                resolver.push(job);
+            }
+        });
         registered.map_err(raise)
     }
 }
@@ -502,6 +526,11 @@ impl Future {
         self.handle.settled().is_some()
     }
 
+    /// True if the task is accepted and has no outcome. It never asks the cluster.
+    fn _is_accepted(&self) -> bool {
+        self.handle.phase() == Phase::Accepted
+    }
+
     /// Starts the deferred downloads of futures that are about to be read.
     #[staticmethod]
     fn _want_all(futures: Vec<Bound<'_, Future>>) {
@@ -647,6 +676,18 @@ impl Future {
         Self::on_settled(py, &this.handle, Job::Callback { callback, future, context })
     }
 
+    /// Calls `fn()` when the task is done. Unlike a callback, it keeps neither this future nor its connection alive.
+    #[pyo3(signature = (r#fn, /))]
+    fn _notify(&self, r#fn: Bound<'_, PyAny>) -> PyResult<()> {
+        self.check()?;
+        if self.handle.settled().is_some() {
+            // As in `_on_done`.
+            self.handle.on_settled(|| {}).map_err(raise)?;
+            return r#fn.call0().map(drop);
+        }
+        Self::on_settled(r#fn.py(), &self.handle, Job::Call(Arc::new(r#fn.unbind())))
+    }
+
     /// A real `concurrent.futures.Future` with the same outcome. Cancelling it cancels the task.
     fn as_future<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let (py, this) = (slf.py(), slf.get());
@@ -699,7 +740,10 @@ impl Future {
                 waiter: waiter.clone().unbind(),
                 future: slf.clone().unbind(),
             };
-            Self::on_settled(py, content, job)?;
+            match this.by_id {
+                true => Self::on_settled_before(&waiter, content, job)?,
+                false => Self::on_settled(py, content, job)?,
+            }
         }
         waiter.call_method0(intern!(py, "__await__"))
     }

@@ -18,8 +18,8 @@ from .waiting import Deadline
 
 R = TypeVar("R")
 
-_waiters: weakref.WeakValueDictionary[tuple[int, int], asyncio.Future[None]] = (
-    weakref.WeakValueDictionary()
+_waiters: weakref.WeakKeyDictionary[Future[Any], dict[int, asyncio.Future[None]]] = (
+    weakref.WeakKeyDictionary()
 )
 """By future and event loop, so that waits which time out leave one callback, not one each."""
 
@@ -65,17 +65,17 @@ async def await_inline(future: Future[R]) -> R:
 
 def _waiter_of(future: Future[Any]) -> asyncio.Future[None]:
     loop = asyncio.get_running_loop()
-    key = hash(future), id(loop)
-    if (known := _waiters.get(key)) is not None:
+    by_loop = _waiters.setdefault(future, {})
+    if (known := by_loop.get(id(loop))) is not None:
         return known
-    waiter = _waiters[key] = loop.create_future()
+    waiter = by_loop[id(loop)] = loop.create_future()
 
-    def wake(_: object) -> None:
-        _waiters.pop(key, None)
+    def wake() -> None:
+        by_loop.pop(id(loop), None)
         with contextlib.suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(waiter.set_result, None)
 
-    future._on_done(wake)
+    future._notify(wake)
     return waiter
 
 

@@ -6,6 +6,7 @@ They use three private attributes of a future. These are made only for futures t
 from __future__ import annotations
 
 import contextlib
+import functools
 import threading
 import weakref
 from concurrent.futures._base import CANCELLED_AND_NOTIFIED, FINISHED, PENDING
@@ -47,8 +48,13 @@ def _mirror_of(future: Future[Any]) -> _Mirror:
     mirror = _mirrors.get(future)
     if mirror is None:
         mirror = _mirrors.setdefault(future, _Mirror())
-        future._on_done(mirror.settle)
+        future._notify(functools.partial(_settle_if_alive, mirror, weakref.ref(future)))
     return mirror
+
+
+def _settle_if_alive(mirror: _Mirror, reference: weakref.ref[Future[Any]]) -> None:
+    if (future := reference()) is not None:
+        mirror.settle(future)
 
 
 def _condition_of(future: Future[Any]) -> threading.Condition:

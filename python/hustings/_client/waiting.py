@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import itertools
 import time
 from collections import deque
 from collections.abc import Iterable
@@ -48,41 +50,20 @@ class Deadline:
         return self._end is not None and time.monotonic() >= self._end
 
 
-class Arrivals(Generic[R]):
-    """Futures of one event loop as they finish, with one wake-up of the loop for all that finished
-    meanwhile."""
+class _Inbox:
+    """The numbers of finished futures, with one wake-up of the loop for all that finished
+    meanwhile. The futures' tasks refer to it, so it must not keep their connection alive."""
 
-    def __init__(self, futures: Iterable[Future[R]]) -> None:
+    def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._arrived: deque[Future[R]] = deque()
-        self._filled = asyncio.Event()
+        self.arrived: deque[int] = deque()
+        self.filled = asyncio.Event()
         self._told = False
-        for future in futures:
-            self.add(future)
 
-    def add(self, future: Future[R]) -> None:
-        """Waits for this one too."""
-        future._finish()
-        future._on_done(self._on_done)
-
-    async def next(self, deadline: Deadline) -> Future[R]:
-        """The next one to finish. Raises ``WaitTimeoutError``."""
-        while not self._arrived:
-            self._filled.clear()
-            try:
-                with without_slot():
-                    await asyncio.wait_for(self._filled.wait(), deadline.left())
-            except asyncio.TimeoutError:
-                if not self._arrived:
-                    raise WaitTimeoutError(
-                        f"nothing finished within {deadline.timeout} s"
-                    ) from None
-        return self._arrived.popleft()
-
-    def _on_done(self, future: Future[R]) -> None:
-        # On the resolver's thread. Appended before the flag is read, so that a wake-up that is on
-        # its way finds it.
-        self._arrived.append(future)
+    def put(self, number: int) -> None:
+        """Called on the resolver's thread."""
+        # Appended before the flag is read, so that a wake-up that is on its way finds it.
+        self.arrived.append(number)
         if not self._told:
             self._told = True
             # Nobody waits in a loop that is closed.
@@ -91,7 +72,40 @@ class Arrivals(Generic[R]):
 
     def _wake(self) -> None:
         self._told = False
-        self._filled.set()
+        self.filled.set()
+
+
+class Arrivals(Generic[R]):
+    """Futures of one event loop as they finish."""
+
+    def __init__(self, futures: Iterable[Future[R]]) -> None:
+        self._inbox = _Inbox()
+        self._futures: dict[int, Future[R]] = {}
+        self._numbers = itertools.count()
+        for future in futures:
+            self.add(future)
+
+    def add(self, future: Future[R]) -> None:
+        """Waits for this one too."""
+        future._finish()
+        number = next(self._numbers)
+        self._futures[number] = future
+        future._notify(functools.partial(self._inbox.put, number))
+
+    async def next(self, deadline: Deadline) -> Future[R]:
+        """The next one to finish. Raises ``WaitTimeoutError``."""
+        arrived, filled = self._inbox.arrived, self._inbox.filled
+        while not arrived:
+            filled.clear()
+            try:
+                with without_slot():
+                    await asyncio.wait_for(filled.wait(), deadline.left())
+            except asyncio.TimeoutError:
+                if not arrived:
+                    raise WaitTimeoutError(
+                        f"nothing finished within {deadline.timeout} s"
+                    ) from None
+        return self._futures.pop(arrived.popleft())
 
 
 def completions_of(futures: Iterable[Future[Any]]) -> CompletionQueue:
@@ -129,7 +143,8 @@ def mark_refusals_seen(futures: Iterable[Future[Any]]) -> None:
     """Reads the refusals of tasks, also those that are still to come. A script that saw one of many
     has seen them all, and the end of a ``with`` reports those that nobody read."""
     for future in futures:
-        future._on_done(_read_refusal)
+        if not future._is_accepted():
+            future._on_done(_read_refusal)
 
 
 def _read_refusal(future: Future[Any]) -> None:

@@ -45,7 +45,8 @@ def note_opened(cluster: Any, origin: Origin) -> None:
 
 
 def on_dropped(cluster: Any) -> None:
-    """Keep it while it has unfinished tasks. Its sockets close with its last future."""
+    """Keep it until its tasks are accepted. Futures, streams and callbacks refer to the native
+    client, so its sockets close with the last of them."""
     if not cluster._open or cluster._pid != os.getpid() or sys.is_finalizing():
         return
     addresses, connect = cluster._origin
@@ -54,14 +55,14 @@ def on_dropped(cluster: Any) -> None:
     cluster._shutdown.keep_owner(cluster)
     current.kept.add(cluster)
     # `threading` takes locks, which the code that the collector has interrupted may hold.
-    _thread.start_new_thread(_release_when_idle, (cluster,))
+    _thread.start_new_thread(_release_when_accepted, (cluster,))
 
 
-def _release_when_idle(cluster: Any) -> None:
+def _release_when_accepted(cluster: Any) -> None:
     with current.lock:
         current.open_clusters.pop(cluster.name, None)
     try:
-        while cluster._open and cluster._client.pending():
+        while cluster._open and cluster._client.unanswered():
             time.sleep(_POLL_S)
         cluster._shutdown.report_refusals()
     except HustingsError:  # the interpreter exits

@@ -94,3 +94,48 @@ print(hs.current_cluster().submit("service_tasks.plain", "works").result(60))
 """
     done = run_script(script, address, ledger)
     assert (done.stdout, done.stderr) == ("works\n", "")
+
+
+@pytest.mark.slow
+def test_a_dropped_connection_stays_only_for_futures_streams_and_callbacks(address):
+    script = """
+import asyncio, concurrent.futures, contextlib, gc, os, sys, hustings as hs
+from harness import eventually
+def connect():
+    return hs.Cluster.connect(sys.argv[1])
+def later():
+    future = connect().options(delay="7d").submit("service_tasks.plain", 1)
+    future.accepted(60)
+    return future
+async def give_up(wait):
+    with contextlib.suppress(hs.WaitTimeoutError, asyncio.TimeoutError):
+        await wait
+async def first_of(future):
+    async for _ in hs.as_completed([future], timeout=0.01):
+        pass
+async def request():
+    concurrent.futures.wait([later()], timeout=0.01)
+    await give_up(later().result_async(0.01))
+    await give_up(first_of(later()))
+    await give_up(asyncio.wait_for(connect().future(later().task_id), 0.01))
+def descriptors():
+    gc.collect()
+    return len(os.listdir("/dev/fd"))
+kept, called = later(), concurrent.futures.Future()
+(told := later()).add_done_callback(lambda done: called.set_result(done.state))
+told = told.task_id
+stream = connect().stream("service_tasks.parcels", 2)
+connect()
+before = descriptors()
+for _ in range(8):
+    asyncio.run(request())
+eventually(lambda: descriptors() < before + 8)
+assert len(list(stream)) == 2 and kept.cancel()
+with connect() as cluster:
+    cluster.cancel(told)
+    print(called.result(60), len(cluster.tasks("pending")))
+    for row in cluster.tasks("pending"):
+        cluster.cancel(row["task_id"])
+"""
+    done = run_script(script, address)
+    assert (done.stdout, done.stderr) == ("cancelled 32\n", "")
