@@ -141,6 +141,12 @@ impl ClusterState {
         self.live_bytes() + self.retention.bytes() + self.cache.inline_bytes()
     }
 
+    /// The approximate size of a snapshot in bytes.
+    pub fn snapshot_bytes(&self) -> u64 {
+        let ids = self.retention.remembered() * size_of::<(TaskId, u64)>();
+        self.payload_bytes() + self.function_bytes + self.failures.inline_bytes() + ids as u64
+    }
+
     /// Number of tasks whose outcomes are not kept any more.
     pub fn dropped_outcomes(&self) -> u64 {
         let kept = self.live.len() + self.retention.done().len();

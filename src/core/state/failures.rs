@@ -335,6 +335,11 @@ impl Failures {
     }
 
     /// The bytes that count for `limits.argument_bytes`.
+    /// Bytes of the kept failures, without large values.
+    pub(super) fn inline_bytes(&self) -> u64 {
+        self.bytes + self.small_bytes
+    }
+
     fn argument_bytes(&self, rules: &Rules) -> u64 {
         self.small_bytes + rules.counted_arguments(self.large_bytes)
     }

@@ -17,6 +17,7 @@ mod membership;
 pub mod network;
 mod pace;
 pub mod planned;
+mod reclaiming;
 mod replica;
 mod server;
 pub mod state_machine;
@@ -260,6 +261,7 @@ impl Consensus {
             tasks: Mutex::default(),
         });
         consensus.keep(spawn(consensus.clone().bound_log()));
+        consensus.keep(spawn(consensus.clone().reclaim_space()));
         Ok(consensus)
     }
 

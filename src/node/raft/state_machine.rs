@@ -43,6 +43,7 @@ pub struct Progress {
     pub(crate) new_term: Notify,
     grown_entries: AtomicU64,
     grown_bytes: AtomicU64,
+    snapshot_bytes: AtomicU64,
     /// Notified when entries were applied: the log may be too long.
     pub(crate) applied_more: Notify,
     /// Notified when a snapshot is stored: the entries that it covers may be purged.
@@ -67,13 +68,19 @@ impl Progress {
         (self.grown_entries.load(Ordering::Relaxed), self.grown_bytes.load(Ordering::Relaxed))
     }
 
+    /// [`State::snapshot_bytes`] of the last snapshot.
+    pub(super) fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Ordering::Relaxed)
+    }
+
     fn grow(&self, bytes: u64) {
         self.grown_entries.fetch_add(1, Ordering::Relaxed);
         self.grown_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.applied_more.notify_one();
     }
 
-    fn restart_growth(&self) {
+    fn restart_growth(&self, snapshot: &State) {
+        self.snapshot_bytes.store(snapshot.snapshot_bytes(), Ordering::Relaxed);
         self.grown_entries.store(0, Ordering::Relaxed);
         self.grown_bytes.store(0, Ordering::Relaxed);
     }
@@ -143,6 +150,7 @@ impl StateMachine {
     }
 
     fn restore(&self, meta: &SnapshotMeta, mut state: State) {
+        self.progress.restart_growth(&state);
         let last = position(meta.last_log_id.as_ref());
         *lock(&self.progress.outline) = std::mem::take(&mut state.outline).ending_at(last);
         let replaced = std::mem::replace(&mut *self.state.lock(), state);
@@ -253,7 +261,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // openraft applies nothing until this returns, so `covered` and `state` match.
         let mut state = aside(|| self.state.lock().clone());
         state.outline = lock(&self.progress.outline).clone();
-        self.progress.restart_growth();
+        self.progress.restart_growth(&state);
         let covered = lock(&self.covered);
         let meta =
             SnapshotMeta { last_log_id: covered.last, last_membership: covered.membership.clone() };
@@ -268,7 +276,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let spill = self.snapshots.spill.clone();
         let state = data.decode(move |encoded| decode_state(encoded, &spill)).await?;
         self.snapshots.keep(meta.clone(), data).await?;
-        self.progress.restart_growth();
         let index = position(meta.last_log_id.as_ref()).1;
         self.restore(meta, state);
         let _ = self.applied.send((index, vec![Change::Value(ValueChange::Replaced)]));

@@ -18,8 +18,8 @@ use hustings_core::error::{Error, Result};
 use hustings_core::proto as pb;
 use openraft::EntryPayload;
 use redb::{
-    BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend,
-    TableDefinition, WriteTransaction,
+    BackendError, CompactionMode, Database, Durability, ReadableDatabase, ReadableTable,
+    StorageBackend, TableDefinition, WriteTransaction,
 };
 use std::fmt::Debug;
 use std::io;
@@ -72,6 +72,8 @@ pub(crate) struct Engine {
     state: pb::LogState,
     /// The first index after the purge point, while purged rows may still exist.
     leftovers: Option<u64>,
+    /// The length of the file when it was opened.
+    pub(super) opened_bytes: u64,
 }
 
 impl Engine {
@@ -134,7 +136,8 @@ impl Engine {
         spill: &Spill,
     ) -> Result<(Self, Recovered), Failure> {
         let file = disk.open(LOG, Open::Existing)?;
-        if file.is_empty()? {
+        let opened_bytes = file.len()?;
+        if opened_bytes == 0 {
             return Err(Failure::corrupt("offset 0", "the file is empty"));
         }
         let database = open_database(Backend::new(file, disk.path(LOG), health.clone()))?;
@@ -164,7 +167,10 @@ impl Engine {
         }
         let leftovers = recovered.purged.as_ref().map(|purged| position(Some(purged)).1 + 1);
         drop(read);
-        Ok((Engine { database, path: disk.path(LOG), seal, state, leftovers }, recovered))
+        Ok((
+            Engine { database, path: disk.path(LOG), seal, state, leftovers, opened_bytes },
+            recovered,
+        ))
     }
 
     /// Makes all of `changes` durable in their order, or none of them.
@@ -173,6 +179,17 @@ impl Engine {
         changes: impl IntoIterator<Item = &'c Change>,
     ) -> Result<()> {
         self.write(changes).map_err(|failure| failure.explain(&self.path))
+    }
+
+    /// Does one step towards a file without unused pages: removes some purged rows, or else moves the pages to the
+    /// front and truncates the file. Returns true if more steps are needed. redb does both in transactions, so a crash
+    /// loses nothing.
+    pub(crate) fn shrink(&mut self) -> Result<bool> {
+        if self.leftovers.is_some() {
+            return self.commit(std::iter::empty()).map(|()| true);
+        }
+        let compacted = self.database.compact(CompactionMode::Balanced);
+        compacted.map(|_| false).map_err(|error| Failure::from(error).explain(&self.path))
     }
 
     fn write<'c>(&mut self, changes: impl IntoIterator<Item = &'c Change>) -> Result<(), Failure> {
@@ -384,7 +401,8 @@ from_redb!(
     redb::TransactionError,
     redb::TableError,
     redb::StorageError,
-    redb::CommitError
+    redb::CommitError,
+    redb::CompactionError
 );
 
 /// A file for redb. After the first error of any file, all operations fail: see `health.rs`.

@@ -40,6 +40,8 @@ enum Job {
     Append(Change, IOFlushed<TypeConfig>),
     Change(Change, Option<Answer>),
     Close(Answer),
+    /// Makes the writer compact the file while no other job waits.
+    Shrink,
     /// Makes the writer check `halted`.
     Wake,
 }
@@ -69,6 +71,7 @@ impl Journal {
             halted: halted.clone(),
             committed: None,
             elected: None,
+            is_shrinking: false,
             last_write: last_write.clone(),
         };
         let thread = match pace {
@@ -128,6 +131,12 @@ impl Journal {
         self.note(Change::Purge(last))
     }
 
+    /// Returns the space of purged entries to the file system at some time.
+    pub(crate) fn shrink(&self) {
+        // The send fails while the node stops.
+        let _ = self.queue.send(Job::Shrink);
+    }
+
     /// Stores the last committed entry with the next transaction. An outdated value is safe; it only makes a restart
     /// slower.
     pub(crate) fn save_committed(&self, last: LogId) -> io::Result<()> {
@@ -181,6 +190,7 @@ struct Writer {
     committed: Option<LogId>,
     /// The vote whose candidate has won, not written yet.
     elected: Option<Vote>,
+    is_shrinking: bool,
     last_write: Arc<Mutex<Option<Duration>>>,
 }
 
@@ -192,6 +202,7 @@ impl Writer {
             if !self.perform(&mut jobs, &Clock::start()) {
                 break;
             }
+            self.shrink_while_idle(&queue);
         }
     }
 
@@ -209,6 +220,22 @@ impl Writer {
             if !self.perform(&mut jobs, &clock) {
                 break;
             }
+            self.shrink_while_idle(&queue);
+        }
+    }
+
+    fn shrink_while_idle(&mut self, queue: &UnboundedReceiver<Job>) {
+        while self.is_shrinking
+            && queue.is_empty()
+            && let Some(engine) = &mut self.engine
+        {
+            match engine.shrink() {
+                Ok(has_more) => self.is_shrinking = has_more,
+                Err(error) => {
+                    self.health.fail(error);
+                    self.engine = None;
+                }
+            }
         }
     }
 
@@ -224,6 +251,7 @@ impl Writer {
                 _ => {}
             }
         }
+        self.is_shrinking |= jobs.iter().any(|job| matches!(job, Job::Shrink));
         let closing = jobs.iter().any(|job| matches!(job, Job::Close(_)));
         match self.commit(jobs, closing) {
             Ok(true) if jobs.iter().map(Job::size).sum::<usize>() <= MAX_MEASURED_BYTES => {
@@ -279,7 +307,7 @@ impl Job {
     fn change(&self) -> Option<&Change> {
         match self {
             Job::Append(change, _) | Job::Change(change, _) => Some(change),
-            Job::Close(_) | Job::Wake => None,
+            Job::Close(_) | Job::Shrink | Job::Wake => None,
         }
     }
 
@@ -291,7 +319,7 @@ impl Job {
                 // The send fails if the caller has stopped waiting.
                 let _ = answer.send(result());
             }
-            Job::Change(_, None) | Job::Wake => {}
+            Job::Change(_, None) | Job::Shrink | Job::Wake => {}
         }
     }
 

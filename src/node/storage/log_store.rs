@@ -18,6 +18,9 @@ use std::time::Duration;
 /// Maximum bytes of entries in one append, unless a single entry is larger.
 pub(crate) const MAX_APPEND_BYTES: u64 = 1 << 20;
 
+/// The file of a larger log is not compacted, since appends wait for that.
+const MAX_COMPACTED_BYTES: u64 = 32 << 20;
+
 /// Assumed overhead of an entry in bytes, in addition to its batch.
 const ENTRY_ROOM: u64 = 64;
 
@@ -25,6 +28,8 @@ const ENTRY_ROOM: u64 = 64;
 struct Inner {
     entries: BTreeMap<u64, Entry>,
     bytes: u64,
+    /// The most bytes before a purge since the file was last compacted.
+    peak_bytes: u64,
     vote: Option<Vote>,
     is_saving_vote: bool,
     committed: Option<LogId>,
@@ -99,10 +104,16 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// A log with the entries found on disk; new ones also go to `journal`.
-    pub(crate) fn recovered(found: Recovered, journal: Journal, spill: Spill) -> Self {
+    /// A log with the entries found in a file of `file_bytes`; new ones also go to `journal`.
+    pub(crate) fn recovered(
+        found: Recovered,
+        file_bytes: u64,
+        journal: Journal,
+        spill: Spill,
+    ) -> Self {
         let Recovered { entries, vote, committed, purged } = found;
-        let mut inner = Inner { vote, committed, purged, ..Inner::default() };
+        let mut inner =
+            Inner { vote, committed, purged, peak_bytes: file_bytes, ..Inner::default() };
         entries.into_iter().for_each(|entry| inner.insert(entry));
         LogStore { inner: Arc::new(Mutex::new(inner)), journal: Some(journal), spill }
     }
@@ -125,6 +136,20 @@ impl LogStore {
             point = Some(*index);
         }
         point
+    }
+
+    /// Has the file compacted in the background, if the log has lost at least `least` bytes and is small now. Returns
+    /// true then.
+    pub fn shrink(&self, least: u64) -> bool {
+        let Some(journal) = &self.journal else { return false };
+        let mut inner = lock(&self.inner);
+        if inner.bytes > MAX_COMPACTED_BYTES || inner.peak_bytes.saturating_sub(inner.bytes) < least
+        {
+            return false;
+        }
+        inner.peak_bytes = 0;
+        journal.shrink();
+        true
     }
 
     /// The entry at `index`, if the log still has it.
@@ -323,6 +348,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let gone = {
             let mut inner = lock(&self.inner);
             inner.purged = Some(last);
+            inner.peak_bytes = inner.peak_bytes.max(inner.bytes);
             let kept = inner.entries.split_off(&(last.index() + 1));
             let gone = std::mem::replace(&mut inner.entries, kept);
             inner.forget(&gone);

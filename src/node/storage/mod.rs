@@ -141,9 +141,10 @@ impl Storage {
         identity.write(disk.as_ref()).map_err(|error| failed(disk.as_ref(), IDENTITY, &error))?;
         format5::clear(disk.as_ref(), format5::is_old)?;
         let owner = Arc::new(Owner { disk: disk.clone(), store: identity.store, _lock: lock });
+        let file_bytes = engine.opened_bytes;
         let journal = Journal::start(engine, owner.clone(), health.clone())?;
         let stores = Stores {
-            log: LogStore::recovered(recovered, journal.clone(), spill.clone()),
+            log: LogStore::recovered(recovered, file_bytes, journal.clone(), spill.clone()),
             snapshots: Snapshots::on(
                 SnapshotStore::new(&owner, health.clone()),
                 snapshot,
@@ -256,7 +257,8 @@ impl Storage {
         }
     }
 
-    /// Releases the directory at once, like a crash; waiting changes are lost. Blocks for one sync at most.
+    /// Releases the directory at once, like a crash; waiting changes are lost. Blocks for one sync or compaction
+    /// at most.
     pub fn halt(&self) {
         self.journal.halt();
         lock(&self.owner).take();

@@ -4,6 +4,7 @@
 //! payload in it is read like any other `Bytes`, and the kernel's page cache is the only memory that it takes.
 //!
 //! The file consists of segments. Each is divided into slots of one size, and is given back when all are free.
+//! After a backlog, the free parts of the other segments are given back too.
 
 use crate::platform::{files, lock};
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Bytes of payloads that the state, and the log, keep in memory before further ones go to the file.
 pub(crate) const STATE_IN_MEMORY: u64 = 32 << 20;
@@ -21,6 +23,10 @@ const MIN_BYTES: usize = 256;
 const SEGMENT: usize = 16 << 20;
 /// Slot sizes between two powers of two.
 const SIZES_PER_DOUBLING: usize = 8;
+/// Adjacent free slots are given back if they have this many bytes. This bounds the system calls for a segment.
+const MIN_DISCARDED_BYTES: usize = 256 << 10;
+/// The pause after each segment, in which others get the lock.
+const DISCARD_PAUSE: Duration = Duration::from_millis(1);
 
 /// The file, if this node has one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -87,6 +93,13 @@ impl Spill {
         }
     }
 
+    /// Returns the space of free slots to the file system, in the background.
+    pub(crate) fn discard_free_slots(&self) {
+        if let Some(spill) = self.0.clone() {
+            tokio::task::spawn_blocking(move || spill.discard_free_slots());
+        }
+    }
+
     /// Wraps a writer that gets all payloads, so that they do not all become resident.
     pub(crate) fn trimming<W: Write>(&self, out: W) -> Trimming<W> {
         Trimming { out, spill: self.clone(), untrimmed: 0 }
@@ -149,6 +162,25 @@ impl SpillFile {
         Ok(number)
     }
 
+    fn discard_free_slots(&self) {
+        for number in 0.. {
+            // Held during the calls, so that no slot is taken and written meanwhile.
+            let mut segments = lock(&self.segments);
+            let Some(Segment { freed, slot_bytes, .. }) = segments.all.get_mut(number) else {
+                return;
+            };
+            freed.sort_unstable();
+            for run in freed.chunk_by(|slot, next| (next - slot) as usize == *slot_bytes) {
+                let (start, bytes) = (number * SEGMENT + run[0] as usize, run.len() * *slot_bytes);
+                if bytes >= MIN_DISCARDED_BYTES {
+                    files::discard(&self.file, start as u64, bytes as u64);
+                }
+            }
+            drop(segments);
+            std::thread::sleep(DISCARD_PAUSE);
+        }
+    }
+
     fn free_slot(&self, number: usize, start: usize) {
         let mut segments = lock(&self.segments);
         let Segments { all, open, empty } = &mut *segments;
@@ -203,5 +235,21 @@ mod tests {
         }
         let segments = lock(&spill.0.as_ref().unwrap().segments).all.len();
         assert!(segments <= 8, "{segments} segments for 41 payloads at a time");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_few_payloads_do_not_keep_the_space_of_their_segment() {
+        use std::os::unix::fs::MetadataExt;
+        let spill = Spill::new(Folder::new(&std::env::temp_dir()).scratch());
+        let write = |byte: u8| (byte, spill.write(&vec![byte; 50_000]).unwrap());
+        let mut kept: Vec<_> = (1..=200).map(write).collect();
+        kept.retain(|(byte, _)| byte % 50 == 1);
+        let file = spill.0.as_ref().unwrap();
+        file.discard_free_slots();
+        let bytes = file.file.metadata().unwrap().blocks() * 512;
+        assert!(bytes < 1 << 20, "{bytes} bytes for four payloads");
+        kept.extend((201..=255).map(write));
+        assert!(kept.iter().all(|(byte, content)| *content == vec![*byte; 50_000]));
     }
 }

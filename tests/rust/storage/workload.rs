@@ -110,7 +110,6 @@ impl Workload {
     async fn step(&mut self) -> std::io::Result<()> {
         let mut after = self.now().clone();
         let next = self.next_index();
-        let first = next - after.entries.len() as u64;
         match self.chance.below(8) {
             0 => {
                 self.term += 1;
@@ -128,16 +127,8 @@ impl Workload {
                 self.confirm(self.states.len() - 1);
             }
             2 if after.entries.len() > 3 => {
-                let upto = first + self.chance.below(after.entries.len() - 1) as u64;
-                let gone = (upto + 1 - first) as usize;
-                let purged = after.entries.drain(..gone).next_back().unwrap().log_id;
-                let meta = SnapshotMeta { last_log_id: Some(purged), ..SnapshotMeta::default() };
-                let mut covered = ClusterState::default();
-                covered.apply(1, &Batch { at_ms: upto, commands: Vec::new() });
-                self.snapshots.keep_state(meta, covered).await?;
-                after.purged = Some(purged);
-                self.states.push(after);
-                self.log.purge(purged).await?;
+                let gone = 1 + self.chance.below(after.entries.len() - 1);
+                self.purge(gone).await?;
             }
             _ => {
                 let count = 1 + self.chance.below(3) as u64;
@@ -158,6 +149,26 @@ impl Workload {
             }
         }
         Ok(())
+    }
+
+    /// Takes a snapshot of the first `gone` entries, and purges them.
+    async fn purge(&mut self, gone: usize) -> std::io::Result<()> {
+        let mut after = self.now().clone();
+        let purged = after.entries.drain(..gone).next_back().unwrap().log_id;
+        let meta = SnapshotMeta { last_log_id: Some(purged), ..SnapshotMeta::default() };
+        let mut covered = ClusterState::default();
+        covered.apply(1, &Batch { at_ms: purged.index(), commands: Vec::new() });
+        self.snapshots.keep_state(meta, covered).await?;
+        after.purged = Some(purged);
+        self.states.push(after);
+        self.log.purge(purged).await
+    }
+
+    /// Purges all but the last `kept` entries, and compacts the file.
+    pub async fn shrink(&mut self, kept: usize) {
+        let purged = self.purge(self.now().entries.len() - kept).await;
+        assert!(purged.is_err() || self.log.shrink(1));
+        self.run(0).await;
     }
 
     async fn collect(&mut self) {
