@@ -36,6 +36,10 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+/// An idle thread for blocking work ends after this time. Such threads take turns, so with tokio's ten seconds the
+/// periodic checks of the disk would keep all threads of a burst alive, each with a heap of its own.
+const SPARE_THREAD_LIFETIME: Duration = Duration::from_secs(1);
+
 const MAX_THREADS: usize = 2;
 /// Time between checks whether the node is ready, or has restarted.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
@@ -77,6 +81,7 @@ impl Life {
         end_late_tasks_quietly();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads())
+            .thread_keep_alive(SPARE_THREAD_LIFETIME)
             .thread_name(format!("hustings-{}", options.name))
             .enable_all()
             .build()

@@ -15,6 +15,7 @@
 //! That is the base. `extensions/` adds to it, and `explain/` only reads. [`Scheduler`] consists of parts that own
 //! their state; its own methods handle the events that concern several parts.
 
+mod acknowledgements;
 mod assign;
 mod changes;
 pub mod custom;
@@ -215,7 +216,8 @@ impl Scheduler {
                 self.on_submitted(step, session, &functions, tasks);
             }
             FromClient::Follow(tasks) => self.on_followed(step, session, tasks),
-            FromClient::Acknowledge(tasks) => {
+            FromClient::Acknowledge(mut tasks) => {
+                acknowledgements::keep_unread(&mut tasks, step.state, session);
                 step.out.propose([Command::Acknowledge { session, tasks }])
             }
             FromClient::Release(mut released) => {
@@ -223,6 +225,7 @@ impl Scheduler {
                     released.dropped.clear();
                 }
                 if step.state.supports(Feature::Reservations) && !released.is_empty() {
+                    acknowledgements::keep_unreceived(&mut released.received, step.state, session);
                     step.out.propose([Command::ReleaseOutcomes { session, released }]);
                 }
             }

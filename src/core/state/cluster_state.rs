@@ -537,4 +537,4 @@ impl ClusterState {
 
 #[cfg(test)]
 #[path = "cluster_state_tests.rs"]
-pub(super) mod tests;
+pub(crate) mod tests;

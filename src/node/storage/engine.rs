@@ -27,8 +27,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 pub(crate) const LOG: &str = "raft.redb";
-/// Size of redb's cache in bytes. Entries are read from memory, so the cache only helps writes.
-const CACHE_BYTES: usize = 8 << 20;
+/// Size of redb's cache in bytes. Entries are read from memory, so the cache only helps writes. It fills up
+/// with the pages of entries, although writes read only the last ones again.
+const CACHE_BYTES: usize = 1 << 20;
 /// Maximum number of purged rows that one transaction removes, so that a purge does not delay appends for long.
 const REMOVED_PER_COMMIT: usize = 512;
 

@@ -5,6 +5,7 @@ use crate::platform::background::let_go;
 use crate::platform::lock;
 use crate::storage::spill::{LOG_IN_MEMORY, Spill};
 use crate::storage::{Journal, Recovered};
+use bytes::Bytes;
 use hustings_core::state::outline::LogOutline;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
@@ -21,6 +22,12 @@ pub(crate) const MAX_APPEND_BYTES: u64 = 1 << 20;
 /// The file of a larger log is not compacted, since appends wait for that.
 const MAX_COMPACTED_BYTES: u64 = 32 << 20;
 
+/// So many entries at the start of each term are copied. They arrive on a new stream, and would keep its whole buffer
+/// allocated however few follow.
+const COPIED_PER_TERM: u64 = 32;
+/// A larger entry fills much of that buffer.
+const MAX_COPIED_BYTES: usize = 4 << 10;
+
 /// Assumed overhead of an entry in bytes, in addition to its batch.
 const ENTRY_ROOM: u64 = 64;
 
@@ -30,6 +37,8 @@ struct Inner {
     bytes: u64,
     /// The most bytes before a purge since the file was last compacted.
     peak_bytes: u64,
+    /// The term of the last appended entry, and the index of its first one.
+    term_start: (u64, u64),
     vote: Option<Vote>,
     is_saving_vote: bool,
     committed: Option<LogId>,
@@ -54,7 +63,17 @@ impl Inner {
         Ok(())
     }
 
-    fn insert(&mut self, entry: Entry) {
+    fn insert(&mut self, mut entry: Entry) {
+        let (term, index) = position(Some(&entry.log_id));
+        if term != self.term_start.0 {
+            self.term_start = (term, index);
+        }
+        if index < self.term_start.1 + COPIED_PER_TERM
+            && let EntryPayload::Normal(batch) = &mut entry.payload
+            && batch.bytes.len() < MAX_COPIED_BYTES
+        {
+            batch.bytes = Bytes::copy_from_slice(&batch.bytes);
+        }
         self.bytes += size_of_entry(&entry);
         self.entries.insert(entry.log_id.index(), entry);
     }

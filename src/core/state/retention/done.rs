@@ -96,6 +96,15 @@ convert!(Option<Arc<str>> = String, |it| it.as_deref().unwrap_or("").to_owned(),
 });
 
 impl Done {
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.acknowledged
+    }
+
+    /// True if it is kept until its client has received it.
+    pub(crate) fn awaits_receipt(&self) -> bool {
+        self.is_reserved || self.is_extended
+    }
+
     pub fn client_name(&self) -> Cow<'_, str> {
         Client::shown(self.client.as_deref(), self.session)
     }
