@@ -110,8 +110,9 @@ sdist: $(VENV)/.maturin  ## 8 min: the source distribution is installed and test
 	env/bin/python -c 'from hustings._core import OPTIMISED; assert OPTIMISED'; \
 	env/bin/python -m pytest -o markers=slow test_everywhere.py
 
-soak: $(OPTIMISED_BUILD)  ## 3 min: kills, restarts, new voters, values up to 20 MB (full: 25 minutes); SOAK="--seconds 60"
+soak: $(OPTIMISED_BUILD)  ## 6 min: kills, restarts, new voters, values up to 20 MB; no growth with use (full: 40 minutes); SOAK="--seconds 60"
 	$(BIN)/python benches/soak.py --seed $(SEED) --out target/bench $(call size,--seconds 60) $(SOAK)
+	$(BIN)/python benches/soak_growth.py --out target/bench --scale $(call size,1,5)
 
 sim-hours: $(OPTIMISED_BUILD)  ## 2 min: schedules and waiting tasks for HOURS=1000 simulated hours of faults (full: 10 000); SEED=7
 	$(BIN)/hustings sim --hours $(or $(HOURS),$(call size,1000,10000)) --seed $(SEED)

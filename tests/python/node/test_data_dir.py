@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import json
 import os
 import shutil
@@ -317,3 +319,28 @@ def test_up_goes_on_where_down_ended(tmp_path: Path) -> None:
             assert status["counters"]["succeeded"] == round_
         finally:
             run_command("down", **here)
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*cluster of its own")
+def test_the_folder_shrinks_after_a_backlog_and_keeps_what_still_waits(tmp_path: Path) -> None:
+    def mebibytes() -> float:
+        with contextlib.suppress(FileNotFoundError):  # a snapshot was replaced
+            return sum(file.stat().st_size for file in tmp_path.iterdir()) / 2**20
+        return mebibytes()
+
+    config = dataclasses.replace(CI, limits=hs.Limits(log_bytes=16 << 20))
+    node = hs.Node("solo", slots=1, config=config, data_dir=tmp_path)
+    node.register("square", sample_tasks.square)
+    with node:
+        later, fresh = node.cluster.options(delay="7d"), mebibytes()
+        kept, *backlog = [later.submit("square", "x" * 50_000) for _ in range(800)]
+        node.cluster.flush(60)
+        assert mebibytes() > fresh + 35
+        for future in backlog:
+            future.cancel()
+        eventually(lambda: mebibytes() < fresh + 12)
+        waiting = kept.task_id
+        node.abort()
+        node.start()
+        assert [row["task_id"] for row in node.cluster.tasks("pending")] == [waiting]

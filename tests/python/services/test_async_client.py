@@ -99,7 +99,7 @@ print(hs.current_cluster().submit("service_tasks.plain", "works").result(60))
 @pytest.mark.slow
 def test_a_dropped_connection_stays_only_for_futures_streams_and_callbacks(address):
     script = """
-import asyncio, concurrent.futures, contextlib, gc, os, sys, hustings as hs
+import asyncio, concurrent.futures, contextlib, gc, os, sys, hustings as hs, service_tasks
 from harness import eventually
 def connect():
     return hs.Cluster.connect(sys.argv[1])
