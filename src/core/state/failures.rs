@@ -334,12 +334,12 @@ impl Failures {
         self.argument_bytes(rules) > room
     }
 
-    /// The bytes that count for `limits.argument_bytes`.
     /// Bytes of the kept failures, without large values.
     pub(super) fn inline_bytes(&self) -> u64 {
         self.bytes + self.small_bytes
     }
 
+    /// The bytes that count for `limits.argument_bytes`.
     fn argument_bytes(&self, rules: &Rules) -> u64 {
         self.small_bytes + rules.counted_arguments(self.large_bytes)
     }
