@@ -295,7 +295,7 @@ async fn a_runner_is_ready_before_an_attempt_comes_and_beside_each_at_work() {
     assert_eq!(bench.pool.processes().len(), 2);
     bench.pool.abort();
     // A runner that cannot start is tried once, and nobody waits for it.
-    let broken = Bench::with(1, vec!["/bin/false".to_owned()], "", None);
+    let broken = Bench::with(1, vec!["/bin/false".into()], "", None);
     broken.pool.keep_ready(1).await;
     assert_eq!((broken.pool.started(), broken.pool.processes().len()), (0, 0));
 }
