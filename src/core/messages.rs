@@ -538,8 +538,8 @@ pub struct NodeStatus {
 
 record! {
     NodeStatus = pb::NodeStatus {
-        score, queued, runners, running, paused, starting, draining, certificate_expires_s, progress,
-        conditions
+        score, queued, runners, running, paused, starting, draining, certificate_expires_s,
+        progress, conditions
     }
     write(it) {
         load: Some(it.load.to_proto()),

@@ -83,7 +83,8 @@ impl ConditionWatch {
             found.push(Condition::new(Kind::DiskHung, "", true, text));
         }
         found.extend(storage.space().filter(|space| space.is_short()).map(|space| {
-            let (how, mib) = (if space.is_full() { "full" } else { "nearly full" }, space.free >> 20);
+            let how = if space.is_full() { "full" } else { "nearly full" };
+            let mib = space.free >> 20;
             let text = format!(
                 "the disk of {holder} is {how}, with {mib} MiB free; make room where its data directory is"
             );
