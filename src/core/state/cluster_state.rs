@@ -30,6 +30,8 @@ use std::sync::Arc;
 const MAX_DEPARTED: usize = 256;
 /// Ids of expelled nodes that are remembered. Older ones are forgotten; their nodes have long noticed.
 const MAX_EXPELLED: usize = 1_000;
+/// Maximum size of a snapshot that a voter receives, in bytes.
+pub const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 /// So many tasks can end with another one within milliseconds.
 const MANY_LINKS: usize = 4_096;
 

@@ -31,7 +31,7 @@ mod snapshot;
 mod usage;
 pub mod values;
 
-pub use cluster_state::ClusterState;
+pub use cluster_state::{ClusterState, MAX_SNAPSHOT_BYTES};
 
 #[cfg(test)]
 mod copy_tests;

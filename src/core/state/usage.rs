@@ -1,11 +1,11 @@
 //! How much the state uses of each limit that fails or refuses work.
 
-use super::ClusterState;
 use super::acceptance::MAX_JOINED;
 use super::active::ActiveTask;
 use super::journal::{Journal, MAX_CALLS, MAX_SIGNALS, MAX_STEPS};
 use super::limits::MAX_KEYS;
 use super::schedules::MAX_SCHEDULES;
+use super::{ClusterState, MAX_SNAPSHOT_BYTES};
 use crate::conditions::Usage;
 use crate::config::Limits;
 use crate::values::table::Use;
@@ -13,7 +13,7 @@ use crate::values::table::Use;
 const RAISE: &str = "raise the limit";
 
 impl ClusterState {
-    pub(crate) fn usage(&self, limits: &Limits) -> [Usage; 7] {
+    pub(crate) fn usage(&self, limits: &Limits) -> [Usage; 8] {
         let (store, rules) = (self.blobs(), self.rules());
         // Spare values make room by themselves.
         let stored = match self.lists_uploads() {
@@ -48,6 +48,13 @@ impl ClusterState {
                 used: rules.map_or(0, |rules| self.journals().kept_bytes(rules)),
                 most: rules.map_or(0, |rules| rules.journal_bytes),
                 remedy: "return less from children, or raise the limit",
+            },
+            Usage {
+                limit: "snapshot",
+                unit: "bytes of state that a new or lagging voter can receive",
+                used: self.snapshot_bytes(),
+                most: MAX_SNAPSHOT_BYTES,
+                remedy: "lower limits.outcome_bytes and limits.cache_bytes",
             },
             Usage {
                 limit: "limits.members",

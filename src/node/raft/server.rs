@@ -19,6 +19,7 @@ use hustings_core::election::voter::{Position, refusal};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::proto as pb;
+use hustings_core::state::MAX_SNAPSHOT_BYTES;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
     VoteResponse,
@@ -27,9 +28,6 @@ use openraft::vote::RaftLeaderId;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-
-/// Maximum size of a received snapshot in bytes.
-const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 
 /// The content of a heartbeat that openraft has accepted, and until when a repetition needs no second look.
 type Accepted = Mutex<Option<((Vote, Option<LogId>, Option<LogId>), MonotonicTime)>>;
