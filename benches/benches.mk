@@ -5,6 +5,8 @@ include tests/environment.mk
 OUT ?= target/bench
 # The interpreter of another build of hustings, for `builds`.
 BEFORE ?=
+# The commits that `release` compares with: the last release, and the one before it.
+RELEASES ?= 8a7f0771 0262f728
 
 # What is measured is the build that `pip install .` makes. Each peer has an environment of its own.
 PEERS := target/peers
@@ -13,7 +15,7 @@ MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
 ALL := tasks tiny kill failover slow leadership values machines workflows coroutines cache footprint
-.PHONY: all $(ALL) peers builds check memory election sim makespan fairness policies runners ssh
+.PHONY: all $(ALL) peers release builds check memory election sim makespan fairness policies runners ssh
 
 all: $(ALL)
 
@@ -72,6 +74,12 @@ peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hy
 	$(BESIDE) pace --systems hustings,hustings-disk,multiprocessing,pool,threads,dask,ray,celery,taskiq,nats
 	$(BESIDE) programs --systems hustings,pool,hyperqueue,dask,ray,nats
 	for section in payloads latency; do $(BESIDE) $$section --systems hustings,pool,dask,ray,nats; done
+
+release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## empty and cached tasks beside earlier releases, which it builds; then tiny calls
+	pythons=$$(for commit in $(RELEASES); do $(BIN)/python tests/support/releases.py $$commit | tail -n 1 || exit; done); \
+	$(MEASURE) benches/release.py $$pythons
+	$(MEASURE) -m pip install --quiet joblib
+	$(MEASURE) benches/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python
 
 builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=PYTHON
 	$(BESIDE) builds --rounds 9 $(if $(BEFORE),--before $(BEFORE))

@@ -31,9 +31,9 @@ import hustings as hs  # noqa: E402
 from hustings.simulation.verdict import check_history  # noqa: E402
 from nemesis import Nemesis  # noqa: E402
 from processes import Group, NodeProcess, Spec, wait_until  # noqa: E402
+from releases import build  # noqa: E402
 from soak_run import Load, audit, history  # noqa: E402
 
-OUT = ROOT / "target" / "upgrade"
 STEPS = 15
 """Starts of a node on the whole way."""
 
@@ -46,35 +46,6 @@ class Step:
     python: str
     held: int = 0
     """The feature level at which the first voter holds the cluster; 0: at none."""
-
-
-def build(commit: str) -> str:
-    """An environment of its own with the release of that commit; its interpreter."""
-    revision = ["git", "rev-parse", "--short=12", "--verify", f"{commit}^{{commit}}"]
-    name = subprocess.run(revision, check=True, cwd=ROOT, capture_output=True, text=True)
-    folder = OUT / name.stdout.strip()
-    python, wheels, source = folder / "bin" / "python", folder / "wheels", folder / "source"
-    if not list(wheels.glob("*.whl")):
-        shutil.rmtree(folder, ignore_errors=True)
-        subprocess.run(["git", "worktree", "prune"], check=True, cwd=ROOT)
-        checkout = ["git", "worktree", "add", "--detach", str(source), commit]
-        subprocess.run(checkout, check=True, cwd=ROOT)
-        try:
-            maturin = [sys.executable, "-m", "maturin", "build", "--release", "--locked"]
-            subprocess.run(
-                [*maturin, "-i", sys.executable, "--out", str(wheels)],
-                check=True,
-                cwd=source,
-                env={**os.environ, "CARGO_TARGET_DIR": str(OUT / "build")},
-            )
-        finally:
-            remove = ["git", "worktree", "remove", "--force", str(source)]
-            subprocess.run(remove, check=True, cwd=ROOT)
-    (wheel,) = wheels.glob("*.whl")
-    subprocess.run([sys.executable, "-m", "venv", str(folder)], check=True)
-    pip = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
-    subprocess.run([*pip, "--force-reinstall", str(wheel)], check=True)
-    return str(python)
 
 
 def interpreter(text: str) -> str:
