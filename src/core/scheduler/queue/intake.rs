@@ -21,6 +21,9 @@ use std::time::Duration;
 
 /// When a client may submit again after the queue was full.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Children may exceed the limits of the queue by one part in so many. Otherwise a client that fills the queue would
+/// fail accepted tasks, and end those that submit their own next round.
+const ROOM_FOR_CHILDREN: u64 = 10;
 
 /// Removes what a client has sent about its code, where that has no effect. A function that nodes registered runs with
 /// their code; `map` names a chunk of calls after their function. Older nodes would ignore the plain function.
@@ -129,8 +132,12 @@ impl Scheduler {
         }
         let (tasks, bytes) = self.proposals.unfinished(step.state);
         let bytes = bytes + step.state.function_bytes() + brought_bytes;
-        let is_full =
-            tasks >= limits.queued_tasks || bytes + spec_bytes(&spec) > limits.queued_bytes;
+        let room = |limit: u64| match spec.parent {
+            Some(_) => limit.saturating_add(limit / ROOM_FOR_CHILDREN),
+            None => limit,
+        };
+        let is_full = tasks >= room(limits.queued_tasks)
+            || bytes + spec_bytes(&spec) > room(limits.queued_bytes);
         if is_full && !step.state.is_replayed(&spec) {
             let detail = format!(
                 "{tasks} tasks, {bytes} bytes; limits.queued_tasks={}, limits.queued_bytes={}",

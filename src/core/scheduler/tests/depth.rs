@@ -100,3 +100,20 @@ fn the_child_of_a_task_goes_before_its_siblings_after_their_parent_has_ended() {
     bench.submit_below(7, 4);
     assert_eq!(bench.work_off(5), [3, 4, 7, 5, 6]);
 }
+
+#[test]
+fn rounds_go_on_while_a_client_keeps_the_queue_full() {
+    let mut options = options();
+    options.config.limits.queued_tasks = 10;
+    let mut bench = Bench::latest(options, 1, &Member { slots: 4, ..Member::default() });
+    bench.submit(spec(100));
+    for round in 100..120 {
+        (1..=12).for_each(|id| bench.submit(with_terms(id, HOUR_MS, 0, 0)));
+        assert_eq!(bench.state().live().len(), 10);
+        bench.submit_below(round + 1, round);
+        bench.submit_below(round + 1_000, round);
+        assert_eq!(bench.state().live().len(), 11);
+        bench.report(round, value());
+    }
+    assert!(bench.holder(120).is_some());
+}
