@@ -117,7 +117,7 @@ impl Scheduler {
         let second_ms = plan.next(began_ms, plan.next(began_ms, began_ms)?)?;
         (second_ms <= wall_ms).then(|| {
             let why = format!(
-                "skips all runs, since its last one has not ended after {} s; cancel that, and give the task a \
+                "skips all runs, since its last one has not ended after {} s; kill that, and give the task a \
                  timeout",
                 age_ms / 1_000
             );

@@ -1,4 +1,4 @@
-//! Keeps a task away from the nodes on which it has failed, and from those that are banned from its function.
+//! Keeps a task away from the nodes on which it has failed, that are banned from its function, or whose code is gone.
 //!
 //! A node that fails at once is always free, so a retry must wait for the others while they are busy. They may be busy
 //! for ever, so that wait is bounded: the more often the node has failed in a row, the longer it is.
@@ -48,7 +48,8 @@ impl Scheduler {
             spec.limit.is_some() && self.failing_nodes.fails_only_some(&spec.function, *node)
         });
         // Each group is avoided only if a node is left.
-        let groups = [(sick, true), (suspected, true), (healthy, false)];
+        let without_code = Vec::from_iter(self.failing_nodes.without_code().iter().copied());
+        let groups = [(without_code, true), (sick, true), (suspected, true), (healthy, false)];
         for (group, may_wait) in groups.into_iter().filter(|(group, _)| !group.is_empty()) {
             let is_left = |worker: &&WorkerState| {
                 !avoided.contains(&worker.member.id)

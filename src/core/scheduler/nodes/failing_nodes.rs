@@ -61,11 +61,22 @@ pub(crate) struct FailingNodes {
     /// When each node last failed to load a function. It stays when the node is allowed again.
     last: BTreeMap<(FunctionHash, NodeId), MonotonicTime>,
     due: Option<MonotonicTime>,
+    /// The nodes that report that their code is gone. Their runners may fail any function.
+    without_code: BTreeSet<NodeId>,
 }
 
 impl FailingNodes {
     pub(crate) fn is_empty(&self) -> bool {
-        self.bans.is_empty() && self.streaks.is_empty()
+        self.bans.is_empty() && self.streaks.is_empty() && self.without_code.is_empty()
+    }
+
+    pub(crate) fn without_code(&self) -> &BTreeSet<NodeId> {
+        &self.without_code
+    }
+
+    /// Returns true if that is news.
+    pub(super) fn note_code(&mut self, node: NodeId, is_gone: bool) -> bool {
+        if is_gone { self.without_code.insert(node) } else { self.without_code.remove(&node) }
     }
 
     pub(crate) fn bans(&self) -> impl Iterator<Item = (&FunctionRef, NodeId, &Ban)> {
@@ -232,6 +243,7 @@ impl FailingNodes {
 
     /// Forgets the failures of a node that was restarted or removed.
     pub(super) fn forget_node(&mut self, node: NodeId) {
+        self.without_code.remove(&node);
         self.last.retain(|(_, other), _| *other != node);
         self.bans.retain(|_, nodes| nodes.remove(&node).is_none() || !nodes.is_empty());
         self.streaks.retain(|_, nodes| nodes.remove(&node).is_none() || !nodes.is_empty());

@@ -2,6 +2,7 @@
 
 use super::workers::WorkerState;
 use crate::MonotonicTime;
+use crate::conditions::Kind;
 use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
@@ -107,7 +108,11 @@ impl Scheduler {
             self.limits.outdate();
         }
         self.pending.limited.note_status(step.now, node, &status);
+        let is_code_gone = status.conditions.iter().any(|it| it.is(Kind::Code));
         worker.status = status;
+        if self.failing_nodes.note_code(node, is_code_gone) {
+            self.pending.unpark(false);
+        }
         if waiting_changed {
             let limit = self.limits.for_waiting_results();
             self.extensions.values.throttle(step.state, &self.workers, limit, &mut self.pending);

@@ -271,7 +271,10 @@ impl StealContext<'_> {
             None => Some(StealRefusal::NoVictim),
             Some(live) if live.steals >= self.policy.per_task => Some(StealRefusal::StolenTooOften),
             Some(live) => {
+                let lacks_code = |node| self.failing_nodes.without_code().contains(&node);
                 let able = thief.runs(&held.cost.code)
+                    && (!lacks_code(thief.member.id)
+                        || live.holder.is_some_and(|victim| lacks_code(victim.node)))
                     && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
                     && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
                     && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)

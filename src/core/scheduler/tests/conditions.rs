@@ -1,7 +1,7 @@
 //! Tests the conditions of the cluster: limits that are nearly reached, and schedules that have stopped.
 
 use super::*;
-use crate::conditions::Condition;
+use crate::conditions::{Condition, Kind};
 use crate::scheduler::explain::conditions::ConditionScan;
 use crate::state::journal::entry::{Entry, EntryState, JournalChange, Key, Signal};
 use crate::state::schedules::{CatchUp, Overlap, Pace, Schedule};
@@ -103,4 +103,24 @@ fn a_schedule_whose_runs_overlap_goes_on_and_one_that_no_node_declares_has_stopp
         bench.pass_seconds(40);
         assert_eq!(bench.found().len(), stopped);
     }
+}
+
+#[test]
+fn a_node_whose_code_is_gone_gets_tasks_only_if_no_other_is_left() {
+    let mut bench = Bench::latest(options(), 2, &Member { slots: 1, ..Member::default() });
+    let report = |bench: &mut Bench, node, is_gone: bool| {
+        let gone = is_gone.then(|| Condition::new(Kind::Code, "app.py", true, "gone".into()));
+        let status = NodeStatus { conditions: Vec::from_iter(gone), ..NodeStatus::default() };
+        bench.hear(NodeId(node), ToLeader::Status(status.into()));
+    };
+    report(&mut bench, 2, true);
+    (1..=20).for_each(|id| bench.submit(spec(id)));
+    assert!(!bench.held(NodeId(1)).is_empty() && bench.held(NodeId(2)).is_empty());
+    report(&mut bench, 1, true);
+    assert!(!bench.held(NodeId(2)).is_empty());
+    report(&mut bench, 2, false);
+    for node in [NodeId(1), NodeId(2)] {
+        bench.held(node).into_iter().for_each(|(task, _)| bench.report(task.0, value()));
+    }
+    assert!(bench.held(NodeId(1)).is_empty() && !bench.held(NodeId(2)).is_empty());
 }
