@@ -19,6 +19,7 @@ _POLL_S = 0.5
 _POLL_SHARE = 0.1
 """Of the time that polling may take in a large project."""
 _FILTER = watchfiles.PythonFilter()
+"""It ignores all below folders such as ``node_modules``, so it must not see the project's path."""
 
 _Stamps = dict[str, tuple[int, int, int]]
 
@@ -35,10 +36,16 @@ def edits_below(folders: Sequence[Path], stop: threading.Event) -> Iterator[list
 def _edits_since(
     known: _Stamps, folders: Sequence[Path], stop: threading.Event
 ) -> Iterator[list[str]]:
+    tops = [os.path.join(x, "") for top in folders for x in (top.absolute(), top.resolve())]
+
+    def is_code(change: watchfiles.Change, path: str) -> bool:
+        inner = (path.removeprefix(top) for top in tops if path.startswith(top))
+        return _FILTER(change, min(inner, key=len, default=path))
+
     try:
         for changes in watchfiles.watch(
             *folders,
-            watch_filter=_FILTER,
+            watch_filter=is_code,
             debounce=_DEBOUNCE_MS,
             stop_event=stop,
             ignore_permission_denied=True,
@@ -61,9 +68,9 @@ def _stamps(folders: Sequence[Path]) -> _Stamps:
     for top in folders:
         for folder, inner, names in os.walk(top):
             inner[:] = [x for x in inner if x not in _FILTER.ignore_dirs]
-            for path in (os.path.join(folder, name) for name in names):
-                if _FILTER(watchfiles.Change.modified, path):
+            for name in names:
+                if _FILTER(watchfiles.Change.modified, name):
                     with contextlib.suppress(OSError):
-                        status = os.stat(path)
+                        status = os.stat(path := os.path.join(folder, name))
                         found[path] = status.st_ino, status.st_size, status.st_mtime_ns
     return found

@@ -43,7 +43,7 @@ def test_reload_survives_a_syntax_error_and_follows_tasks_and_schedules(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["plain", ODD], ids=["plain", "odd"])
+@pytest.mark.parametrize("name", ["node_modules", ODD], ids=["ignored", "odd"])
 def test_reload_takes_edits_among_names_that_are_not_utf8(tmp_path, name):
     (folder := tmp_path / name).mkdir()
     with node(folder, "--reload") as (cluster, edit, _):
