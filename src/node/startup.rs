@@ -420,7 +420,6 @@ fn watch_conditions(
     listeners: &Listeners,
 ) -> Arc<FileCheck> {
     let NodeOptions { runner_argv, endpoints, .. } = &parts.options;
-    let of_page = endpoints.page_tls.as_ref().and_then(|folder| Tls::open(folder).ok());
     let files = Arc::new(FileCheck {
         holder: format!("node {}", parts.view.me.name),
         has_slots: parts.view.me.slots > 0,
@@ -428,6 +427,8 @@ fn watch_conditions(
         interpreter: runner_argv.first().map(PathBuf::from).filter(|it| it.is_absolute()),
         functions: parts.functions.clone(),
         authority: listeners.authority.clone(),
+        page_folder: endpoints.page_tls.clone(),
+        page_tls: Default::default(),
         found: Default::default(),
     });
     let watch = ConditionWatch {
@@ -437,7 +438,7 @@ fn watch_conditions(
         driver: parts.driver.clone(),
         callers: services.client.streams.callers.clone(),
         pool: parts.pool.clone(),
-        certificates: listeners.tls.iter().cloned().chain(of_page).collect(),
+        tls: listeners.tls.clone(),
         files: files.clone(),
     };
     spawn(watch.run());

@@ -3,10 +3,10 @@
 use crate::platform::{limits, lock};
 use crate::registry::OwnFunctions;
 use crate::tls::authority::Authority;
-use crate::tls::expiry;
+use crate::tls::{Tls, expiry};
 use hustings_core::conditions::{Condition, Kind, Usage};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::oneshot;
 
 /// Its thread may outlast the node, so it holds neither the data directory nor the runners.
@@ -18,6 +18,9 @@ pub(crate) struct FileCheck {
     pub interpreter: Option<PathBuf>,
     pub functions: Arc<OwnFunctions>,
     pub authority: Option<Arc<Authority>>,
+    /// The folder with the certificate of the page, and its content once that was usable.
+    pub page_folder: Option<PathBuf>,
+    pub page_tls: OnceLock<Arc<Tls>>,
     /// The result of the last check.
     pub found: Mutex<Vec<Condition>>,
 }
@@ -47,8 +50,8 @@ impl FileCheck {
         let gone = code.find(|file| self.has_slots && !file.exists()).map(|file| {
             let file = file.to_string_lossy();
             let text = format!(
-                "the code of {holder} is gone, so its new runners fail: there is no {file:?} any more; restore it, or \
-                 restart the node with its present code"
+                "the code of {holder} is gone, so tasks avoid it: there is no {file:?} any more; restart the node with \
+                 its present code"
             );
             Condition::new(Kind::Code, &file, true, text)
         });
@@ -60,6 +63,17 @@ impl FileCheck {
             remedy: "raise the limit of its process (ulimit -n, LimitNOFILE)",
         };
         let token = self.authority.as_deref().and_then(expiry::of_tokens);
-        [gone, files.condition(holder), token].into_iter().flatten().collect()
+        [gone, files.condition(holder), token].into_iter().flatten().chain(self.of_page()).collect()
+    }
+
+    fn of_page(&self) -> Vec<Condition> {
+        let Some(folder) = &self.page_folder else { return Vec::new() };
+        match self.page_tls.get().cloned().map_or_else(|| Tls::open(folder), Ok) {
+            Ok(tls) => self.page_tls.get_or_init(|| tls).conditions(),
+            Err(error) => {
+                let text = format!("the page of {} shows nothing: {error}", self.holder);
+                vec![Condition::new(Kind::ClientCertificate, "page", true, text)]
+            }
+        }
     }
 }

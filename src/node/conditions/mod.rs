@@ -34,8 +34,7 @@ pub(crate) struct ConditionWatch {
     pub driver: DriverHandle,
     pub callers: Arc<Callers>,
     pub pool: Arc<Pool>,
-    /// The certificates of the node and of its page.
-    pub certificates: Vec<Arc<Tls>>,
+    pub tls: Option<Arc<Tls>>,
     pub files: Arc<FileCheck>,
 }
 
@@ -59,7 +58,7 @@ impl ConditionWatch {
     fn find(&self) -> Vec<Condition> {
         let (holder, limits) = (&self.files.holder, &self.config.limits);
         let mut found = lock(&self.files.found).clone();
-        found.extend(self.certificates.iter().flat_map(|tls| tls.conditions()));
+        found.extend(self.tls.iter().flat_map(|tls| tls.conditions()));
         found.extend(self.callers.expiries());
         let parents = Usage {
             limit: "limits.waiting_parents",

@@ -157,7 +157,11 @@ fn check_page_tls(endpoints: &Endpoints, secret: bool) -> Result<()> {
         }
         (None, Some(_), _) => "there is no page; give http='HOST:PORT' (--http HOST:PORT) too",
         (_, Some(_), false) => "the node speaks without TLS; leave it out, or give tls=DIR too",
-        (Some(_), Some(folder), true) => return client::check_folder(folder),
+        (Some(_), Some(folder), true) => match client::check_folder(folder) {
+            // An expired certificate is a condition. The page waits for a new one, and the cluster keeps its node.
+            Err(Error::Auth { .. }) => return Ok(()),
+            other => return other,
+        },
         (_, None, _) => return Ok(()),
     };
     Err(Error::config("http_tls", problem))

@@ -135,3 +135,25 @@ async fn at_expiry_a_worker_ends_a_voter_drains_and_a_client_gets_an_error() {
     client.close().await;
     worker.abort();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_starts_although_the_certificate_of_its_page_has_expired() {
+    let place = Place::new("page");
+    let ca = authority(&place);
+    let page = issue_for(&ca, &place.at("page"), Role::Client, "page", Duration::from_secs(1));
+    for_condition("the page's expiry", async || Tls::open(&page).err()).await;
+    let mut options = secret(&issue(&ca, &place, Role::Peer, "a"), "a");
+    options.endpoints.page = Some(("127.0.0.1:0".to_owned(), false).into());
+    options.endpoints.page_tls = Some(page);
+    let node = Node::bind(options).await.unwrap();
+    node.enter(Entry { founders: vec![node.address().to_owned()], ..Entry::default() }).unwrap();
+    let is_reported = async |wanted: bool| {
+        let all = node.status().await.ok()?.conditions;
+        let has = all.iter().any(|it| it.subject == "page" && it.text.contains("expired on"));
+        (has == wanted).then_some(())
+    };
+    for_condition("the expiry in the status", async || is_reported(true).await).await;
+    issue(&ca, &place, Role::Client, "page");
+    for_condition("the renewal in the status", async || is_reported(false).await).await;
+    node.abort();
+}

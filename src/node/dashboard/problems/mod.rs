@@ -107,6 +107,11 @@ impl Problems {
         let has_leader = !status["leader_node"].is_null();
         self.led_at = has_leader.then(now).or(self.led_at);
         let mut found = nodes::find(status, &self.history, apart, self.led_at);
+        for problem in &mut found {
+            if self.has_tls && problem.kind == Kind::NoMajority && problem.remedy.is_array() {
+                problem.advice += " A voter whose certificate has expired runs, but cannot answer; its log says so.";
+            }
+        }
         found.extend(list(&status["conditions"]).iter().map(of_condition));
         let knows_tasks = has_leader && now() - self.tasks.1 < STALE_S;
         if has_leader {
