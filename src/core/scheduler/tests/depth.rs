@@ -103,8 +103,9 @@ fn the_child_of_a_task_goes_before_its_siblings_after_their_parent_has_ended() {
 
 #[test]
 fn rounds_go_on_while_a_client_keeps_the_queue_full() {
-    let mut options = options();
-    options.config.limits.queued_tasks = 10;
+    let mut config = Config::default();
+    config.limits.queued_tasks = 10;
+    let options = EngineOptions::new(Arc::new(config));
     let mut bench = Bench::latest(options, 1, &Member { slots: 4, ..Member::default() });
     bench.submit(spec(100));
     for round in 100..120 {
