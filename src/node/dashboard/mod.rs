@@ -34,6 +34,7 @@ pub use work::description;
 use crate::client;
 use crate::net::listen::{listen_at, resolve};
 use crate::platform::spawn;
+use crate::tls::Tls;
 use hustings_core::error::{Error, Result};
 use page::About;
 use server::Site;
@@ -157,10 +158,10 @@ fn check_page_tls(endpoints: &Endpoints, secret: bool) -> Result<()> {
         }
         (None, Some(_), _) => "there is no page; give http='HOST:PORT' (--http HOST:PORT) too",
         (_, Some(_), false) => "the node speaks without TLS; leave it out, or give tls=DIR too",
-        (Some(_), Some(folder), true) => match client::check_folder(folder) {
+        (Some(_), Some(folder), true) => match Tls::open(folder) {
             // An expired certificate is a condition. The page waits for a new one, and the cluster keeps its node.
             Err(Error::Auth { .. }) => return Ok(()),
-            other => return other,
+            _ => return client::check_folder(folder),
         },
         (_, None, _) => return Ok(()),
     };

@@ -109,7 +109,8 @@ impl Problems {
         let mut found = nodes::find(status, &self.history, apart, self.led_at);
         for problem in &mut found {
             if self.has_tls && problem.kind == Kind::NoMajority && problem.remedy.is_array() {
-                problem.advice += " A voter whose certificate has expired runs, but cannot answer; its log says so.";
+                problem.advice += " A voter whose certificate has expired runs, but cannot answer; \
+                                   its log says so.";
             }
         }
         found.extend(list(&status["conditions"]).iter().map(of_condition));
