@@ -376,11 +376,9 @@ def store_folder(url: str) -> str:
     """Return the path of a ``file:`` URL, and any other store as it is."""
     if not url.startswith("file:///"):
         return url
-    from urllib.parse import unquote
-    from urllib.request import url2pathname
+    from ._platform.files import path_of_url
 
-    path = url.removeprefix("file://")
-    return url2pathname(path) if os.name == "nt" else unquote(path, errors="surrogateescape")
+    return path_of_url(url)
 
 
 def with_store(config: object, store: str | os.PathLike[str] | None) -> Config:

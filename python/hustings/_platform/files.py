@@ -1,4 +1,4 @@
-"""File locks, private temporary files, and the files behind mappings."""
+"""File URLs, locks, private temporary files, and the files behind mappings."""
 
 from __future__ import annotations
 
@@ -14,6 +14,15 @@ from pathlib import Path
 
 from .. import _core
 from . import IS_LINUX
+
+
+def path_of_url(url: str) -> str:
+    """Return the path of a ``file:///`` URL, also if its name is not in UTF-8."""
+    from urllib.parse import unquote
+    from urllib.request import url2pathname
+
+    path = url.removeprefix("file://")
+    return url2pathname(path) if os.name == "nt" else unquote(path, errors="surrogateescape")
 
 
 def lock(descriptor: int, *, shared: bool = False, wait: bool = True) -> None:

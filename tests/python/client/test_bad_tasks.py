@@ -296,7 +296,8 @@ def test_deep_nesting_is_refused(address: str, strict: hs.Cluster, submit: Any) 
         strict.submit("square", nested)
     payload = b'{"args": [' + b"[" * 10_000 + b"]" * 10_000 + b'], "kwargs": {}}'
     # Python 3.14 decodes as deep as its stack allows, and then the function gets the list.
-    with pytest.raises(RecursionError if sys.version_info < (3, 14) else TypeError):
+    refusal = (ValueError, "nested too deeply") if sys.version_info < (3, 14) else (TypeError, None)
+    with pytest.raises(refusal[0], match=refusal[1]):
         strict._client.call("square", None, "json").submit(payload).result(30)
     assert strict.submit("square", 3).result(30) == 9
 

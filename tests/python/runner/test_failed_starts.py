@@ -36,6 +36,7 @@ def cluster_of(*nodes):
 @pytest.mark.matrix
 @pytest.mark.parametrize("function", ["fault_tasks.echo", lambda text: text])
 def test_its_tasks_go_to_other_nodes_and_need_no_retry(function, python, caplog):
+    python.touch()  # if it were missing, the nodes would report that and get no task
     with cluster_of(node("a", python), node("b", python), node("c", sys.executable)) as client:
         texts = list("abcdefghij")
         futures = [client.options(retries=0).submit(function, text) for text in texts]

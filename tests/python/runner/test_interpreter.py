@@ -28,6 +28,7 @@ from hustings._runner.interpreter import (
     primitives,
     process_state,
     programs,
+    shared_blocks,
     thread_starts,
 )
 from hustings._runner.leftovers import scope, variables
@@ -168,6 +169,23 @@ def contract_of_log_records():
     for text in ("dropped", "filtered", "kept"):
         logging.getLogger("a").error(text)
     assert seen == ["kept"]
+
+
+def contract_of_shared_blocks():
+    from multiprocessing import resource_tracker, shared_memory
+
+    tracked, register = [], resource_tracker.register
+    resource_tracker.register = lambda name, kind: (tracked.append(name), register(name, kind))
+    shared_blocks.install(shared_memory)
+    own = enter()
+    left, unlinked = (shared_memory.SharedMemory(create=True, size=8) for _ in range(2))
+    shared_memory.SharedMemory(left.name).close()
+    assert len(tracked) == len(own.blocks) == 2
+    unlinked.unlink()
+    assert list(own.blocks) == [f"/{left.name}"]
+    own.remove_blocks()
+    with pytest.raises(FileNotFoundError):
+        shared_memory.SharedMemory(left.name)
 
 
 FOLDER = Path(event_loop.__file__).parent
