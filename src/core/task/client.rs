@@ -67,6 +67,15 @@ impl TaskSpec {
             None => xxh3_64(&name_of(self.session)),
         }
     }
+
+    /// Who gets a share of the slots for this task: its client, or the function of a schedule that names none. With
+    /// one share for all schedules, a long run would use it up and stop the others.
+    pub(crate) fn share_key(&self) -> u64 {
+        match self.client.is_none() && self.session == SessionId::default() {
+            true => xxh3_64(self.function.name.as_bytes()) ^ self.client_key(),
+            false => self.client_key(),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -104,8 +104,12 @@ impl Scheduler {
         let log_ms = self.log_ms(now);
         let age_ms = log_ms.saturating_sub(*last_ms);
         let clock_ms = if matches!(schedule.pace, Pace::Every(_)) { log_ms } else { wall_ms };
-        if row.undeclared && clock_ms.saturating_sub(*due_ms) >= STOPPED_MS {
+        let is_late = clock_ms.saturating_sub(*due_ms) >= STOPPED_MS;
+        if is_late && row.undeclared {
             return Some(stopped("does not run, since no node declares it; start one that does"));
+        }
+        if is_late && !self.has_room_for_runs(state) {
+            return Some(stopped("does not run, since the queue is full"));
         }
         let run = last_run.filter(|run| state.live().contains_key(run))?;
         if schedule.overlap != Overlap::Skip || age_ms < STOPPED_MS {
@@ -116,11 +120,13 @@ impl Scheduler {
         let began_ms = wall_ms.saturating_sub(age_ms);
         let second_ms = plan.next(began_ms, plan.next(began_ms, began_ms)?)?;
         (second_ms <= wall_ms).then(|| {
-            let why = format!(
-                "skips all runs, since its last one has not ended after {} s; kill that, and give the task a \
-                 timeout",
-                age_ms / 1_000
-            );
+            let (verb, remedy) = match state.live()[&run].holder {
+                Some(_) => ("has not ended", "kill that, and give the task a timeout"),
+                None => ("still waits", "hustings why says for what"),
+            };
+            let age_s = age_ms / 1_000;
+            let why =
+                format!("skips all runs, since its last one {verb} after {age_s} s; {remedy}");
             stopped(&why).of_task(run)
         })
     }

@@ -383,10 +383,14 @@ impl Schedules {
 }
 
 impl Scheduler {
+    pub(crate) fn has_room_for_runs(&self, state: &ClusterState) -> bool {
+        let (tasks, bytes) = self.proposals.unfinished(state);
+        tasks < self.config.limits.queued_tasks && bytes < self.config.limits.queued_bytes
+    }
+
     pub(crate) fn check_schedules(&mut self, step: &mut Step) {
-        let Scheduler { workers, log_clock, config, extensions, .. } = self;
-        let (tasks, bytes) = self.proposals.unfinished(step.state);
-        let has_room = tasks < config.limits.queued_tasks && bytes < config.limits.queued_bytes;
+        let has_room = self.has_room_for_runs(step.state);
+        let Scheduler { workers, log_clock, extensions, .. } = self;
         let view = View { now: step.now, state: step.state, workers, log_clock };
         extensions.schedules.check(view, self.term, has_room, step.out);
     }

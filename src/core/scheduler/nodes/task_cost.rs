@@ -41,7 +41,7 @@ pub(crate) type Footprint = (Option<Arc<Needs>>, u8, Option<Share>);
 impl TaskCost {
     pub(crate) fn of(spec: &TaskSpec, kind: Kind, code: Arc<Code>) -> Self {
         let timeout_class = (u64::BITS - spec.timeout_ms.leading_zeros()) as u8;
-        let client = spec.client_key();
+        let client = spec.share_key();
         TaskCost {
             kind,
             needs: spec.needs.clone(),

@@ -17,6 +17,14 @@ impl Bench {
         all.into_iter().map(|it| (it.subject, it.is_severe)).collect()
     }
 
+    /// Adds a schedule that is due now.
+    fn put_schedule(&mut self, pace: Pace, overlap: Overlap, declared_ms: u64) {
+        let (name, task) = ("invoices".to_owned(), Arc::new(spec(1)));
+        let (catch_up, module) = (CatchUp::Once, String::new());
+        let schedule = Schedule { name, task, pace, catch_up, overlap, declared_ms, module };
+        self.commit(vec![Command::PutSchedule { schedule: schedule.into(), due_ms: NOON_MS }]);
+    }
+
     fn pass_seconds(&mut self, seconds: u64) {
         (0..seconds).for_each(|_| self.pass(1_000));
     }
@@ -26,13 +34,9 @@ fn latest(options: EngineOptions) -> Bench {
     Bench::latest(options, 1, &Member { slots: 1, ..Member::default() })
 }
 
-/// A schedule that is due now.
 fn scheduled(pace: Pace, overlap: Overlap, declared_ms: u64) -> Bench {
     let mut bench = latest(options());
-    let (name, task) = ("invoices".to_owned(), Arc::new(spec(1)));
-    let (catch_up, module) = (CatchUp::Once, String::new());
-    let schedule = Arc::new(Schedule { name, task, pace, catch_up, overlap, declared_ms, module });
-    bench.commit(vec![Command::PutSchedule { schedule, due_ms: NOON_MS }]);
+    bench.put_schedule(pace, overlap, declared_ms);
     bench
 }
 
@@ -103,6 +107,46 @@ fn a_schedule_whose_runs_overlap_goes_on_and_one_that_no_node_declares_has_stopp
         bench.pass_seconds(40);
         assert_eq!(bench.found().len(), stopped);
     }
+}
+
+#[test]
+fn a_schedule_that_finds_no_room_or_no_slot_says_so() {
+    for (queued_tasks, why) in [(3, "the queue is full"), (100, "its last one still waits")] {
+        let mut config = Config::default();
+        config.limits.queued_tasks = queued_tasks;
+        let mut bench = latest(EngineOptions::new(Arc::new(config)));
+        (1..=3).for_each(|id| bench.submit(spec(id)));
+        bench.put_schedule(Pace::Every(1_000), Overlap::Skip, 0);
+        bench.pass_seconds(32);
+        let found = bench.conditions(&mut ConditionScan::default());
+        assert!(found.iter().any(|it| it.is(Kind::Schedule) && it.text.contains(why)), "{found:?}");
+    }
+}
+
+#[test]
+fn a_long_run_holds_up_no_other_schedule_while_new_clients_keep_coming() {
+    let mut bench = Bench::latest(options(), 1, &Member { slots: 2, ..Member::default() });
+    let submit = |bench: &mut Bench, id, session, name: &str| {
+        let function = Function::new(name.into(), FunctionSource::Reference(format!("m:{name}")));
+        let tasks = vec![TaskSpec::new(TaskId(id), SessionId(session), function.to_ref()).into()];
+        let message = FromClient::Submit { functions: vec![function.into()], tasks };
+        bench.tell(Event::FromClient { session: SESSION, message });
+    };
+    submit(&mut bench, 1, 0, "nightly");
+    (10..20).for_each(|id| submit(&mut bench, id, id, "job"));
+    for id in 20..100 {
+        if id == 60 {
+            submit(&mut bench, 2, 0, "tick");
+            assert!(bench.state().live().contains_key(&TaskId(2)));
+        }
+        submit(&mut bench, id, id, "job");
+        bench.pass(1_000);
+        let held = bench.held(NodeId(1));
+        let (next, _) = held.iter().filter(|it| it.0 != TaskId(1)).min_by_key(|it| it.1).unwrap();
+        bench.report(next.0, value());
+    }
+    let is_live = |id| bench.state().live().contains_key(&TaskId(id));
+    assert!(is_live(1) && !is_live(2));
 }
 
 #[test]
