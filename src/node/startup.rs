@@ -460,7 +460,7 @@ fn scrape(
         history: parts.history.clone(),
         tally,
         spans,
-        tls,
+        tls: tls.clone(),
     };
     let (lifecycle, values) = (parts.lifecycle.clone(), parts.values.clone());
     Scrape {
@@ -471,6 +471,7 @@ fn scrape(
         lifecycle,
         values,
         files,
+        tls,
     }
 }
 

@@ -8,6 +8,7 @@ use crate::driver::leadership::LeaderTracker;
 use crate::driver::{DriverHandle, Request};
 use crate::membership::{ClusterView, Lifecycle};
 use crate::metrics::{CONTENT_TYPE, Metrics};
+use crate::tls::Tls;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
@@ -30,6 +31,7 @@ pub(crate) struct Scrape {
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub values: Arc<Values>,
     pub files: Arc<FileCheck>,
+    pub tls: Option<Arc<Tls>>,
 }
 
 impl Site for Scrape {
@@ -77,6 +79,9 @@ impl Scrape {
         }
         if self.view.storage.as_ref().is_some_and(|storage| storage.health().is_hung()) {
             return unwell("the disk of this node hangs (limits.disk_timeout_s)");
+        }
+        if let Some(Err(error)) = self.tls.as_ref().map(|tls| tls.check_expiry()) {
+            return unwell(error.to_string());
         }
         if let Some(why) = self.files.why_not_ready() {
             return unwell(why);

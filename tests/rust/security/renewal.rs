@@ -13,6 +13,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 /// The certificate of the listener at `address`.
 async fn shown(tls: &Tls, address: &str) -> Vec<u8> {
@@ -155,5 +157,27 @@ async fn a_node_starts_although_the_certificate_of_its_page_has_expired() {
     for_condition("the expiry in the status", async || is_reported(true).await).await;
     issue(&ca, &place, Role::Client, "page");
     for_condition("the renewal in the status", async || is_reported(false).await).await;
+    node.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_is_not_ready_while_its_certificate_has_expired() {
+    let place = Place::new("ready");
+    let ca = authority(&place);
+    let short = issue_for(&ca, &place.at("a"), Role::Peer, "a", Duration::from_secs(5));
+    let mut options = secret(&short, "a");
+    options.endpoints.metrics = Some(("127.0.0.1:0".to_owned(), false).into());
+    let node = Node::bind(options).await.unwrap();
+    node.enter(Entry { founders: vec![node.address().to_owned()], ..Entry::default() }).unwrap();
+    let answers = async |status: &str, text: &str| {
+        let mut stream = TcpStream::connect(node.served().metrics.as_ref()?).await.ok()?;
+        stream.write_all(b"GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n").await.ok()?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.ok()?;
+        (answer.contains(status) && answer.contains(text)).then_some(())
+    };
+    for_condition("the expiry", async || answers(" 503 ", "expired on").await).await;
+    issue(&ca, &place, Role::Peer, "a");
+    for_condition("the renewal", async || answers(" 200 ", "ready").await).await;
     node.abort();
 }
