@@ -15,6 +15,9 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System,
 
 /// Maximum number of times that the process table is read again to find new programs.
 const ROUNDS: usize = 16;
+/// A tracker takes longer only if it serves a daemon that a task has started.
+const TRACKER_POLLS: usize = 100;
+const TRACKER_POLL: Duration = Duration::from_millis(20);
 
 /// A process, distinguished from a later one with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,10 +45,19 @@ pub fn end(root: u32, roots: &[Program], since: u64) {
     end_but_trackers(root, roots, since);
 }
 
-/// Kills a runner, which must not be reaped yet, and all its programs.
-pub(crate) fn end_runner(runner: u32) {
+/// Kills a runner, which must not be reaped yet, and all its programs. Returns true if a resource tracker goes on.
+pub(crate) fn end_runner(runner: u32) -> bool {
     let has_tracker = end_but_trackers(runner, &[], 0);
     kill(runner, has_tracker);
+    has_tracker
+}
+
+/// Waits a short time for the trackers of a dead runner, so that its task finds the names of its shared memory free
+/// when it runs again.
+pub(crate) fn await_trackers(runner: u32) {
+    for _ in (0..TRACKER_POLLS).take_while(|_| !find(runner, &[], 0).is_empty()) {
+        std::thread::sleep(TRACKER_POLL);
+    }
 }
 
 /// In a runner: kills all its programs, and then this process.

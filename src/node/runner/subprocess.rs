@@ -203,10 +203,13 @@ impl Runner {
     /// open.
     pub(super) fn reap(&self, mut child: Child) -> String {
         runners::wait_unreaped(&child);
-        {
+        let has_tracker = {
             let mut alive = lock(&self.alive);
-            process_tree::end_runner(self.pid);
             *alive = false;
+            process_tree::end_runner(self.pid)
+        };
+        if has_tracker {
+            process_tree::await_trackers(self.pid);
         }
         let words = match child.wait() {
             Ok(status) => runners::describe(status),

@@ -48,3 +48,15 @@ def test_only_the_blocks_that_a_task_has_created_are_removed(cluster, end, tmp_p
     finally:
         own.close()
         own.unlink()
+
+
+def test_a_task_that_runs_again_after_a_crash_finds_the_name_of_its_block_free(cluster):
+    def work(name):
+        block = shared_memory.SharedMemory(name, True, 9)
+        if (attempt := hs.get_context().attempt) == 1:
+            os.kill(os.getpid(), signal.SIGKILL)
+        block.unlink()
+        return attempt
+
+    name = f"hustings-test-{os.getpid()}"
+    assert cluster.submit(hs.task(retries=1, backoff=0)(work), name).result(PATIENCE_S) == 2
