@@ -77,10 +77,7 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
             return answer
         finally:
             if own.threads and (is_unwanted or alarm.has_fired()) and not threads.end(own):
-                logging.getLogger("hustings").warning(
-                    "threads of the attempt go on, so its runner is replaced"
-                )
-                _core.NodeLine().spend(True)
+                _replace_runner("threads of the attempt go on")
             if own.blocks and _was_cut_off(attempt, answer):
                 own.remove_blocks()
             alarm.end()
@@ -94,8 +91,9 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
             for stream in (sys.stdout, sys.stderr):
                 try:
                     stream.flush()
-                except Exception:  # a callback may have closed or replaced it
-                    continue
+                except Exception:  # a callback may have replaced it
+                    if getattr(stream, "closed", False):
+                        _replace_runner("the attempt has closed sys.stdout or sys.stderr")
             if process_state.changes:
                 process_state.restore()
     # SystemExit and KeyboardInterrupt end the attempt, not the runner.
@@ -105,6 +103,11 @@ def call(fn: Any, payload: Any, attempt: Attempt, outlet: Any = None) -> Answer:
         if loading.finder is not None:
             loading.finder.copy.end_attempt()
         garbage.collect_if_grown()
+
+
+def _replace_runner(why: str) -> None:
+    logging.getLogger("hustings").warning("%s, so its runner is replaced", why)
+    _core.NodeLine().spend(True)
 
 
 def _was_cut_off(attempt: Attempt, answer: Answer | None) -> bool:

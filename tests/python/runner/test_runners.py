@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,6 +47,16 @@ def test_a_task_may_remove_the_folder_it_works_in(one: hs.Cluster, tmp_path: Pat
 
     one.submit(work, str(tmp_path / "gone")).result(30)
     assert one.submit(os.getcwd).result(30) == os.getcwd()
+
+
+def test_a_task_that_closes_its_output_breaks_no_later_task(one: hs.Cluster) -> None:
+    def write():
+        with sys.stdout as out:
+            return out.write("all")
+
+    once = one.options(retries=0)
+    assert once.submit(write).result(30) == 3
+    assert once.submit(print, "later").result(30) is None
 
 
 def test_what_a_module_sets_on_import_stays(tmp_path: Path) -> None:
