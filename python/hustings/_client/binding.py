@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .. import _core
 from .._base.tracing import carrying
-from .._inspect.names import is_sent_by_value
+from .._inspect.names import is_named, is_sent_by_value
 from .._serialization import input_classes, typed
 from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of, stable_digest
 from .._serialization.portable import PortableFunction
@@ -365,6 +365,9 @@ def _name_at(cluster: Connection, call: Task[..., Any] | NamedCall) -> str:
         return call.name
     if (known := registration_of(call._function)) is not None:
         return known.name
+    # A runner has imported the module, also if its file has gone since.
+    if cluster._is_nested and is_named(fn := call._function) and fn.__module__ != "__main__":
+        return call.name
     raise TaskNotRegisteredError(
         f"{call.name!r} can only travel by value, which this connection does not allow. Register "
         "it on nodes of this script (@node.task), put it in a module and start the nodes with "

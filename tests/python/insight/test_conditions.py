@@ -74,6 +74,22 @@ def test_a_worker_whose_code_is_gone_is_not_ready(tmp_path, monkeypatch, caplog,
 
 
 @pytest.mark.slow
+def test_a_task_submits_by_name_after_its_file_has_gone(tmp_path, monkeypatch):
+    (tmp_path / "removed_release.py").write_text(
+        "import os, hustings as hs\n"
+        "@hs.task\ndef child(): return 7\n"
+        "@hs.task(retries=0)\ndef parent(): os.remove(__file__); return child.submit().task_id\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    with (
+        hs.Node("a", slots=1, tasks=["removed_release"]) as node,
+        hs.Cluster.connect(node.address) as cluster,
+    ):
+        child = cluster.submit("removed_release.parent").result(60)
+        assert cluster.describe(child).function == "removed_release.child"
+
+
+@pytest.mark.slow
 def test_the_end_of_a_client_certificate_is_announced_until_it_is_renewed(tmp_path, caplog):
     def issue(role, name, **options):
         certs.issue(role, name, ca=tmp_path / "ca", out=tmp_path / name, **options)
@@ -92,7 +108,10 @@ def test_the_end_of_a_client_certificate_is_announced_until_it_is_renewed(tmp_pa
         assert (problem["kind"], text in problem["text"]) == ("client_certificate", True)
         eventually(lambda: text in caplog.text)
         assert text in run_command("members", "--connect", node.address, "--tls", str(shop)).stderr
+        hs.Cluster.connect(node.address, tls=issue("client", "brief", days=1)).close()
         issue("client", "shop")
+        eventually(lambda: list(conditions(cluster)) == [("client_certificate", "brief")])
+        hs.Cluster.connect(node.address, tls=issue("client", "brief")).close()
         eventually(lambda: not conditions(cluster))
 
 
