@@ -117,7 +117,7 @@ soak: $(OPTIMISED_BUILD)  ## 6 min: kills, restarts, new voters, values up to 20
 sim-hours: $(OPTIMISED_BUILD)  ## 2 min: schedules and waiting tasks for HOURS=1000 simulated hours of faults (full: 10 000); SEED=7
 	$(BIN)/hustings sim --hours $(or $(HOURS),$(call size,1000,10000)) --seed $(SEED)
 
-sim-year:  ## ~1 min: a simulated year under one leader and under many: no collection of the core grows; SEED=7
+sim-year:  ## 1 min: a simulated year under one leader and under many: no collection of the core grows; SEED=7
 	SEED=$(SEED) $(CARGO) test --locked --profile optimised --package hustings-sim --lib -- --ignored --nocapture in_a_year
 
 sim-values:  ## 1 min: large values in a small store for HOURS=10 simulated hours of faults and rolling restarts (full: 1 000); SEED=7

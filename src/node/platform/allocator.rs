@@ -83,9 +83,13 @@ pub fn populate(block: &mut [MaybeUninit<u8>]) {
     }
 }
 
-/// Returns freed memory to the system. Blocks for as long as that takes.
+/// Gives up the empty pages of this thread's heap. With `may_block`, all free pages go back to the system.
+pub(crate) fn release_own(may_block: bool) {
+    mimalloc::collect(may_block);
+}
+
+/// Returns the free memory of the C library to the system. Blocks for as long as that takes.
 pub(crate) fn trim() {
-    mimalloc::collect(true);
     // SAFETY: malloc_trim(3) may be called at any time from any thread.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     unsafe {

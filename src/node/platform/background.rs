@@ -1,5 +1,6 @@
 //! Keeps long work, such as freeing memory, from blocking the async tasks of a node.
 
+use super::{allocator, spawn};
 use std::any::Any;
 use std::panic;
 use std::sync::Once;
@@ -49,8 +50,18 @@ pub(crate) fn can_give_back() -> bool {
 }
 
 /// Returns freed memory to the system. The allocator would otherwise keep several hundred MiB after a log was purged.
+///
+/// Each thread must release its own. Idle threads take turns, so jobs that follow each other reach all of them.
 pub(crate) fn give_back() {
-    tokio::task::spawn_blocking(crate::platform::allocator::trim);
+    const MAX_IDLE_THREADS: usize = 16;
+    spawn(async {
+        allocator::release_own(false);
+        for _ in 0..MAX_IDLE_THREADS {
+            // An error means that the node stops.
+            let _ = tokio::task::spawn_blocking(|| allocator::release_own(true)).await;
+        }
+        tokio::task::spawn_blocking(allocator::trim);
+    });
 }
 
 #[cfg(test)]
