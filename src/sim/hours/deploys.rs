@@ -12,8 +12,9 @@ use super::workload::function;
 use super::{Broken, HoursSim};
 use crate::machines::id_of;
 use crate::work::value;
+use hustings_core::MonotonicTime;
 use hustings_core::feature::Feature;
-use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Assignment, Change};
 use hustings_core::registry::{Project, Registry};
 use hustings_core::state::command::Command;
@@ -52,8 +53,10 @@ pub(super) struct Deploys {
     /// The version that is being deployed, and the one before.
     target: u64,
     former: u64,
-    /// For each unfinished call, one bit for each version that has refused it.
-    refused: BTreeMap<TaskId, u8>,
+    /// For each unfinished call, one bit for each version that has refused it, and the end of the last refusal.
+    refused: BTreeMap<TaskId, (u8, MonotonicTime)>,
+    /// When each member was admitted last.
+    admitted: BTreeMap<NodeId, MonotonicTime>,
     /// By the workflow.
     steps: BTreeMap<TaskId, Step>,
 }
@@ -152,7 +155,7 @@ impl HoursSim {
         let report = match argument(spec, CALL) {
             Some(takers) if takers & own == 0 => {
                 self.run.refusals += 1;
-                *self.deploys.refused.entry(spec.id).or_default() |= own;
+                self.deploys.refused.entry(spec.id).or_default().0 |= own;
                 let type_name = "TypeError".to_owned();
                 Report::Failure(Failure { type_name, is_refusal: true, ..Failure::default() })
             }
@@ -163,6 +166,9 @@ impl HoursSim {
             _ => Report::Value(value(*token)),
         };
         let took = self.about(TAKES);
+        if let Some((_, ended)) = self.deploys.refused.get_mut(&spec.id) {
+            *ended = self.cluster.now.after(took);
+        }
         self.tell(machine, took, Input::AttemptEnded((spec.id, *token), report));
         true
     }
@@ -181,11 +187,15 @@ impl HoursSim {
         {
             let live = self.cluster.state_of(id_of(at)).live().get(&task);
             let counts = live.is_some_and(|live| live.attempt_of(token).is_some());
-            let Some(refused) = self.deploys.refused.get(&task).filter(|_| counts) else {
+            let Some((refused, ended)) = self.deploys.refused.get(&task).filter(|_| counts) else {
                 continue;
             };
+            // A decision may wait for earlier entries, and one of these may admit a member.
+            let is_newer = |node| self.deploys.admitted.get(&node).is_some_and(|at| at >= ended);
             let untried = self.node(at).engine.scheduler().workers().values().find(|worker| {
-                !worker.lost && worker.registry.as_ref().is_none_or(|it| bit_of(it) & refused == 0)
+                !worker.lost
+                    && !is_newer(worker.member.id)
+                    && worker.registry.as_ref().is_none_or(|it| bit_of(it) & refused == 0)
             });
             if let Some(node) = untried.map(|worker| worker.member.id) {
                 let problem = format!("a refusal of {task} counts before {node}'s code has had it");
@@ -207,6 +217,9 @@ impl HoursSim {
                         let problem = format!("the child of {} has a new identity", parent.task);
                         self.find(Broken::AgainstJournal, problem);
                     }
+                }
+                Change::Admitted { member } => {
+                    self.deploys.admitted.insert(member.id, self.cluster.now);
                 }
                 Change::Finished { finished, .. } => {
                     self.deploys.refused.remove(&finished.task);
