@@ -12,7 +12,7 @@ use crate::net::{address, wire};
 use crate::options::NodeOptions;
 use crate::platform::background::end_late_tasks_quietly;
 use crate::platform::freeze::Freeze;
-use crate::platform::{lock, spawn_on};
+use crate::platform::{allocator, lock, spawn_on};
 use crate::services::status;
 use crate::shutdown::Shutdown;
 use crate::startup::{self, Inherited, Parts};
@@ -79,6 +79,7 @@ struct Life {
 impl Life {
     async fn start(options: NodeOptions, inherited: Option<Inherited>) -> Result<Self> {
         end_late_tasks_quietly();
+        allocator::reserve_for_node();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads())
             .thread_keep_alive(SPARE_THREAD_LIFETIME)

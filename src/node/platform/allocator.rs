@@ -1,14 +1,17 @@
 //! The allocator of this library: mimalloc, or with `HUSTINGS_MALLOC=system` that of the C library, which profilers of
 //! memory can watch. Python and other libraries in the process keep theirs.
 
-use mimalloc::{MiMalloc, sys};
+use mimalloc::{Arena, MiMalloc, ReserveOptions, sys};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::{CStr, c_long};
 use std::mem::MaybeUninit;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
 
 /// Address space that is reserved at a time. mimalloc's default of 1 GiB would use up a limit such as `ulimit -v`.
 const RESERVED_KIB: c_long = 64 << 10;
+/// Further address space without huge pages for a process with a node. Each of its threads takes several MiB of which
+/// it touches little, and as huge pages these would add up to 30 MiB over time.
+const NODE_BYTES: usize = 128 << 20;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -22,22 +25,32 @@ static IS_SYSTEM: LazyLock<bool> = LazyLock::new(|| {
         !choice.is_null() && CStr::from_ptr(choice) == c"system"
     };
     if !is_system {
-        reserve_small_pages();
+        let byte = Layout::new::<u8>();
+        // SAFETY: the layout has a size, and mimalloc accepts a null pointer back.
+        with_small_pages(|| unsafe { MiMalloc.dealloc(MiMalloc.alloc(byte), byte) });
     }
     is_system
 });
 
-/// Reserves the first [`RESERVED_KIB`] without huge pages, which would cost each idle process several MiB.
+/// Makes a reservation without huge pages, which would cost each idle process several MiB.
 ///
 /// Later reservations get them: Linux frees the pages of a killed process before it closes its ports, and with small
 /// pages that delays the failover of a full leader by over a tenth of a second.
-fn reserve_small_pages() {
-    let (option, byte) = (sys::mi_option_allow_thp, Layout::new::<u8>());
+fn with_small_pages(reserve: impl FnOnce()) {
+    let option = sys::mi_option_allow_thp;
     let is_allowed = mimalloc::option_is_enabled(option);
     mimalloc::option_set_enabled(option, false);
-    // SAFETY: the layout has a size, and mimalloc accepts a null pointer back.
-    unsafe { MiMalloc.dealloc(MiMalloc.alloc(byte), byte) };
+    reserve();
     mimalloc::option_set_enabled(option, is_allowed);
+}
+
+/// Reserves [`NODE_BYTES`], once. If the system refuses, memory is reserved when it is needed.
+pub(crate) fn reserve_for_node() {
+    static ONCE: Once = Once::new();
+    let options = ReserveOptions { commit: true, ..ReserveOptions::default() };
+    if !*IS_SYSTEM {
+        ONCE.call_once(|| with_small_pages(|| _ = Arena::reserve_from_os(NODE_BYTES, options)));
+    }
 }
 
 struct Allocator;
