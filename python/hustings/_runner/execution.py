@@ -72,12 +72,16 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
             prepare_for(initializer)
         args, kwargs = typed.build_arguments(fn, args, kwargs) if is_typed else (args, kwargs)
     if attempt.keyed_modules is not None and prepares:
-        from . import recording
-
-        recording.begin(attempt, fn, args, kwargs)
+        _recording().begin(attempt, fn, args, kwargs)
     if attempt.is_workflow or hasattr(fn, WORKFLOW_MARK):
         fn = _as_workflow(fn, payload, attempt)
     return fn, args, kwargs
+
+
+@functools.cache
+def _recording() -> Any:
+    """Most runners never need it, and an import statement would cost each cached call."""
+    return importlib.import_module(f"{__package__}.recording")
 
 
 def _with_inputs(

@@ -368,7 +368,8 @@ _reloaded: dict[str, tuple[str, str]] = {}
 def reloaded_sources() -> dict[str, str]:
     """Returns the source of each module that this process has reloaded, or a task's script has."""
     own = submitter.reloaded_sources
-    return dict(own() if own else {}) | {name: source for name, (source, _) in _reloaded.items()}
+    found = dict(own()) if own else {}
+    return found | {name: source for name, (source, _) in _reloaded.items()} if _reloaded else found
 
 
 def _reload(function: PortableFunction) -> None:

@@ -73,13 +73,16 @@ def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) ->
     """Only cached calls take watches, of which the system has few."""
     inputs = Inputs(_install())
     watched: list[tuple[str, bool]] = []
-    with contextlib.suppress(Exception):  # such as a library's path that has no local form
-        paths, inputs.folders, watched, caches, inputs.sources = named_paths(fn, args, kwargs)
-        if inputs.sources:
-            inputs.words = words_of([*paths, *args, *kwargs.values()])
-        inputs.memos = list(map(MemoUse, caches))
-        for path in paths:
-            inputs.note_file(path, is_opened=False)
+    try:
+        if (named := named_paths(fn, args, kwargs)) is not None:
+            paths, inputs.folders, watched, caches, inputs.sources = named
+            if inputs.sources:
+                inputs.words = words_of([*paths, *args, *kwargs.values()])
+            inputs.memos = list(map(MemoUse, caches))
+            for path in paths:
+                inputs.note_file(path, is_opened=False)
+    except Exception:  # such as a library's path that has no local form
+        pass
     if observes:
         inputs.observe(watched)
     return inputs

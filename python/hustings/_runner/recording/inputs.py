@@ -50,9 +50,11 @@ class Inputs:
     """The files and variables of a task, a ``per_runner`` function or an initializer."""
 
     def __init__(self, first_environment: dict[str, str] | None) -> None:
-        self._first, self._began_ns, self._folder = first_environment, time.time_ns(), os.sep
-        with contextlib.suppress(OSError):
+        self._first, self._began_ns = first_environment, time.time_ns()
+        try:
             self._folder = os.getcwd()
+        except OSError:
+            self._folder = os.sep
         self._files: dict[str, File] = {}
         self._inherited: dict[str, File] = {}
         self._of_children: set[str] = set()
@@ -294,9 +296,8 @@ class Inputs:
         """Return the written files that a result stands for. A later call may write them again."""
         if value is None:
             paths = sorted(self._written - self._logs)
-        else:
-            named = (x for x in paths_in_result(value) if x not in self._files)
-            paths = [x for top in named for x in self._written_at(top)]
+        elif paths := paths_in_result(value):
+            paths = [x for top in paths if top not in self._files for x in self._written_at(top)]
         found, left = [], MAX_DIGESTED_TOTAL
         for path in paths[:MAX_OUTPUTS]:
             if (stamp := stamp_of(path)) and not is_settled(stamp, self._began_ns):
@@ -314,24 +315,32 @@ class Inputs:
 
     def finish(self, function: str, keyed_files: str, value: object) -> bytes:
         """Return the record of a cached call that has returned this value."""
-        has_keyed_files, in_key = (
-            bool(keyed_files),
-            list(json.loads(keyed_files)) if keyed_files else [],
-        )
+        in_key = list(json.loads(keyed_files)) if keyed_files else []
         if self.memos:
             self._inherit_from_memos(function, keyed_files)
         # A task that is seen to pick its files from a folder does not depend on the others.
         if self.folders:
             seen = [*self._files, *(k for k, x in self._inherited.items() if not x.is_observed)]
             self.folders = [x for x in self.folders if not self._has_below(x, seen + in_key)]
-        for name in [name for name, file in self._files.items() if file.is_opened]:
-            keyed.forget(name)
+        for name, file in self._files.copy().items():
+            if file.is_opened:
+                keyed.forget(name)
         self.close()
-        script, count = record.top_statements(), MAX_FILES
         returned = self._outputs(value)
-        has_files = self._files or self._written or returned
-        if not (has_files or self.variables or self._has_missed_opens):
-            return record.without_inputs(function, *script)
+        if self._files or self._written or returned or self.variables or self._has_missed_opens:
+            return self._encode(function, in_key, returned, has_keyed_files=bool(keyed_files))
+        return record.without_inputs(function)
+
+    def _encode(
+        self,
+        function: str,
+        in_key: list[str],
+        returned: list[tuple[str, File]],
+        *,
+        has_keyed_files: bool,
+    ) -> bytes:
+        """Return the record, with as many files as fit."""
+        script, count = record.top_statements(), MAX_FILES
         self._warn_of_loaded(function, has_keyed_files=has_keyed_files)
         folder = self._folder if self._files else ""
         listed = self._read_whole(in_key) if self.sources else []

@@ -44,9 +44,11 @@ class Named(NamedTuple):
     """All folders and patterns."""
 
 
-def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
-    """Look at the first objects of a call."""
-    given = [x for x in (*args, *kwargs.values()) if type(x) not in _WITHOUT_TEXT]
+def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named | None:
+    """Look at the first objects of a call. ``None`` if it has no text at all."""
+    given = []
+    if kwargs or not _WITHOUT_TEXT.issuperset(map(type, args)):
+        given = [x for x in (*args, *kwargs.values()) if type(x) not in _WITHOUT_TEXT]
     # The most frequent call, that of a plain function with numbers, needs no search.
     if given or type(fn) is not FunctionType or fn.__closure__ or fn.__defaults__:
         given.insert(0, fn)
@@ -61,7 +63,7 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named:
         texts = list(_texts_in(constants, MAX_GLOBAL_VISITS))
         known = _analysed[key] = reads, sorted(reads.places, key=repr), texts
     if not (given or known[1] or known[2]):
-        return Named([], [], [], [], [])
+        return None
     values = list(map(look_up, known[1]))
     groups = [
         list(_texts_in(given, MAX_ARGUMENT_VISITS)),

@@ -79,17 +79,16 @@ class Watches:
         self._watch_of: dict[str, int] = {}
         self._walked: dict[Root, int] = {}
         """With the watch of each root. The tree is walked again if its path leads to another."""
-        self._open: list[weakref.ref[Observation]] = []
+        self._open: set[weakref.ref[Observation]] = set()
         """A call that fails does not end its observation."""
 
     def begin(self, roots: list[Root]) -> Observation:
         """Observe these folders from now on. The first is the working folder."""
         observation = Observation(roots)
         with self._lock:
-            if self._open:
-                self._open = [x for x in self._open if x() is not None]
-            self._read()
-            self._open.append(weakref.ref(observation))
+            if events := self._events.take():
+                self._note(events)
+            self._open.add(weakref.ref(observation, self._open.discard))
             for root in roots:
                 if root not in self._walked or (root is not roots[0] and self._has_moved(root)):
                     self._make_room()
@@ -102,15 +101,14 @@ class Watches:
         """Give it the remaining events."""
         if self._process == os.getpid():  # a fork must not take the events of its parent
             with self._lock:
-                self._read()
-                self._open = [x for x in self._open if x() is not observation]
+                if events := self._events.take():
+                    self._note(events)
+                self._open.discard(weakref.ref(observation))
 
     def _observations(self) -> list[Observation]:
-        return [found for x in self._open if (found := x()) is not None]
+        return [found for x in self._open.copy() if (found := x()) is not None]
 
-    def _read(self) -> None:
-        if not (events := self._events.take()):
-            return
+    def _note(self, events: list[tuple[int, str, str]]) -> None:
         observations, added = self._observations(), set()
         for watch, kind, name in events:
             if kind == "overflow":

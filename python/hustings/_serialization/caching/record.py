@@ -80,15 +80,17 @@ def _file_of(fields: Sequence[Any]) -> File:
     return File(Stamp(*fields[0]), *fields[1:5])
 
 
-def without_inputs(function: str, script: str, statements: dict[str, str]) -> bytes:
+def without_inputs(function: str) -> bytes:
     """Return the encoded record of a call that has used no file and no variable."""
-    return _without_inputs(function, script, *statements.items()) if script else b""
+    script = this_script()
+    return _without_inputs(function, script.source, script.file)
 
 
 @functools.lru_cache(maxsize=16)
-def _without_inputs(function: str, script: str, *statements: tuple[str, str]) -> bytes:
-    encoded = Record(function, {}, [], {}, script, dict(statements)).encode()
-    return encoded if len(encoded) <= MAX_BYTES else b""
+def _without_inputs(function: str, _source: bytes | None, _file: str | None) -> bytes:
+    script, statements = top_statements()
+    encoded = Record(function, {}, [], {}, script, statements).encode()
+    return encoded if script and len(encoded) <= MAX_BYTES else b""
 
 
 @functools.lru_cache(maxsize=1)

@@ -666,6 +666,8 @@ class Reloads:
 
     def sources(self) -> dict[str, str]:
         """Returns the source of each module that was reloaded."""
+        if not self._modules:
+            return {}
         for name, (count, source) in self._modules.items():
             if not source:
                 loader = getattr(getattr(sys.modules.get(name), "__spec__", None), "loader", None)
