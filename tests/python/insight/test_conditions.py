@@ -6,6 +6,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -16,6 +17,16 @@ from hustings._client.insight.problems import Problems, sentence
 from processes import free_ports
 
 pytestmark = pytest.mark.filterwarnings("ignore:node .a. founds a cluster of its own")
+
+
+@pytest.fixture
+def importable(tmp_path, monkeypatch):
+    """Modules whose files are gone would keep the results of later tests out of the cache."""
+    monkeypatch.syspath_prepend(tmp_path)
+    yield
+    for name, module in list(sys.modules.items()):
+        if Path(getattr(module, "__dict__", {}).get("__file__") or "").parent == tmp_path:
+            del sys.modules[name]
 
 
 def conditions(cluster):
@@ -46,13 +57,12 @@ def test_a_limit_is_announced_until_there_is_room_again(caplog):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("gone", ["module", "entry", "interpreter"])
-def test_a_worker_whose_code_is_gone_is_not_ready(tmp_path, monkeypatch, caplog, gone):
+def test_a_worker_whose_code_is_gone_is_not_ready(tmp_path, importable, monkeypatch, caplog, gone):
     files = {x: tmp_path / f"{x}_of_{gone}.py" for x in ("module", "entry", "interpreter")}
     files["module"].write_text("import hustings as hs\n@hs.task\ndef run(): pass\n")
     files["entry"].write_text(f"import module_of_{gone}\n")
     files["interpreter"].write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
     files["interpreter"].chmod(0o700)
-    monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "executable", str(files["interpreter"]))
     at, of_leader, of_worker = (f"127.0.0.1:{port}" for port in free_ports(3))
     with (
@@ -74,13 +84,12 @@ def test_a_worker_whose_code_is_gone_is_not_ready(tmp_path, monkeypatch, caplog,
 
 
 @pytest.mark.slow
-def test_a_task_submits_by_name_after_its_file_has_gone(tmp_path, monkeypatch):
+def test_a_task_submits_by_name_after_its_file_has_gone(tmp_path, importable):
     (tmp_path / "removed_release.py").write_text(
         "import os, hustings as hs\n"
         "@hs.task\ndef child(): return 7\n"
         "@hs.task(retries=0)\ndef parent(): os.remove(__file__); return child.submit().task_id\n"
     )
-    monkeypatch.syspath_prepend(tmp_path)
     with (
         hs.Node("a", slots=1, tasks=["removed_release"]) as node,
         hs.Cluster.connect(node.address) as cluster,
