@@ -83,5 +83,6 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let messages = messages.boxed(".hustings.v1.PutSchedule.schedule");
     let messages = messages.boxed(".hustings.v1.Command.command.change_workflow");
     let messages = messages.boxed(".hustings.v1.Command.command.store_step");
+    let messages = messages.extern_path(".hustings.v1.Assignment", "crate::proto::Assignment");
     Ok(messages.bytes(".").compile_fds(descriptors)?)
 }

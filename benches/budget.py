@@ -104,24 +104,29 @@ def measure(tasks: int, rounds: int) -> dict[str, dict[str, float]]:
     }
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--tasks", type=int, default=50_000)
-    parser.add_argument("--rounds", type=int, default=5)
-    options = parser.parse_args()
+def restart_counted(variables: dict[str, str]) -> None:
+    """Run this script again with ``counting.c`` and exit, unless that is loaded already."""
     if COUNTS in os.environ:
-        print(json.dumps(measure(options.tasks, options.rounds), indent=1))
         return
     with tempfile.TemporaryDirectory() as folder:
         library = Path(folder, "counting.so")
         source = Path(__file__).with_name("counting.c")
         build = ["cc", "-O2", "-fno-builtin", "-shared", "-fPIC", "-o", str(library), str(source)]
         subprocess.run(build, check=True)
-        environment = {**os.environ, "LD_PRELOAD": str(library), COUNTS: folder}
+        environment = {**os.environ, **variables, "LD_PRELOAD": str(library), COUNTS: folder}
         environment["HUSTINGS_MALLOC"] = "system"  # the one that can be counted
         sys.exit(
             subprocess.run([sys.executable, *sys.argv], env=environment, check=False).returncode
         )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--tasks", type=int, default=50_000)
+    parser.add_argument("--rounds", type=int, default=5)
+    options = parser.parse_args()
+    restart_counted({})
+    print(json.dumps(measure(options.tasks, options.rounds), indent=1))
 
 
 if __name__ == "__main__":

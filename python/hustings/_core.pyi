@@ -265,6 +265,15 @@ def mentions(body: bytes, word: bytes) -> bool:
     """Whether ``word`` is somewhere in ``body``; much faster than ``in`` where that is large."""
 
 @final
+class AuditFilter:
+    """An audit hook that calls ``hook`` only for these events."""
+
+    def __new__(
+        cls, events: frozenset[str], hook: Callable[[str, tuple[Any, ...]], None]
+    ) -> AuditFilter: ...
+    def __call__(self, event: str, arguments: tuple[Any, ...], /) -> None: ...
+
+@final
 class FileEvents:
     """A queue of inotify. Raises ``OSError`` where the system gives none."""
 

@@ -4,6 +4,19 @@
 
 include!(concat!(env!("OUT_DIR"), "/hustings.v1.rs"));
 
+/// The message of `peer.proto`. Its task stays encoded, for [`crate::task::LastTask`].
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Assignment {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub task: bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub token: u64,
+    #[prost(uint32, tag = "3")]
+    pub attempt: u32,
+    #[prost(uint64, tag = "4")]
+    pub end_by_ms: u64,
+}
+
 /// Encodes and decodes any of them.
 pub use prost::{Message, encode_length_delimiter, length_delimiter_len};
 

@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::ops::{Index, RangeFrom};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Most entries in one block.
 const BLOCK: usize = 1_024;
@@ -22,10 +23,24 @@ const BLOCK: usize = 1_024;
 const GROWTH: usize = 128;
 
 /// Sorted keys, and the value of each at the same position.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Block<K, V> {
     keys: VecDeque<K>,
     values: VecDeque<V>,
+    /// Where the last search has ended. Most searches are for the same key or the next one.
+    last_found: AtomicUsize,
+}
+
+impl<K: Clone, V: Clone> Clone for Block<K, V> {
+    fn clone(&self) -> Self {
+        Block::new(self.keys.clone(), self.values.clone())
+    }
+}
+
+impl<K, V> Block<K, V> {
+    fn new(keys: VecDeque<K>, values: VecDeque<V>) -> Self {
+        Block { keys, values, last_found: AtomicUsize::new(0) }
+    }
 }
 
 /// Has the methods of `BTreeMap` that are needed. Blocks move their values, so large ones belong into an `Arc`.
@@ -48,7 +63,14 @@ impl<K: Clone + Ord, V> Block<K, V> {
         K: Borrow<Q>,
     {
         work::count(1);
-        search(&self.keys, key, K::borrow)
+        let last = self.last_found.load(Ordering::Relaxed);
+        let is_at = |at: usize| self.keys.get(at).is_some_and(|other| other.borrow() == key);
+        if is_at(last) {
+            return Ok(last);
+        }
+        let at = if is_at(last + 1) { last + 1 } else { search(&self.keys, key, K::borrow)? };
+        self.last_found.store(at, Ordering::Relaxed);
+        Ok(at)
     }
 
     fn insert(&mut self, at: usize, key: K, value: V) {
@@ -62,7 +84,7 @@ impl<K: Clone + Ord, V> Block<K, V> {
     }
 
     fn split_off(&mut self, at: usize) -> Self {
-        Block { keys: self.keys.split_off(at), values: self.values.split_off(at) }
+        Block::new(self.keys.split_off(at), self.values.split_off(at))
     }
 
     fn range<'a>(&'a self, from: &K) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
@@ -168,7 +190,7 @@ impl<K: Clone + Ord, V: Clone> SharedMap<K, V> {
     }
 
     fn push_block(&mut self, key: K, value: V) {
-        let block = Block { keys: VecDeque::from([key.clone()]), values: VecDeque::from([value]) };
+        let block = Block::new(VecDeque::from([key.clone()]), VecDeque::from([value]));
         self.blocks.push((key, Arc::new(block)));
         self.len += 1;
     }

@@ -40,14 +40,8 @@ use tokio::task::JoinHandle;
 /// periodic checks of the disk would keep all threads of a burst alive, each with a heap of its own.
 const SPARE_THREAD_LIFETIME: Duration = Duration::from_secs(1);
 
-const MAX_THREADS: usize = 2;
 /// Time between checks whether the node is ready, or has restarted.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
-
-/// Number of runtime threads of one node. With few cores, a second thread only adds wake-ups.
-fn threads() -> usize {
-    std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, MAX_THREADS)
-}
 
 // The body of an `async fn` is compiled in each crate that awaits it, with all that it awaits. These functions are
 // not async, so that the node is compiled once, here.
@@ -81,7 +75,7 @@ impl Life {
         end_late_tasks_quietly();
         allocator::reserve_for_node();
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(threads())
+            .worker_threads(crate::platform::runtime_threads())
             .thread_keep_alive(SPARE_THREAD_LIFETIME)
             .thread_name(format!("hustings-{}", options.name))
             .enable_all()

@@ -591,7 +591,7 @@ fn start_pool(
     me: &Member,
     driver: &DriverHandle,
     socket: &str,
-) -> (Arc<Pool>, mpsc::UnboundedReceiver<Ended>) {
+) -> (Arc<Pool>, mpsc::UnboundedReceiver<Vec<Ended>>) {
     let (config, mut env) = (&options.config, options.runner_env.clone());
     env.push(("HUSTINGS_NODE_NAME".to_owned(), me.name.as_str().into()));
     env.push((SOCKET_VARIABLE.to_owned(), socket.into()));

@@ -3,6 +3,7 @@
 mod answer;
 mod arguments;
 mod attempt;
+mod audit;
 mod awaitable;
 mod backend;
 mod buffers;
@@ -57,6 +58,7 @@ mod _core {
     #[pymodule_export]
     use super::{
         arguments::read_traceparent,
+        audit::AuditFilter,
         certs::{
             certs_enrol, certs_init, certs_issue, certs_read, certs_revoke, certs_token,
             certs_tokens, certs_worker_token,

@@ -11,7 +11,7 @@ use super::runner_values;
 use super::shared_runner::{LINE, SharedRun, WHILE_IDLE};
 use hustings_core::config::Config;
 use hustings_core::ids::FunctionHash;
-use hustings_core::task::{Assignment, Codec, TaskSpec};
+use hustings_core::task::{Assignment, Codec, LastTask, TaskSpec};
 use hustings_node::platform::lock;
 use hustings_node::platform::process_tree::{self, Program};
 use hustings_node::platform::runners::{self, Channel, Home, NodeWatch};
@@ -54,6 +54,7 @@ pub(crate) fn run_runner(
         shared: None,
         functions: HashMap::new(),
         kept: Kept::default(),
+        last: LastTask::default(),
         batch,
         next: None,
         bundle: None,
@@ -98,7 +99,8 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
         while let Some(body) = runner.next.take()
             && let Ok(Frame::Run(run)) = frame::decode(&body)
         {
-            runner.receive(py, Received::new(py, &run)?)?;
+            let received = Received::new(py, &run, &mut runner.last)?;
+            runner.receive(py, received)?;
         }
         while let Some(wait) = WHILE_IDLE.get().filter(|_| !line.is_readable()) {
             wait.call1(py, (line.descriptor(),))?;
@@ -117,7 +119,7 @@ fn serve<'py>(py: Python<'py>, runner: &mut RunnerLoop<'py>) -> PyResult<()> {
                     runner.load(&load);
                     continue;
                 }
-                Frame::Run(run) => Received::new(py, &run)?,
+                Frame::Run(run) => Received::new(py, &run, &mut runner.last)?,
                 // For a reader of an earlier run.
                 Frame::Taken { .. } => continue,
                 Frame::Interrupt { seq, may_not_wait } => {
@@ -142,9 +144,9 @@ struct Received<'py> {
 }
 
 impl<'py> Received<'py> {
-    fn new(py: Python<'py>, run: &Run<'_>) -> PyResult<Self> {
+    fn new(py: Python<'py>, run: &Run<'_>, last: &mut LastTask) -> PyResult<Self> {
         let (assignment, payload) =
-            (run.assignment().map_err(io::Error::from)?, PyBytes::new(py, run.payload));
+            (run.assignment(last).map_err(io::Error::from)?, PyBytes::new(py, run.payload));
         Ok(Received {
             seq: run.seq,
             hash: run.hash,
@@ -169,6 +171,7 @@ struct RunnerLoop<'py> {
     line: Arc<Line>,
     functions: HashMap<FunctionHash, Function>,
     kept: Kept,
+    last: LastTask,
     batch: Option<RunnerEnd>,
     /// The frame of the next run, if it was taken from a batch.
     next: Option<Vec<u8>>,

@@ -11,7 +11,7 @@ use hustings_node::clock::Clock;
 use hustings_node::log::filter::Filter;
 use hustings_node::log::lines::LOGBOOK;
 use hustings_node::log::subscriber;
-use hustings_node::platform::{lock, spawn_on};
+use hustings_node::platform::{lock, runtime_threads, spawn_on};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
@@ -25,8 +25,6 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Number of threads of the runtime.
-const THREADS: usize = 2;
 /// Longest wait without a check for signals, so Ctrl-C is noticed after at most this time.
 pub(super) const SLICE: Duration = Duration::from_millis(50);
 /// Time between two looks at a future under gevent.
@@ -76,7 +74,7 @@ pub(super) fn process(_attached: Python<'_>) -> PyResult<&'static Process> {
     let filter =
         Filter::parse(&std::env::var("HUSTINGS_LOG").unwrap_or_default()).map_err(raise)?;
     let runtime = Builder::new_multi_thread()
-        .worker_threads(THREADS)
+        .worker_threads(runtime_threads())
         .thread_name("hustings")
         .enable_all()
         .build()

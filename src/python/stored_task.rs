@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hustings_core::ids::{BlobRef, FunctionHash};
 use hustings_core::messages::Assignment;
 use hustings_core::proto::{self as pb, Message, function::Source};
+use hustings_core::task::TaskSpec;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use std::sync::Arc;
@@ -30,8 +31,8 @@ impl StoredTask {
         let (task, info) =
             (stored.task.take().filter(|_| stored.has_arguments), stored.info.as_ref()?);
         let attempt = info.attempt.saturating_sub(info.unstarted);
-        let assignment =
-            Assignment::from_proto(pb::Assignment { task, attempt, ..Default::default() }).ok()?;
+        let spec = TaskSpec::from_proto(task?).ok()?.into();
+        let assignment = Assignment { spec, token: Default::default(), attempt, end_by_ms: 0 };
         Some(StoredTask { home, assignment, stored, saved: Default::default() })
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct Runners {
     name: Arc<str>,
     life: Arc<Incarnation>,
     work: Work,
-    ends: UnboundedSender<Ended>,
+    ends: UnboundedSender<Vec<Ended>>,
     /// A map of plain values is consistent even after a panic.
     busy: Arc<Mutex<Busy>>,
 }
@@ -38,7 +38,7 @@ impl Runners {
         (node, name): (NodeId, Arc<str>),
         life: Arc<Incarnation>,
         work: Work,
-        ends: UnboundedSender<Ended>,
+        ends: UnboundedSender<Vec<Ended>>,
     ) -> Self {
         Runners { world, node, name, life, work, ends, busy: Arc::default() }
     }
@@ -77,7 +77,8 @@ impl Runners {
             world.note(Fact::Task(TaskFact::Ended { task, token, done }));
             world.tell(Kind::Ended, task, &name, Some(token));
             let output = bytes::Bytes::new();
-            let _ = ends.send(Ended { task, token, report, output, took: takes, progress: None });
+            let ended = Ended { task, token, report, output, took: takes, progress: None };
+            let _ = ends.send(vec![ended]);
         });
     }
 }

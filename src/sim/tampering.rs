@@ -48,12 +48,12 @@ struct Tampering {
 }
 
 impl Commit for Tampering {
-    fn commit(&self, term: Term, batch: Batch) -> BoxFuture<'static, bool> {
-        let Batch { at_ms, commands } = batch;
+    fn commit(&self, term: Term, batch: Arc<Batch>) -> BoxFuture<'static, bool> {
+        let Batch { at_ms, commands } = Arc::unwrap_or_clone(batch);
         let changed = commands.into_iter().filter_map(|command| self.change(term, command));
         let state = self.consensus.state();
         let commands = changed.flat_map(|command| distort(self.bug, &state.lock(), at_ms, command));
-        self.commit.commit(term, Batch { at_ms, commands: commands.collect() })
+        self.commit.commit(term, Arc::new(Batch { at_ms, commands: commands.collect() }))
     }
 
     fn confirm(&self) -> BoxFuture<'static, bool> {

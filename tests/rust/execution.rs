@@ -1,6 +1,8 @@
 //! Tests the pool of runners with real processes: crashes, kills, timeouts and failed starts. This test binary itself
 //! is the runner and uses the protocol without Python.
 
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
 use hustings_core::ids::{FencingToken, SessionId, TaskId};
 use hustings_core::messages::{Assignment, Ended};
 use hustings_core::proto::{self, Message};
@@ -25,7 +27,8 @@ use std::os::fd::FromRawFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 const LIMIT: usize = 64 << 10;
 /// Longer steps count as hanging.
@@ -40,7 +43,7 @@ pub fn own_argv() -> Vec<OsString> {
 
 pub struct Bench {
     pub pool: Arc<Pool>,
-    ended: UnboundedReceiver<Ended>,
+    ended: BoxStream<'static, Ended>,
 }
 
 impl Bench {
@@ -60,7 +63,8 @@ impl Bench {
         mode: &str,
         threads: Option<Arc<dyn Threads>>,
     ) -> Self {
-        let (sender, ended) = unbounded_channel();
+        let (sender, ends) = unbounded_channel();
+        let ended = UnboundedReceiverStream::new(ends).flat_map(stream::iter).boxed();
         let env = vec![("HUSTINGS_TEST_CHILD".to_owned(), mode.into())];
         let mut limits = hustings_core::config::Config::default().limits;
         limits.waiting_parents = 2;
@@ -109,7 +113,7 @@ impl Bench {
     }
 
     pub async fn next(&mut self) -> (u128, String) {
-        let ended = tokio::time::timeout(PATIENCE, self.ended.recv()).await;
+        let ended = tokio::time::timeout(PATIENCE, self.ended.next()).await;
         let ended = ended.expect("an attempt ends in time").expect("the pool lives");
         let words = match ended.report {
             Report::Value(payload) => String::from_utf8_lossy(&payload.body).into_owned(),
@@ -120,7 +124,7 @@ impl Bench {
     }
 
     pub fn is_silent(&mut self) -> bool {
-        self.ended.try_recv().is_err()
+        self.ended.next().now_or_never().flatten().is_none()
     }
 
     pub async fn wait_running(&self, tasks: &[u128]) {
@@ -172,7 +176,7 @@ fn child() {
         };
         let seq = run.seq;
         let attempt = proto::Assignment::decode(run.assignment).expect("an attempt");
-        let task = attempt.task.expect("a task");
+        let task = proto::TaskSpec::decode(attempt.task).expect("a task");
         let mut answer = std::str::from_utf8(run.payload).expect("text").to_owned();
         if task.blob.is_some() {
             assert_eq!(answer, "");
@@ -446,7 +450,10 @@ async fn stop_lets_attempts_end_and_cuts_off_the_rest() {
     let cut = bench.pool.stop(Duration::from_millis(10)).await;
     assert_eq!(cut, [TaskId(2)]);
     assert!(!lives(&idle));
-    assert!(bench.ended.try_recv().is_err(), "what was cut off is not reported");
+    assert!(
+        bench.ended.next().now_or_never().flatten().is_none(),
+        "what was cut off is not reported"
+    );
     bench.run(3, "late");
     assert_eq!(bench.next().await, (3, "Stopped".into()));
 }
@@ -467,7 +474,7 @@ async fn abort_kills_every_runner_and_reports_nothing() {
     tokio::time::timeout(PATIENCE, gone).await.expect("the runner is killed");
     // After a stop no thread of a runner remains that could report.
     bench.pool.stop(Duration::ZERO).await;
-    assert!(bench.ended.try_recv().is_err());
+    assert!(bench.ended.next().now_or_never().flatten().is_none());
 }
 
 #[tokio::test]
@@ -499,7 +506,7 @@ async fn under_random_deaths_kills_and_timeouts_every_attempt_ends_exactly_once(
     }
     assert_eq!(bench.pool.idle_slots(), 3);
     bench.pool.stop(Duration::ZERO).await;
-    assert!(bench.ended.try_recv().is_err());
+    assert!(bench.ended.next().now_or_never().flatten().is_none());
 }
 
 #[test]

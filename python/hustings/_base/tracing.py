@@ -14,6 +14,8 @@ from .. import _core
 
 R = TypeVar("R")
 
+_API = "opentelemetry.trace"
+
 
 def read_traceparent(traceparent: object) -> str | None:
     """The trace context that the head of a request names, as version 00; ``None`` where W3C has it
@@ -31,7 +33,7 @@ def read_traceparent(traceparent: object) -> str | None:
 def current() -> str | None:
     """The trace context of this place in the script, as OpenTelemetry knows it; ``None`` where the
     script does not use it, or where no span is open."""
-    api = sys.modules.get("opentelemetry.trace")
+    api = sys.modules.get(_API)
     if api is None:
         return None
     # Another thread may be in the middle of importing it.
@@ -59,7 +61,9 @@ def carrying(
         cache: Any = None,
         in_order: bool = False,
     ) -> R:
-        context = given or (current() if traceparent is None else traceparent)
+        context = given or traceparent
+        if context is None and _API in sys.modules:
+            context = current()
         if traceparent is None and on_sent is None:
             return submit(payload, context or None, inputs, key, cache, in_order)
         # A `map` must learn of each call to end it at Ctrl-C, which Python raises just as a native

@@ -29,7 +29,7 @@ class Prepared(Generic[V]):
     """A cache by function. Its values refer to their functions, so weak keys would not help."""
 
     def __init__(self) -> None:
-        self._lasting: dict[Any, V] = {}
+        self.lasting: dict[Any, V] = {}
         """Functions that capture nothing, or that their module keeps anyway."""
         self._named: dict[tuple[str, str], Any] = {}
         self._seen: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -39,7 +39,7 @@ class Prepared(Generic[V]):
         """Return what ``make(fn)`` gave before, or gives now."""
         if type(fn) is not FunctionType and not _is_cacheable(fn):
             return make(fn)
-        made = self._lasting.get(fn)
+        made = self.lasting.get(fn)
         if made is None and (closures := self._closures()) is not None:
             made = closures.get(fn)
         if made is None:
@@ -49,15 +49,15 @@ class Prepared(Generic[V]):
 
     def _remember(self, fn: Any, made: V) -> None:
         inner = fn._function if isinstance(fn, Task) else fn
-        if len(self._lasting) >= MAX_CACHED:
-            self._lasting, self._named = {}, {}
+        if len(self.lasting) >= MAX_CACHED:
+            self.lasting, self._named = {}, {}
         if not _may_capture(inner):
-            self._lasting[fn] = made
+            self.lasting[fn] = made
         elif is_named(inner):
             name = inner.__module__, inner.__qualname__
             if self._named.setdefault(name, inner) is not inner:  # it was defined again
-                self._lasting, self._named = {}, {name: inner}
-            self._lasting[fn] = made
+                self.lasting, self._named = {}, {name: inner}
+            self.lasting[fn] = made
         elif fn not in self._seen:
             self._seen.add(fn)
         else:

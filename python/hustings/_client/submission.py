@@ -10,6 +10,7 @@ import uuid
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 from .. import _core
@@ -797,6 +798,8 @@ async def _NOTHING() -> None:
 
 def task_of(fn: Callable[..., Any] | str | NamedCall) -> Task[..., Any] | NamedCall:
     """Convert a function, task or registered name to an object that can be submitted."""
+    if type(fn) is FunctionType:
+        return _tasks.lasting.get(fn) or _tasks.get(fn, as_task)
     if isinstance(fn, (Task, NamedCall)):
         return fn
     if isinstance(fn, str):

@@ -131,8 +131,9 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
         try:
             value = run()
         finally:
-            for slot in list(attempt.children.freed_slots) if attempt.children else ():
-                slot.end()
+            if attempt.children is not None:
+                for slot in list(attempt.children.freed_slots):
+                    slot.end()
     except BaseException as error:
         if attempt.journal is not None and (answer := attempt.journal.finish(error)):
             return cast("Answer", answer)

@@ -74,6 +74,8 @@ pub struct Session<F: Future> {
     acknowledgements: Acknowledgements,
     /// `None` unless the cluster wants to know which outcomes have arrived.
     receipts: Option<Acknowledgements>,
+    /// The size of the outcomes that have come since the last message for the Outcomes stream.
+    received_bytes: usize,
     dropped: Vec<TaskId>,
     /// A task has reserved its outcome, and the end of the session has not been sent.
     has_reservations: bool,
@@ -101,6 +103,7 @@ impl<F: Future> Session<F> {
             wants_all: false,
             acknowledgements: Acknowledgements::default(),
             receipts: None,
+            received_bytes: 0,
             dropped: Vec::new(),
             has_reservations: false,
             keeps_unread: false,

@@ -19,6 +19,11 @@ use std::sync::Arc;
 pub(super) const BATCH_IDS: usize = 4_096;
 /// Maximum number of acknowledgements to repeat after a reconnect.
 const REPEATED_ACKNOWLEDGEMENTS: usize = 8_192;
+/// Receipts and acknowledgements wait for the next tick until outcomes of this size have come. So a lone task costs
+/// neither a message nor a log entry for them.
+const HELD_BYTES: usize = 1 << 10;
+/// What an outcome counts for besides its content.
+const OUTCOME_BYTES: usize = 64;
 
 /// The tasks whose outcomes the cluster need not keep for this client.
 #[derive(Default)]
@@ -54,6 +59,15 @@ impl<F: Future> Session<F> {
 
     /// True if there is a message for the Outcomes stream.
     pub fn has_ids(&self) -> bool {
+        self.has_requests() || self.receipts.as_ref().is_some_and(|it| !it.unsent.is_empty())
+    }
+
+    /// True if that message should not wait for the next tick.
+    pub fn has_urgent_ids(&self) -> bool {
+        self.has_requests() || self.received_bytes >= HELD_BYTES
+    }
+
+    fn has_requests(&self) -> bool {
         let lists = [
             &self.connection.follow,
             &self.acknowledgements.unsent,
@@ -62,7 +76,6 @@ impl<F: Future> Session<F> {
             &self.dropped,
         ];
         lists.iter().any(|list| !list.is_empty())
-            || self.receipts.as_ref().is_some_and(|receipts| !receipts.unsent.is_empty())
             || self.connection.unfollowed.is_some()
             || self.may_end()
     }
@@ -83,6 +96,7 @@ impl<F: Future> Session<F> {
             follow.extend(ids);
             *unfollowed = next;
         }
+        self.received_bytes = 0;
         self.has_ids().then(|| OutcomesRequest {
             session_id: self.id.clone(),
             follow: wire::ids_bytes(&take_batch(&mut self.connection.follow)),
@@ -144,13 +158,14 @@ impl<F: Future> Session<F> {
         if let (Outcome::Value(Payload { reads: Some(reads), .. }), 0) = (&outcome, attempts) {
             self.note_hit(reads);
         }
+        let bytes = OUTCOME_BYTES + outcome.size() + output.len();
         let settled = Settled::Outcome { outcome, attempts, node, output };
         if !self.may_defer() || blob.is_none_or(|blob| !self.downloads.is_deferred(id, blob)) {
             // If a download of this task is deferred, this leader will not recall it.
             self.downloads.resume(id, false, &mut self.output);
         }
         let Some(blob) = blob else {
-            self.on_received(id);
+            self.add_receipt(id, bytes);
             return self.settle(id, settled);
         };
         let futures = self.finish(id).into_iter().map(|entry| entry.future);
@@ -177,6 +192,11 @@ impl<F: Future> Session<F> {
 
     /// The client has all of this outcome that it wants.
     pub(super) fn on_received(&mut self, id: TaskId) {
+        self.add_receipt(id, HELD_BYTES);
+    }
+
+    fn add_receipt(&mut self, id: TaskId, bytes: usize) {
+        self.received_bytes += bytes;
         if let Some(receipts) = &mut self.receipts {
             receipts.unsent.push(id);
         }

@@ -357,3 +357,25 @@ fn a_download_stops_when_its_future_is_passed_on_unless_the_leader_is_older() {
         }
     }
 }
+
+#[test]
+fn receipts_wait_for_the_next_tick_until_many_or_large_outcomes_have_come() {
+    for (bytes, held) in [(0, 15), (1 << 10, 0)] {
+        let mut session = connected();
+        step(&mut session, START, Event::WantsReceipts(true));
+        for count in 1..=held + 1 {
+            let id = TaskId(count);
+            let _future = submit(&mut session, id, "");
+            assert!(session.flush_tasks().is_some());
+            step(&mut session, START, accepted(id));
+            let value = Outcome::Value(Payload::inline(Codec::Json, vec![b'1'; bytes].into()));
+            let (task_id, result) = (wire::id_bytes(id), crate::Convert::write(&value));
+            let outcomes = vec![pb::Outcome { task_id, result, ..Default::default() }];
+            let message = pb::OutcomesResponse { outcomes, ..Default::default() };
+            step(&mut session, START, Event::Outcomes(message));
+            assert_eq!((session.has_ids(), session.has_urgent_ids()), (true, count > held));
+        }
+        assert_eq!(session.flush_ids().unwrap().received.len() as u128, held + 1);
+        assert!(!session.has_ids() && !session.has_urgent_ids());
+    }
+}

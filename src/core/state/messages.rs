@@ -15,6 +15,7 @@ use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
+use crate::task::repeats::{LastTask, TASK, encode_field, key_of, take_field};
 use crate::task::{Ended, id_bytes, task_id};
 use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
@@ -91,21 +92,20 @@ impl Batch {
     /// The format in which a batch is proposed, sent and stored: a `Batch` of `log.proto`.
     pub fn encode(&self) -> Bytes {
         let mut encoded = Vec::with_capacity(self.size());
-        // There is room for all, so none of these can fail.
+        // A `Vec` has room for all, so this cannot fail.
         let _ = pb::Batch { at_ms: self.at_ms, commands: Vec::new() }.encode(&mut encoded);
+        let mut last = LastTask::default();
         for command in &self.commands {
-            // The length is filled in afterwards, since computing it first would visit all fields once more.
-            encoded.extend_from_slice(&[COMMAND_KEY, 0]);
-            let start = encoded.len();
-            let message = pb::Command { command: command.write() };
-            message.command.iter().for_each(|case| case.encode(&mut encoded));
-            let (length, end) = (encoded.len() - start, encoded.len());
-            let more = pb::length_delimiter_len(length) - 1;
-            if more > 0 {
-                encoded.resize(end + more, 0);
-                encoded.copy_within(start..end, start + more);
-            }
-            let _ = pb::encode_length_delimiter(length, &mut &mut encoded[start - 1..]);
+            encode_field(COMMAND_KEY, &mut encoded, |out| match command {
+                Command::Submit { spec, to } => encode_field(SUBMIT_KEY, out, |out| {
+                    encode_field(TASK, out, |out| last.encode(spec, out));
+                    pb::Submit { task: None, to_node: to.write() }.encode_raw(out);
+                }),
+                _ => {
+                    let message = pb::Command { command: command.write() };
+                    message.command.iter().for_each(|case| case.encode(out));
+                }
+            });
         }
         // The log keeps it.
         encoded.shrink_to_fit();
@@ -122,16 +122,39 @@ impl Batch {
         // Decoding one command at a time reuses the memory of the one before.
         let batch = pb::SealedBatch::decode(encoded).map_err(|error| error.to_string())?;
         let mut commands = Vec::with_capacity(batch.commands.len());
-        for command in batch.commands {
-            let command = pb::Command::decode(command).map_err(|error| error.to_string())?;
+        let mut last = LastTask::default();
+        for encoded in &batch.commands {
+            let submission = split_submission(encoded);
+            if let Some((task, rest)) = submission
+                && let Some(spec) = last.decode(task, keep)
+            {
+                let rest = pb::Submit::decode(rest).map_err(|error| error.to_string())?;
+                let to = read!(to_node, rest.to_node, None);
+                commands.push(Command::Submit { spec: spec.into(), to });
+                continue;
+            }
+            let command =
+                pb::Command::decode(encoded.clone()).map_err(|error| error.to_string())?;
             commands.push(read!(command, command.command, Some(keep)));
+            if let Some((task, _)) = submission
+                && let Some(Command::Submit { spec, .. }) = commands.last()
+            {
+                last.remember(spec, task);
+            }
         }
         Ok(Batch { at_ms: batch.at_ms, commands })
     }
 }
 
-/// Precedes each command: the number of its field and the type "length-delimited".
-const COMMAND_KEY: u8 = 2 << 3 | 2;
+// The keys of `Batch.commands` and of `Command.submit`.
+const COMMAND_KEY: u8 = key_of(2);
+const SUBMIT_KEY: u8 = key_of(1);
+
+/// The task of an encoded `Submit` command, and its other fields.
+fn split_submission(mut command: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut submission = take_field(&mut command, SUBMIT_KEY).filter(|_| command.is_empty())?;
+    Some((take_field(&mut submission, TASK)?, submission))
+}
 
 oneof! {
     Command = Case

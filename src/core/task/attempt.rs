@@ -1,10 +1,13 @@
 //! One attempt of a task: its assignment and its report.
 
+use super::repeats::{LastTask, TASK, encode_field};
 use super::{Failure, Marks, Payload, Reads, Retry, TaskSpec};
 use crate::feature::{FIRST_LEVEL, Feature};
 use crate::ids::{FencingToken, TaskId};
 use crate::messages::Progress;
 use crate::proto::report::Result as Case;
+use crate::proto::{self as pb, Message};
+use crate::state::active::spec_bytes;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +24,37 @@ pub struct Assignment {
     pub end_by_ms: u64,
 }
 
-record! { Assignment = pb::Assignment { task as spec, token, attempt, end_by_ms } }
+impl Assignment {
+    pub fn to_proto(&self, last: &mut LastTask) -> pb::Assignment {
+        let mut task = Vec::with_capacity(spec_bytes(&self.spec) as usize);
+        last.encode(&self.spec, &mut task);
+        self.with_task(Bytes::from_owner(task))
+    }
+
+    /// Appends its message for a runner, which gets the arguments and the contents of large inputs separately.
+    pub fn encode_bare(&self, last: &mut LastTask, out: &mut Vec<u8>) {
+        encode_field(TASK, out, |out| last.encode_bare(&self.spec, out));
+        self.with_task(Bytes::new()).encode_raw(out);
+    }
+
+    fn with_task(&self, task: Bytes) -> pb::Assignment {
+        let &Assignment { token, attempt, end_by_ms, .. } = self;
+        pb::Assignment { task, token: token.0, attempt, end_by_ms }
+    }
+
+    /// Payloads are shared with the message.
+    pub fn from_proto(message: pb::Assignment, last: &mut LastTask) -> Result<Self, String> {
+        let pb::Assignment { task, token, attempt, end_by_ms } = message;
+        let spec = match last.decode(&task, &|payload| task.slice_ref(payload)) {
+            Some(spec) => spec,
+            None => {
+                let spec = pb::TaskSpec::decode(task.clone()).map_err(|error| error.to_string())?;
+                TaskSpec::from_proto(spec).inspect(|spec| last.remember(spec, &task))?
+            }
+        };
+        Ok(Assignment { spec: spec.into(), token: FencingToken(token), attempt, end_by_ms })
+    }
+}
 
 /// The result of one attempt, as its node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]

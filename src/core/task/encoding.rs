@@ -124,7 +124,8 @@ fn read_bundle(
 }
 
 pub fn id_bytes(id: [u8; 16]) -> Bytes {
-    Bytes::copy_from_slice(&id)
+    // prost clones each field that it encodes, and the first clone of a copied slice allocates.
+    Bytes::from_owner(id)
 }
 
 pub fn task_id(bytes: &[u8]) -> Result<TaskId, String> {

@@ -14,6 +14,7 @@ mod options;
 mod outcome;
 mod payload;
 pub(crate) mod rank;
+pub(crate) mod repeats;
 mod retries;
 mod rows;
 pub mod shares;
@@ -30,6 +31,7 @@ pub use interner::Interner;
 pub use options::{DedupKey, Limit, OnDuplicate, Timing};
 pub use outcome::{Failure, Outcome, is_library_file};
 pub use payload::{Codec, Marks, Payload, Reads};
+pub use repeats::LastTask;
 pub use retries::{Retry, RetryRules, TOO_LARGE_CLASSES};
 pub use rows::OptionValue;
 pub use spec::{

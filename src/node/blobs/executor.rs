@@ -57,20 +57,20 @@ impl BlobExecutor {
     pub fn start(
         values: Arc<Values>,
         runners: Arc<dyn TaskExecutor>,
-        mut ends: UnboundedReceiver<Ended>,
+        mut ends: UnboundedReceiver<Vec<Ended>>,
     ) -> Arc<Self> {
         let (transfers, bodies, in_use) = Default::default();
         let executor = BlobExecutor { values, runners, transfers, bodies, in_use };
         let reporter = executor.clone();
         spawn(async move {
             loop {
-                let end = tokio::select! {
+                let ended = tokio::select! {
                     biased;
-                    end = ends.recv() => end,
+                    ended = ends.recv() => ended,
                     () = reporter.values.driver.closed() => None,
                 };
-                let Some(end) = end else { return };
-                reporter.report(end);
+                let Some(ended) = ended else { return };
+                ended.into_iter().for_each(|end| reporter.report(end));
             }
         });
         Arc::new(executor)

@@ -33,8 +33,9 @@ impl Shared {
     pub(super) fn handle(self: &Arc<Self>, event: Event) -> Option<Control> {
         let mut state = lock(&self.state);
         let deadline = state.session.next_deadline();
-        // Tasks that wait to share a message leave with the next answer, and acknowledgements with the next outcome.
+        // Tasks that wait to share a message leave with the next answer.
         let is_outcome = matches!(event, Event::Outcomes(_));
+        let is_tick = matches!(event, Event::TimerFired);
         match &event {
             Event::Closed { .. } => state.flushes.abort(),
             Event::Downloaded { id, .. } => drop(state.downloads.remove(id)),
@@ -44,7 +45,7 @@ impl Shared {
         let session = &state.session;
         let wakeups = [
             (!is_outcome && session.has_tasks(), &self.tasks_ready),
-            (is_outcome || session.has_ids(), &self.ids_ready),
+            (session.has_urgent_ids() || (is_tick && session.has_ids()), &self.ids_ready),
             (session.next_deadline() < deadline, &self.deadline_moved),
         ];
         let control = self.perform(state);

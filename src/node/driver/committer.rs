@@ -18,7 +18,7 @@ const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
 /// Proposes batches to Raft if this node still leads `term`. Calls made in order enter the log in order.
 pub trait Commit: Send + Sync {
     /// Resolves to true once the batch is committed and applied here, to false if that is not known.
-    fn commit(&self, term: Term, batch: Batch) -> BoxFuture<'static, bool>;
+    fn commit(&self, term: Term, batch: Arc<Batch>) -> BoxFuture<'static, bool>;
 
     /// Resolves to true once a quorum has confirmed after this call that this node leads, and everything committed
     /// until then is applied here. Resolves to false if there is no quorum in time.
@@ -35,10 +35,11 @@ pub(super) fn propose(
     batch: Batch,
     driver: &DriverHandle,
 ) {
-    let (commands, driver) = (batch.commands.clone(), driver.clone());
-    let outcome = OptionFuture::from(commit.map(|commit| commit.commit(term, batch)));
+    let (batch, driver) = (Arc::new(batch), driver.clone());
+    let outcome = OptionFuture::from(commit.map(|commit| commit.commit(term, batch.clone())));
     spawn(async move {
         let is_committed = outcome.await.unwrap_or(false);
+        let commands = Arc::unwrap_or_clone(batch).commands;
         driver.handle(Event::ProposalEnded { term, commands, is_committed });
     });
 }
@@ -59,7 +60,7 @@ pub(super) fn confirm(commit: Option<Arc<dyn Commit>>, then: Event, driver: &Dri
 
 /// Proposes batches one after the other and answers when each is applied.
 pub struct Committer {
-    batches: mpsc::UnboundedSender<(Term, Batch, oneshot::Sender<bool>)>,
+    batches: mpsc::UnboundedSender<(Term, Arc<Batch>, oneshot::Sender<bool>)>,
     consensus: Arc<Consensus>,
 }
 
@@ -67,7 +68,7 @@ impl Committer {
     /// Starts the task that proposes. The engine limits the entries in flight, which bounds the channel.
     pub fn start(consensus: Arc<Consensus>) -> Self {
         let (batches, mut waiting) =
-            mpsc::unbounded_channel::<(Term, Batch, oneshot::Sender<bool>)>();
+            mpsc::unbounded_channel::<(Term, Arc<Batch>, oneshot::Sender<bool>)>();
         let log = consensus.clone();
         spawn(async move {
             while let Some((term, batch, answer)) = waiting.recv().await {
@@ -82,7 +83,7 @@ impl Committer {
 }
 
 impl Commit for Committer {
-    fn commit(&self, term: Term, batch: Batch) -> BoxFuture<'static, bool> {
+    fn commit(&self, term: Term, batch: Arc<Batch>) -> BoxFuture<'static, bool> {
         let (answer, answered) = oneshot::channel();
         let (consensus, begun) = (self.consensus.clone(), self.consensus.now());
         let _ = self.batches.send((term, batch, answer));

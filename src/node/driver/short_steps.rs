@@ -40,6 +40,13 @@ fn items_of(input: &Input) -> Option<usize> {
             FromClient::Submit { tasks, .. } => Some(tasks.len()),
             _ => None,
         },
+        Input::Core(Event::FromClient { message, .. }) => match message {
+            FromClient::Acknowledge(tasks) => Some(tasks.len()),
+            FromClient::Release(released) if !released.ends_session => {
+                Some(released.received.len() + released.dropped.len())
+            }
+            _ => None,
+        },
         Input::FromLink { .. }
         | Input::FromUpstream(..)
         | Input::Permit(_)
@@ -69,6 +76,13 @@ mod tests {
         assert!(on_leader(&[applied(FEW_ITEMS - 1), applied(1)], &state));
         assert!(!on_leader(&[applied(FEW_ITEMS), applied(1)], &state));
         assert!(!on_leader(&[applied(1), Input::Core(Event::TimerFired)], &state));
+        let from_client =
+            |message| Input::Core(Event::FromClient { session: SessionId(1), message });
+        let read = |count| from_client(FromClient::Acknowledge(vec![TaskId(1); count]));
+        assert!(
+            on_leader(&[read(FEW_ITEMS)], &state) && !on_leader(&[read(FEW_ITEMS + 1)], &state)
+        );
+        assert!(!on_leader(&[from_client(FromClient::Closed)], &state));
         assert!(on_follower(&[applied(FEW_CHANGES)]));
         assert!(!on_follower(&[applied(FEW_CHANGES + 1)]));
         assert!(!on_follower(&[applied(1), Input::HandBack]));

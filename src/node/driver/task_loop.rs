@@ -239,8 +239,20 @@ impl TaskLoop {
         self.attempts.start();
         let now = self.host.clock.now();
         self.engine.flush(now, &self.host);
-        self.perform_effects();
+        // tokio first runs the task that was woken last. So the messages to workers and to Raft, for which tasks wait,
+        // are passed on after those to clients.
+        let mut later = Vec::new();
+        while let Some(effect) = self.engine.poll_output() {
+            let is_passed_on = matches!(effect, Effect::ToWorker { .. } | Effect::Propose { .. });
+            if is_passed_on {
+                later.push(effect);
+            } else {
+                later.drain(..).for_each(|earlier| self.perform(earlier));
+                self.perform(effect);
+            }
+        }
         self.sessions.flush(&self.driver);
+        later.into_iter().for_each(|effect| self.perform(effect));
         if !self.engine.worker().is_idle() {
             self.last_busy = now;
         }

@@ -13,6 +13,7 @@ use hustings_core::config::Limits;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::messages::{Assignment, Ended, ToLeader, ToWorker};
 use hustings_core::state::command::Function;
+use hustings_core::task::LastTask;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -36,7 +37,9 @@ pub struct Instructions {
 pub fn instructions(request: pb::AssignTaskRequest, limits: &Limits) -> Instructions {
     let ids = |ids: &[bytes::Bytes]| wire::task_ids(ids).unwrap_or_default();
     let members = request.members.into_iter().map(wire::member_in).filter_map(Result::ok);
-    let assignments = request.assignments.into_iter().map(Assignment::from_proto);
+    let mut last = LastTask::default();
+    let assignments =
+        request.assignments.into_iter().map(|message| Assignment::from_proto(message, &mut last));
     let messages = [
         unless_empty(members.collect(), |members| ToWorker::Members(Arc::new(members))),
         unless_empty(ids(&request.settled), ToWorker::Settle),

@@ -17,6 +17,7 @@ use hustings_core::messages::{Ended, Event, NodeStatus, ToLeader, ToWorker};
 use hustings_core::round_trips::{LONGEST_EXCHANGE, Limit};
 use hustings_core::state::active::spec_bytes;
 use hustings_core::state::command::{Function, Member};
+use hustings_core::task::LastTask;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -266,11 +267,7 @@ async fn serve(link: &Link, patience: &mut Duration, instructions: &mut Queue) -
 /// Splits a message that is too long, as that of a task with many inputs may be.
 fn split(request: pb::AssignTaskRequest, link: &Link) -> Vec<pb::AssignTaskRequest> {
     let Link { speaker, member, .. } = link;
-    let is_long = request
-        .assignments
-        .iter()
-        .any(|one| one.task.as_ref().is_some_and(|t| !t.inputs.is_empty()))
-        && request.encoded_len() > speaker.message_bytes;
+    let is_long = !request.assignments.is_empty() && request.encoded_len() > speaker.message_bytes;
     if !is_long || !Feature::ListedValues.exists_at(member.knows()) {
         return vec![request];
     }
@@ -344,9 +341,10 @@ fn encode(
                 make_room(&mut last, function.source.size(), 64);
                 last.functions.push(function.to_proto());
             }
+            let mut previous = LastTask::default();
             for assignment in &assignments {
                 make_room(&mut last, spec_bytes(&assignment.spec) as usize, 160);
-                last.assignments.push(assignment.to_proto());
+                last.assignments.push(assignment.to_proto(&mut previous));
             }
             requests.push(last);
             requests

@@ -31,6 +31,12 @@ pub use system::System;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+/// Number of threads for a node, and for the clients of a process. With few cores, a second one only adds wake-ups.
+pub fn runtime_threads() -> usize {
+    const MAX_THREADS: usize = 2;
+    std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, MAX_THREADS)
+}
+
 /// Locks a mutex even after a panic. Every change is a single step, so the value is valid.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -281,7 +281,8 @@ impl Consensus {
 
     /// Proposes `batch` if this node leads `term`. Awaiting this call only queues the batch, so batches proposed in
     /// order enter the log in order. Await the [`Proposal`] for the outcome.
-    pub async fn propose(&self, term: Term, batch: Batch) -> Proposal {
+    pub async fn propose(&self, term: Term, batch: impl Into<Arc<Batch>>) -> Proposal {
+        let batch = batch.into();
         let (count, size) = (batch.commands.len(), batch.size());
         let limit = self.config.limits.message_bytes as usize;
         if count > FencingToken::MAX_PER_ENTRY || size > limit {
@@ -297,7 +298,7 @@ impl Consensus {
         }
         let (responder, receiver) = ProgressResponder::complete_only();
         let leader = LeaderId::new(term, self.me.0).to_committed();
-        let batch = EncodedBatch::from(&batch);
+        let batch = EncodedBatch::from(&*batch);
         match self.raft.write(batch).with_leader(leader).responder(responder).await {
             Ok(()) => Proposal(Ok(receiver)),
             Err(fatal) => lost(fatal.to_string()),

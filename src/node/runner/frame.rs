@@ -25,8 +25,7 @@
 use hustings_core::ids::{BlobRef, FunctionHash};
 use hustings_core::proto::{self as pb, Message};
 use hustings_core::state::command::{Codec, FunctionSource};
-use hustings_core::task::Marks;
-use hustings_core::task::{Assignment, Retry};
+use hustings_core::task::{Assignment, LastTask, Marks, Retry};
 use serde::{Deserialize, Serialize, Serializer};
 use std::io;
 
@@ -244,9 +243,9 @@ pub struct Run<'a> {
 
 impl Run<'_> {
     /// Decodes the attempt, without its arguments.
-    pub fn assignment(&self) -> Result<Assignment, FrameError> {
+    pub fn assignment(&self, last: &mut LastTask) -> Result<Assignment, FrameError> {
         let told = pb::Assignment::decode(self.assignment).map_err(|error| error.to_string());
-        let told = told.and_then(Assignment::from_proto);
+        let told = told.and_then(|told| Assignment::from_proto(told, last));
         told.map_err(|_| FrameError::Invalid { field: "assignment" })
     }
 }

@@ -119,7 +119,7 @@ struct Inner {
     options: PoolOptions,
     /// The environment of the node at its start. Later changes in this process do not reach the runners.
     variables: Vec<(OsString, OsString)>,
-    ended: UnboundedSender<Ended>,
+    ended: UnboundedSender<Vec<Ended>>,
     clock: Clock,
     /// The process that may kill and reap the runners. A forked copy of it must not.
     owner: u32,
@@ -170,7 +170,7 @@ enum Act {
 impl Pool {
     /// Creates a pool without runners. They start with the first attempts or with [`Pool::keep_ready`]. Every attempt
     /// that it is given causes exactly one message to `ended`, unless the pool is stopped or aborted before.
-    pub fn start(options: PoolOptions, ended: UnboundedSender<Ended>) -> Arc<Pool> {
+    pub fn start(options: PoolOptions, ended: UnboundedSender<Vec<Ended>>) -> Arc<Pool> {
         let inner = Arc::new_cyclic(|pool| Inner {
             roster: Mutex::new(PoolState::new(&options, pool.clone())),
             streams: Arc::new(Streams::new(options.stream)),
@@ -294,10 +294,26 @@ impl Inner {
         let result = decide(&mut roster, self.clock.now());
         let acts = std::mem::take(&mut roster.acts);
         drop(roster);
+        let mut ends = Vec::new();
         for act in acts {
-            self.perform(act);
+            match act {
+                Act::End(ended) => ends.push(ended),
+                act => {
+                    self.tell(&mut ends);
+                    self.perform(act);
+                }
+            }
         }
+        self.tell(&mut ends);
         result
+    }
+
+    /// Reports ends in one message. The first of several would wake the task loop before the others are there.
+    fn tell(&self, ends: &mut Vec<Ended>) {
+        if !ends.is_empty() {
+            // The send fails only if the node itself is gone.
+            drop(self.ended.send(std::mem::take(ends)));
+        }
     }
 
     /// Records when attempts begin that have waited for their runner's imports.
@@ -330,8 +346,7 @@ impl Inner {
             }
             Act::Close(Host::Process(runner)) => runner.close(),
             Act::Close(Host::Thread(seat)) => seat.close(),
-            // The send fails only if the node itself is gone.
-            Act::End(ended) => drop(self.ended.send(ended)),
+            Act::End(ended) => self.tell(&mut vec![ended]),
             Act::Weigh(processes) => {
                 let weigh = |(id, process)| Some((id, process_tree::own_memory(process)?));
                 let weights: Vec<_> = processes.into_iter().filter_map(weigh).collect();

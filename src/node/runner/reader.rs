@@ -52,11 +52,6 @@ impl Inner {
         output
     }
 
-    fn tell(&self, held: &mut Vec<Ended>) {
-        // The send fails only if the node itself is gone.
-        held.drain(..).for_each(|ended| drop(self.ended.send(ended)));
-    }
-
     /// Handles the end of an attempt. If the runner continues with another attempt, the report waits a moment for
     /// others, so that the task loop wakes once for all of them. Returns how long the reader may wait for the runner.
     fn finish(

@@ -15,9 +15,8 @@ use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
 use hustings_core::messages::{Assignment, Ended};
-use hustings_core::proto::Message;
 use hustings_core::state::command::{Failure, Function, Report};
-use hustings_core::task::{Bundle, TOO_LARGE_CLASSES};
+use hustings_core::task::{Bundle, LastTask, TOO_LARGE_CLASSES};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,19 +131,14 @@ impl Job {
         &self,
         seq: u64,
         limit: usize,
+        last: &mut LastTask,
         out: &mut Vec<u8>,
     ) -> Result<(), frame::FrameError> {
-        let mut told = self.assignment.to_proto();
-        // The arguments have their own field, to avoid a second copy.
-        let payload = told.task.as_mut().map(|task| std::mem::take(&mut task.payload));
-        let payload = payload.filter(|_| self.assignment.spec.blob.is_none()).unwrap_or_default();
-        // The runner asks for large values one by one.
-        let inputs = told.task.iter_mut().flat_map(|task| &mut task.inputs);
-        for value in inputs.filter_map(|input| input.value.as_mut()).filter(|v| v.blob.is_some()) {
-            value.body = Bytes::new();
-        }
-        let assignment = told.encode_to_vec();
-        let (assignment, payload) = (assignment.as_slice(), payload.as_ref());
+        let (spec, mut assignment) = (&self.assignment.spec, Vec::with_capacity(FIELDS));
+        self.assignment.encode_bare(last, &mut assignment);
+        // The arguments have their own field, to avoid a second copy. The runner asks for large values one by one.
+        let payload = if spec.blob.is_none() { &spec.payload[..] } else { &[] };
+        let assignment = assignment.as_slice();
         let gpus = self.gpus.names.as_str();
         let run = Run { seq, hash: self.function.hash, assignment, payload, gpus };
         frame::encode(&Frame::Run(run), limit, out)
@@ -254,7 +248,7 @@ impl Slot {
                 Load { hash, name: &job.function.name, source: (&job.function.source).into() };
             frame::encode(&Frame::Load(load), limit, &mut out)?;
         }
-        job.encode(seq, limit, &mut out)?;
+        job.encode(seq, limit, &mut LastTask::default(), &mut out)?;
         if !is_known {
             if self.kept.add(job.function.source.size()) {
                 self.loaded.clear();

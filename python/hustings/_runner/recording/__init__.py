@@ -6,11 +6,12 @@ import contextlib
 import functools
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from types import FrameType
 from typing import Any, cast
 
+from ... import _core
 from ..._base.attempt import Attempt
 from .. import messages, running
 from ..interpreter import environment
@@ -72,10 +73,11 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
 def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) -> Inputs:
     """Only cached calls take watches, of which the system has few."""
     inputs = Inputs(_install())
-    watched: list[tuple[str, bool]] = []
+    watched: Sequence[tuple[str, bool]] = ()
     try:
         if (named := named_paths(fn, args, kwargs)) is not None:
             paths, inputs.folders, watched, caches, inputs.sources = named
+            inputs.may_have_files = True
             if inputs.sources:
                 inputs.words = words_of([*paths, *args, *kwargs.values()])
             inputs.memos = list(map(MemoUse, caches))
@@ -93,7 +95,7 @@ def _install() -> dict[str, str] | None:
     """Returns the environment of a runner, which its tasks may still change."""
     first = dict(os.environ) if messages.is_runner() else None
     environment.watch(_wants_variable, _on_variable)
-    sys.addaudithook(_audit)
+    sys.addaudithook(_core.AuditFilter(_EVENTS, _audit))
     return first
 
 
@@ -107,7 +109,7 @@ def _on_variable(name: str, _module: str, default: str | None) -> None:
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    if event not in _EVENTS or (inputs := current()) is None or _is_ours(sys._getframe().f_back):
+    if (inputs := current()) is None or _is_ours(sys._getframe().f_back):
         return
     with contextlib.suppress(TypeError, OSError, ValueError):  # a descriptor, or no folder
         if event == "os.rename":

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from ... import _core
 from ..._inspect.modules import is_installed_path
 from ..._platform import OS_FOLDERS
+from ..._platform.processes import after_fork
 
 MAX_WATCHES = 1_000
 """Of one process. All programs of a user share one limit of the system."""
@@ -32,6 +33,8 @@ MAX_OPENED = 10_000
 _WITHOUT_DATA = *OS_FOLDERS, "/dev/"
 _NODE_DATA = "raft.redb"
 """Marks the data directory of a node."""
+_forks = 0
+"""Tells a forked child from its parent, without a system call."""
 
 
 class Root(NamedTuple):
@@ -73,7 +76,7 @@ class Watches:
 
     def __init__(self) -> None:
         """Raises ``OSError`` if the system gives none."""
-        self._events, self._lock, self._process = _core.FileEvents(), threading.RLock(), os.getpid()
+        self._events, self._lock, self._forks = _core.FileEvents(), threading.RLock(), _forks
         self._paths: dict[int, set[str]] = {}
         """Links lead to one watch by several paths."""
         self._watch_of: dict[str, int] = {}
@@ -99,7 +102,7 @@ class Watches:
 
     def end(self, observation: Observation) -> None:
         """Give it the remaining events."""
-        if self._process == os.getpid():  # a fork must not take the events of its parent
+        if self._forks == _forks:  # a fork must not take the events of its parent
             with self._lock:
                 if events := self._events.take():
                     self._note(events)
@@ -203,11 +206,18 @@ def _is_visible(path: str) -> bool:
 def of_process() -> Watches | None:
     """Return ``None`` on other systems than Linux, and if the user's limit is reached."""
     try:
-        watches = Watches()
+        return Watches()
     except OSError:
         return None
-    os.register_at_fork(after_in_child=of_process.cache_clear)
-    return watches
+
+
+def _after_fork() -> None:
+    global _forks
+    _forks += 1
+    of_process.cache_clear()
+
+
+after_fork(_after_fork)
 
 
 @functools.lru_cache(maxsize=MAX_WATCHES)

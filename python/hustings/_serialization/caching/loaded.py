@@ -60,7 +60,7 @@ def _differs(name: str, listed: bytes, reloaded: Mapping[str, str]) -> bool:
     from ..shipping.project import own_source_of
 
     entries, names = _parse(listed)
-    is_listed = entry_of(name, "")[:NAME_BYTES] in names
+    is_listed = checksum(name).to_bytes(NAME_BYTES, "little") in names
     if not is_listed and listed[:1] != COMPLETE:
         return False
     spec, _ = own_source_of(name, or_installed=is_listed)

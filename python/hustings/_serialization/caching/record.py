@@ -11,8 +11,9 @@ import zlib
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from ..._inspect.names import here
 from ..capture.main_guard import as_imported
-from ..capture.script import this_script
+from ..portable import Script
 from ..state.source import Source
 from .files import Stamp, digest_of, is_settled
 from .parts import brief
@@ -80,9 +81,19 @@ def _file_of(fields: Sequence[Any]) -> File:
     return File(Stamp(*fields[0]), *fields[1:5])
 
 
+def _script() -> Script:
+    if here.main is not None:
+        script: Script = here.main.script
+        return script
+    # Importing it would double the time of a runner's first cached call.
+    from ..capture.script import this_script
+
+    return this_script()
+
+
 def without_inputs(function: str) -> bytes:
     """Return the encoded record of a call that has used no file and no variable."""
-    script = this_script()
+    script = _script()
     return _without_inputs(function, script.source, script.file)
 
 
@@ -107,7 +118,7 @@ def variable_digest(name: str, value: str | None) -> str:
 def top_statements() -> tuple[str, dict[str, str]]:
     """Return the name of the script, and the statements that runners execute only for their effect.
     Each is given by its digest and its first words, since its values may be secrets."""
-    script = this_script()
+    script = _script()
     if script.source is None or script.file is None:
         return "", {}
     return os.path.basename(script.file), _statements_in(script.source, script.file)

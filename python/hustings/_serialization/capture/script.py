@@ -406,9 +406,8 @@ class FunctionSnapshot:
 
     def looks_current(self) -> bool:
         """Returns True if the script has changed nothing, except perhaps inside of large data."""
-        return (
-            self._reloads == reloads.count and self._main is main_module() and self.watch.is_same()
-        )
+        main = sys.modules["__main__"] if here.main is None else here.main.module  # saves a call
+        return self._reloads == reloads.count and self._main is main and self.watch.is_same()
 
     def is_current(self, *, warns: bool = True) -> bool:
         """Returns True if the script has not changed the function or its globals."""

@@ -23,6 +23,13 @@ SLOW_LOOP_S = 1.0
 """A loop that does little else is told of its cost when it has compared data for so long."""
 ABSENT = object()
 """Value of a global that does not exist."""
+_IS_SAME = """
+def is_same():
+    try:
+        return {}
+    except Exception:  # a name is gone, or pickle refuses what is new in an object
+        return False
+"""
 
 
 class _Loop(threading.local):
@@ -95,7 +102,8 @@ class GlobalsWatch:
         self._comparison_s = 0.0
         self._has_warned = False
         self._seen: set[int] = set()
-        self._is_bound: Callable[[Mapping[str, Any]], bool] = lambda _: True
+        self.is_same: Callable[[], bool] = lambda: False
+        """After ``finish``: True if nothing was changed, except perhaps inside of ``large``."""
 
     def add(self, name: str) -> dict[str, bytes]:
         """Adds a global. Returns its version, and those of the data of a class."""
@@ -177,41 +185,31 @@ class GlobalsWatch:
 
     def finish(self) -> None:
         """Call it after the last ``add``."""
-        tests, values = ["True"], {}
-        for i, (name, value) in enumerate(self.values.items()):
-            test = f"{name!r} not in names" if value is ABSENT else f"names[{name!r}] is v{i}"
-            tests.append(test)
-            values[f"v{i}"] = value
-        # Each submit calls it, and generated code takes a tenth of the time of a loop.
-        self._is_bound = eval(f"lambda names: {' and '.join(tests)}", values)
+        scope: dict[str, Any] = {"is_": operator.is_, "pickle": pickle, "changes": changes}
 
-    def is_same(self) -> bool:
-        """Returns True if nothing was changed, except perhaps the inside of ``large`` data."""
-        try:
-            return self._is_bound(self._names) and self._is_unchanged()
-        except Exception:
-            # A name is gone, or pickle refuses what is new in an object.
-            return False
+        def ref(value: Any) -> str:
+            scope[name := f"v{len(scope)}"] = value
+            return name
 
-    def _is_unchanged(self) -> bool:
+        names = ref(self._names)
+        tests = [
+            f"{name!r} not in {names}" if value is ABSENT else f"{names}[{name!r}] is {ref(value)}"
+            for name, value in self.values.items()
+        ]
         for attributes, before in self._attributes:
-            if len(attributes) != len(before):
-                return False
-            if not all(map(operator.is_, attributes.values(), before)):
-                return False
+            now = ref(attributes)
+            same = f"len({now}) == {len(before)} and all(map(is_, {now}.values(), {ref(before)}))"
+            tests.append(same if before else f"not {now}")
         for fn, code, defaults in self._functions:
-            if fn.__code__ is not code or fn.__defaults__ is not defaults:
-                return False
-        for cell, content in self._variables:
-            if cell.cell_contents is not content:
-                return False
-        for value, body in self._small:
-            if pickle.dumps(value, 5) != body:
-                return False
-        for value, found in self._odd:  # noqa: SIM110 (a generator costs each submit 0.3 us)
-            if changes.content_of(value).digest != found:
-                return False
-        return True
+            tests.append(f"{ref(fn)}.__code__ is {ref(code)}")
+            tests.append(f"{ref(fn)}.__defaults__ is {ref(defaults)}")
+        tests += [f"{ref(cell)}.cell_contents is {ref(x)}" for cell, x in self._variables]
+        tests += [f"pickle.dumps({ref(x)}, 5) == {ref(body)}" for x, body in self._small]
+        tests += [f"changes.content_of({ref(x)}).digest == {ref(old)}" for x, old in self._odd]
+        # Each submit calls it, and generated code takes a fraction of the time of loops.
+        exec(_IS_SAME.format(" and ".join(tests) or "True"), scope)
+        # A function that its own globals hold would keep the values until a garbage collection.
+        self.is_same = scope.pop("is_same")
 
     def is_all_same(self, *, warns: bool = True) -> bool:
         """Returns True if both ``is_same`` and ``is_large_same`` do."""

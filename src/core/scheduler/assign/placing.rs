@@ -8,6 +8,7 @@ use super::durations::Kind;
 use super::placement::Policy;
 use super::preference::Preference;
 use crate::MonotonicTime;
+use crate::config::Placement;
 use crate::ids::NodeId;
 use crate::registry::Code;
 use crate::scheduler::custom::{CustomPlacement, TaskView, WorkerView};
@@ -19,6 +20,9 @@ use crate::state::active::ActiveTask;
 use crate::state::command::{Member, TaskSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// See [`Scheduler::stays_with_leader`].
+const SHORT_US: u64 = 1_000;
 
 /// Kinds of tasks that may fail to find a node in one step. The rest waits for the next step.
 const MAX_FAILURES: usize = 256;
@@ -156,11 +160,20 @@ impl Scheduler {
         let mut rng = self.rng.clone();
         let chosen = match (&self.custom.placement, preference) {
             (Some(custom), Preference::None) => self.ask_custom(&**custom, spec, &candidates),
+            (None, Preference::None) if self.stays_with_leader(step, &candidates) => Some(self.me),
             (_, preference) => preference.choose(policy, &candidates, &mut rng),
         };
         let why_not = if candidates.is_empty() { Parked::NoOffer } else { Parked::NoPlace };
         self.rng = rng;
         chosen.ok_or(why_not)
+    }
+
+    /// A short task that is alone in the cluster would spend more time on its way to another node than running.
+    fn stays_with_leader(&self, step: &Step, from: &Candidates<'_>) -> bool {
+        step.state.live().is_empty()
+            && matches!(self.config.placement, Placement::Auto)
+            && self.durations.known_us(from.cost.kind).is_some_and(|us| us < SHORT_US)
+            && from.idle().any(|it| it.member.id == self.me && it.wait_us(&self.durations) == 0)
     }
 
     fn ask_custom(

@@ -14,6 +14,7 @@ mod full_store;
 mod identity;
 mod large_values;
 mod limits;
+mod lone_tasks;
 mod needs;
 mod pauses;
 mod registries;

@@ -9,12 +9,13 @@ use crate::runner::slot::{Job, Slot};
 use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::task::LastTask;
 use std::time::Duration;
 
 /// How long a batch should take. Attempts that take more than half of this are sent one by one.
 const BATCH_TIME: Duration = Duration::from_millis(2);
 /// Maximum number of attempts that follow the first one of a batch.
-const MAX_FOLLOWING: usize = 63;
+const MAX_FOLLOWING: usize = 127;
 
 impl PoolState {
     pub(in crate::runner) fn on_can_batch(&mut self, id: RunnerId, memory: Option<NodeEnd>) {
@@ -44,13 +45,13 @@ impl PoolState {
         // The other slots keep their share.
         let most =
             (self.waiting.len() / self.slots).min(in_time.saturating_sub(1)).min(MAX_FOLLOWING);
-        let mut runs = Vec::new();
+        let (mut runs, mut last) = (Vec::new(), LastTask::default());
         while slot.following.len() < most
             && !self.renewal.is_spent(slot.begun + slot.following.len() as u64)
             && let Some(job) = self.waiting.front().filter(|job| is_plain(job))
         {
             let (seq, before) = (self.last_number + 1, runs.len());
-            if job.encode(seq, CAPACITY, &mut runs).is_err() || runs.len() > CAPACITY {
+            if job.encode(seq, CAPACITY, &mut last, &mut runs).is_err() || runs.len() > CAPACITY {
                 runs.truncate(before);
                 break;
             }

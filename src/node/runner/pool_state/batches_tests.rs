@@ -107,7 +107,7 @@ impl Bench {
         let body = self.runner.advance(self.seq, marked, result)?;
         let Ok(Frame::Run(run)) = frame::decode(&body) else { panic!("no run") };
         self.seq = run.seq;
-        Some(run.assignment().unwrap().spec.id.0)
+        Some(run.assignment(&mut Default::default()).unwrap().spec.id.0)
     }
 
     fn advance_to_3(mut self) -> Self {

@@ -158,7 +158,7 @@ impl Scenario {
 
     fn receive(&mut self, id: RunnerId, body: &[u8]) {
         let Frame::Run(run) = frame::decode(body).unwrap() else { return };
-        let (seed, task) = (self.seed, run.assignment().unwrap().spec.id);
+        let (seed, task) = (self.seed, run.assignment(&mut Default::default()).unwrap().spec.id);
         assert!(self.open.contains(&task), "seed {seed}: {task} runs after its report");
         assert!(self.begun.insert(task), "seed {seed}: {task} runs twice");
         let process = self.processes.get_mut(&id).unwrap();

@@ -1,0 +1,146 @@
+"""Bounds on what a task costs in all processes: allocations, Python's instructions, and messages.
+
+Unlike times, these counts hardly depend on the machine, its load or the optimisation of the build.
+Any release can run this file. If you make a task cheaper, lower its bound. If you must make it
+more expensive, say why.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from types import FrameType
+from typing import Any
+
+import budget
+from bench_run import check_goals
+
+import hustings as hs
+from hustings.cli.bench import Bench
+
+PYTHON = (3, 11)
+"""The version that the bounds are for."""
+BOUNDS: dict[str, float] = {}
+TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3
+
+Counts = dict[str, float]
+
+
+def same(value: int) -> int:
+    """The empty task. As part of the script it is sent by value, as in most users' programs."""
+    return value
+
+
+def begin_trace() -> None:
+    """Count the bytecode instructions of this thread from its next call on."""
+    counted = [0]
+
+    def trace(frame: FrameType, event: str, _argument: object, counted: list[int] = counted) -> Any:
+        frame.f_trace_opcodes, frame.f_trace_lines = True, False
+        counted[0] += event == "opcode"
+        return sys.gettrace()
+
+    sys.settrace(trace)
+
+
+def end_trace() -> int:
+    """Return the instructions since ``begin_trace``."""
+    trace: Any = sys.gettrace()
+    sys.settrace(None)
+    return int(trace.__defaults__[0][0])
+
+
+def runner_of(cluster: hs.Cluster, *, is_cached: bool) -> Callable[[int], None]:
+    """Return a function that runs so many new calls."""
+    numbers = iter(range(1_000, sys.maxsize))
+
+    def run(count: int) -> None:
+        given = [next(numbers) for _ in range(count)]
+        if is_cached:
+            assert list(cluster.options(cache=True).map(same, given)) == given
+        else:
+            assert [x.result(120) for x in [cluster.submit(same, x) for x in given]] == given
+
+    run(TRACED_TASKS)
+    return run
+
+
+def allocations(cluster: hs.Cluster, run: Callable[[int], None]) -> Counts:
+    """The least of some rounds, since heartbeats and the start of a runner only add to them."""
+    run(TASKS)
+    pids = Bench(cluster, TASKS, ROUNDS, 0.0).processes()
+    kinds = {
+        "script": pids["client"],
+        "nodes": pids["leader"] + pids["followers"],
+        "runners": pids["runners"],
+    }
+
+    def read() -> Counts:
+        return {kind: sum(budget.count(pid)[0] for pid in pids) for kind, pids in kinds.items()}
+
+    rounds = []
+    for _ in range(ROUNDS):
+        before = read()
+        run(TASKS)
+        rounds.append({kind: (now - before[kind]) / TASKS for kind, now in read().items()})
+    return {f"allocations in the {kind}": min(x[kind] for x in rounds) for kind in kinds}
+
+
+def instructions(cluster: hs.Cluster, run: Callable[[int], None]) -> Counts:
+    """For a cluster with one runner."""
+    cluster.submit(begin_trace).result(120)
+    begin_trace()
+    run(TRACED_TASKS)
+    in_script, in_runner = end_trace(), cluster.submit(end_trace).result(120)
+    return {
+        "bytecodes in the script": in_script / TRACED_TASKS,
+        "bytecodes in the runner": in_runner / TRACED_TASKS,
+    }
+
+
+def writes_of_lone_task(run: Callable[[int], None]) -> float:
+    """The script's messages and wake-ups of its own threads."""
+
+    def read() -> int:
+        return int(re.findall(r"syscw: (\d+)", Path("/proc/self/io").read_text())[0])
+
+    rounds = []
+    for _ in range(ROUNDS):
+        before = read()
+        for _ in range(LONE_TASKS):
+            run(1)
+        rounds.append((read() - before) / LONE_TASKS)
+    return min(rounds)
+
+
+def measure() -> Counts:
+    """Return the counts for one task."""
+    found: Counts = {}
+    for kind, is_cached in {"plain": False, "cached": True}.items():
+        # With these timers, heartbeats are few and a busy machine causes no election.
+        config = hs.Config.ci()
+        with hs.Cluster.local(3, isolated=True, slots=1, config=config) as cluster:
+            run = runner_of(cluster, is_cached=is_cached)
+            counts = allocations(cluster, run)
+            if not is_cached:
+                counts["writes of the script, if alone"] = writes_of_lone_task(run)
+        with hs.Cluster.local(1, slots=1, config=config) as cluster:
+            counts |= instructions(cluster, runner_of(cluster, is_cached=is_cached))
+        found |= {f"{kind}: {name}": count for name, count in counts.items()}
+    return found
+
+
+def main() -> None:
+    """Print the counts, and fail if one is over its bound."""
+    budget.restart_counted({"PYTHONMALLOC": "malloc"})
+    counts = measure()
+    for name, count in counts.items():
+        print(f"{name}: {count:,.1f}")
+    if sys.version_info[:2] == PYTHON:
+        check_goals({f"{name}: at most {x:g}": counts[name] <= x for name, x in BOUNDS.items()})
+
+
+if __name__ == "__main__":
+    main()
