@@ -31,23 +31,28 @@ macro_rules! id {
 
 id!(
     /// A node. Chosen at random at the first start; never reused after the node has lost its data.
-    NodeId(u64), 8
+    NodeId(u64),
+    8
 );
 id!(
     /// A task. Usually a UUIDv7, which contains its creation time (RFC 9562, section 5.7).
-    TaskId(u128), 16
+    TaskId(u128),
+    16
 );
 id!(
     /// The session of a client, which receives the outcomes of its tasks.
-    SessionId(u128), 16
+    SessionId(u128),
+    16
 );
 id!(
     /// A cluster, derived from the ids of its founders.
-    ClusterId(u128), 16
+    ClusterId(u128),
+    16
 );
 id!(
     /// Hash of a function's kind, name and body.
-    FunctionHash(u128), 16
+    FunctionHash(u128),
+    16
 );
 
 /// Identifies the content of a blob: see `Blob` in `blob.proto`.

@@ -35,6 +35,8 @@ mod work;
 pub mod worker;
 
 pub use convert::{Convert, Keep};
+// A dependency only for one of its features; see the workspace's manifest.
+use num_traits as _;
 
 /// Microseconds since this process started, monotonic. Never compared between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,12 +2,14 @@
 # and Debian's packages. They need micromamba, for a Rust with the source of its library and a Python for Windows.
 
 CROSS := $(abspath target/cross)
-CROSS_RUST := 1.96.0
+# The newest that we could install from conda-forge. It is older than `rust-version`, so these suites ignore that.
+CROSS_RUST ?= 1.96.0
+CROSS_FLAGS := --locked --ignore-rust-version --features abi3
 IN_CROSS = $(IN_VENV) env PATH="$(CROSS)/rust/bin:$(abspath $(BIN)):$$PATH" CARGO_TARGET_DIR=$(CROSS)/build
 
 # $(call cross_wheel,TARGET,FOLDER,PROFILE): the wheel for Python 3.11 and later. No library is prebuilt for the target.
-cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile $(3) --locked \
-	--features abi3 --target $(1) --auditwheel skip --compatibility linux --out $(2)
+cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z build-std --profile $(3) \
+	$(CROSS_FLAGS) --target $(1) --auditwheel skip --compatibility linux --out $(2)
 # $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
 guest_packages = $(PIP_INSTALL) --upgrade --only-binary :all: \
 	--python-version 3.11 $(1:%=--platform %) --target $(2) $(3)
@@ -26,8 +28,8 @@ $(CROSS)/rust/.done:
 
 macos: $(VENV)/.zig $(CROSS)/rust/.done  ## 3 min: cargo check and clippy for macOS on arm64; nothing is run
 	$(PIP_INSTALL) cargo-zigbuild
-	$(IN_CROSS) cargo-zigbuild clippy --locked --workspace --features abi3 --target aarch64-apple-darwin -- -D warnings
-	$(IN_CROSS) cargo-zigbuild check --locked --workspace --features abi3 --target aarch64-apple-darwin
+	$(IN_CROSS) cargo-zigbuild clippy --workspace $(CROSS_FLAGS) --target aarch64-apple-darwin -- -D warnings
+	$(IN_CROSS) cargo-zigbuild check --workspace $(CROSS_FLAGS) --target aarch64-apple-darwin
 
 portable: $(OPTIMISED_BUILD)  ## 6 min: the short tests (full: all) under Linux, with the implementations that macOS uses
 	HUSTINGS_PLATFORM=macos $(MAKE) test TESTS=$(call size,short,all)

@@ -53,7 +53,7 @@ async fn await_turn(allowed: Answers, lane: Lane) {
         OPEN => Some(OPEN),
         _ => count.checked_sub(1).filter(|_| lane == Lane::Replication),
     };
-    while allowed.fetch_update(SeqCst, SeqCst, take).is_err() {
+    while allowed.try_update(SeqCst, SeqCst, take).is_err() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

@@ -91,7 +91,7 @@ impl Stabiliser {
     /// time, but neither a bad score of this leader nor a cool-down.
     pub(crate) fn allow_early_except(&mut self, these: BTreeSet<NodeId>) {
         // Without a floor a leader hands over soon anyway, because such a configuration has a short cool-down.
-        self.early_except = Some(these).filter(|_| self.floor.is_finite());
+        self.early_except = self.floor.is_finite().then_some(these);
     }
 
     pub(crate) fn on_following(&mut self) {

@@ -224,7 +224,7 @@ impl Feed {
 
 fn take_place(taken: &AtomicUsize, most: usize) -> Option<()> {
     let more = |taken: usize| (taken < most).then_some(taken + 1);
-    taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(drop)
+    taken.try_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(drop)
 }
 
 struct Place<'a>(&'a AtomicUsize);

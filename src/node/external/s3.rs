@@ -73,7 +73,7 @@ pub(super) fn connect(bucket: &str) -> Result<AmazonS3, StoreError> {
         return Err(StoreError::Refused(format!("there are no credentials; {remedy}")));
     }
     // An error means that it is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = std::sync::Arc::unwrap_or_clone(crate::tls::provider()).install_default();
     // Longer outages are reported, and waited out by the caller.
     let retry =
         RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(2), ..Default::default() };

@@ -317,7 +317,7 @@ pub fn to_node_limit(payload_limit: usize) -> usize {
 pub fn encode(frame: &Frame<'_>, limit: usize, out: &mut Vec<u8>) -> Result<(), FrameError> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
-    postcard::to_io(frame, &mut *out).map_err(|_| FrameError::Invalid { field: "body" })?;
+    postcard::to_extend(frame, out).map_err(|_| FrameError::Invalid { field: "body" })?;
     let length = out.len() - start - 4;
     match u32::try_from(length) {
         Ok(n) if length <= limit => {
@@ -336,9 +336,7 @@ pub fn decode(body: &[u8]) -> Result<Frame<'_>, FrameError> {
     let invalid = FrameError::Invalid { field: "body" };
     match postcard::take_from_bytes(body) {
         // postcard also reads numbers in a longer form than it writes, which only damage produces.
-        Ok((frame, [])) if postcard::experimental::serialized_size(&frame) == Ok(body.len()) => {
-            Ok(frame)
-        }
+        Ok((frame, [])) if postcard::serialized_size(&frame).ok() == Some(body.len()) => Ok(frame),
         Ok((_, [])) | Err(_) => Err(invalid),
         Ok((_, rest)) => Err(FrameError::Trailing { count: rest.len() }),
     }

@@ -44,8 +44,7 @@ pub fn read(path: &Path, remedy: &str) -> Result<Vec<u8>> {
 /// Converts text files with a byte-order mark or in UTF-16, as some editors save them. PEM parsers support neither.
 fn as_utf8(bytes: Vec<u8>) -> Vec<u8> {
     let wide = |read: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> =
-            bytes[2..].chunks_exact(2).map(|pair| read([pair[0], pair[1]])).collect();
+        let units: Vec<u16> = bytes[2..].as_chunks().0.iter().copied().map(read).collect();
         String::from_utf16_lossy(&units).into_bytes()
     };
     match bytes.as_slice() {

@@ -204,7 +204,11 @@ fn stamps(folder: &Path) -> [Stamp; 3] {
 }
 
 /// The linked cryptography library.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but a quick and portable build"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -18,4 +18,4 @@ pub mod tokens;
 pub(crate) mod verify;
 
 pub use identity::{Identity, Role};
-pub use material::Tls;
+pub use material::{Tls, provider};

@@ -6,7 +6,7 @@ use hustings_core::error::Error;
 use hustings_node::client::{Client, ClientOptions};
 use hustings_node::net::dialling::Dialler;
 use hustings_node::tls::authority::{Authority, Subject};
-use hustings_node::tls::{Role, Tls, files};
+use hustings_node::tls::{Role, Tls, files, provider};
 use hustings_node::{Entry, Node, NodeOptions};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
@@ -29,8 +29,7 @@ async fn hears(address: &str, ca: &Path, shown: Option<&Path>) -> String {
     for certificate in files::read_certificates(&ca.join(files::CA), "").unwrap() {
         roots.add(certificate).unwrap();
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
+    let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_root_certificates(roots);

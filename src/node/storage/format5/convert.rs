@@ -397,7 +397,7 @@ impl From<old::Counters> for pb::Counters {
 /// Converts a block of ids and fingerprints.
 fn block(packed: &Bytes) -> pb::IdList {
     let (mut bytes, mut numbers) = (Vec::new(), Vec::new());
-    for mut pair in packed.chunks_exact(PAIR) {
+    for mut pair in packed.as_chunks::<PAIR>().0.iter().map(|pair| pair.as_slice()) {
         bytes.put_u128(pair.get_u128_le());
         numbers.push(pair.get_u64_le());
     }

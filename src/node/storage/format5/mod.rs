@@ -26,7 +26,7 @@ use openraft::EntryPayload;
 use redb::backends::InMemoryBackend;
 use redb::{ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use serde::de::DeserializeOwned;
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) const FORMAT: u32 = 5;
@@ -38,8 +38,6 @@ const ENTRIES: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("entr
 const FACTS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("facts");
 /// Size of index, term and length, which follow a row's checksum.
 const ENTRY_HEAD: usize = 8 + 8 + 4;
-/// Maximum length of a text or payload in a snapshot.
-const LONGEST_ITEM: usize = 64 << 20;
 
 /// True for files that only format 5 has.
 pub(crate) fn is_old(name: &str) -> bool {
@@ -181,10 +179,9 @@ fn read_snapshot(
 }
 
 fn read_state(file: &SnapshotFile) -> io::Result<frozen::ClusterState> {
-    let mut item = vec![0; LONGEST_ITEM];
-    let reader = BufReader::with_capacity(snapshot_store::PIECE, file.reader());
-    let read = postcard::from_io((reader, item.as_mut_slice()));
-    read.map(|(state, _)| state).or_else(|error| snapshot_store::wrong(&error.to_string()))
+    let mut bytes = Vec::with_capacity(file.size() as usize);
+    file.reader().read_to_end(&mut bytes)?;
+    postcard::from_bytes(&bytes).or_else(|error| snapshot_store::wrong(&error.to_string()))
 }
 
 fn write_records(state: frozen::ClusterState, out: &mut dyn Write) -> io::Result<()> {
