@@ -75,8 +75,10 @@ peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hy
 	$(BESIDE) programs --systems hustings,pool,hyperqueue,dask,ray,nats
 	for section in payloads latency; do $(BESIDE) $$section --systems hustings,pool,dask,ray,nats; done
 
-release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## empty and cached tasks beside earlier releases, which it builds; then tiny calls
+release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## counts and times of empty and cached tasks beside earlier releases, which it builds; then tiny calls
 	pythons=$$(for commit in $(RELEASES); do $(BIN)/python tests/support/releases.py $$commit | tail -n 1 || exit; done); \
+	for python in $$pythons; do echo "$$python, for comparison:"; $$python benches/whole_path.py || true; done; \
+	echo "this build:"; $(MEASURE) benches/whole_path.py; \
 	$(MEASURE) benches/release.py $$pythons
 	$(MEASURE) -m pip install --quiet joblib
 	$(MEASURE) benches/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python

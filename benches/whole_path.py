@@ -22,7 +22,20 @@ from hustings.cli.bench import Bench
 
 PYTHON = (3, 11)
 """The version that the bounds are for."""
-BOUNDS: dict[str, float] = {}
+BOUNDS: dict[str, float] = {
+    "plain: allocations in the script": 38,
+    "plain: allocations in the nodes": 68,
+    "plain: allocations in the runners": 36,
+    "plain: writes of the script, if alone": 2.7,
+    "plain: bytecodes in the script": 630,
+    "plain: bytecodes in the runner": 775,
+    "cached: allocations in the script": 81,
+    "cached: allocations in the nodes": 165,
+    "cached: allocations in the runners": 89,
+    "cached: bytecodes in the script": 855,
+    "cached: bytecodes in the runner": 1_335,
+}
+"""The nodes have the most room, since their counts depend on how many tasks share an entry."""
 TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3
 
 Counts = dict[str, float]

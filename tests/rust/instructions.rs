@@ -30,11 +30,11 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 57 496, 22 750, 756 502 and 43 155 (valgrind 3.19).
+/// At most 10 % above the measured values: 56 700, 17 019, 745 685 and 43 123 (Rust 1.100, valgrind 3.19).
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
-    Bound { workload: "entry", tasks: (2_560, 12_800), most: 23_000.0 },
-    Bound { workload: "commit", tasks: (100, 400), most: 830_000.0 },
+    Bound { workload: "entry", tasks: (2_560, 12_800), most: 18_000.0 },
+    Bound { workload: "commit", tasks: (100, 400), most: 820_000.0 },
     Bound { workload: "heartbeat", tasks: (1_000, 3_000), most: 45_000.0 },
 ];
 

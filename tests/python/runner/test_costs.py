@@ -4,6 +4,8 @@ import os
 import pickle
 import platform
 import re
+import subprocess
+import sys
 import textwrap
 from pathlib import Path
 
@@ -35,7 +37,7 @@ def cluster():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "most"),
-    [("tasks.same", (17, 19)), ("own", (21, 23)), ("hs.task(tasks.same, codec='safe')", (13, 17))],
+    [("tasks.same", (15, 18)), ("own", (17, 22)), ("hs.task(tasks.same, codec='safe')", (12, 16))],
 )
 def test_an_empty_task_makes_few_python_calls(function, most):
     # A process of its own, since OpenTelemetry and IPython add calls once they are imported.
@@ -58,6 +60,18 @@ def test_an_empty_task_makes_few_python_calls(function, most):
     in_script, in_runner = (int(calls) / 2000 for calls in ran.stdout.split())
     assert 5 < in_script < most[0]
     assert 5 < in_runner < most[1]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="Python version: each has its counts")
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="platform: counts glibc's malloc")
+def test_the_whole_path_of_a_task_stays_within_its_bounds():
+    script = Path(__file__).parents[3] / "benches" / "whole_path.py"
+    ran = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=110)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    counts = [float(line.rpartition(" ")[2].replace(",", "")) for line in ran.stdout.splitlines()]
+    assert len(counts) == 11
+    assert min(counts) >= 1, ran.stdout
 
 
 @pytest.mark.slow
