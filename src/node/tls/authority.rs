@@ -74,6 +74,11 @@ impl Subject {
     }
 }
 
+/// A key on P-256. The protocol has no other curve, and the library's default differs between its releases.
+pub(super) fn new_key() -> std::result::Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
+
 /// A public key that arrived over the network.
 struct ForeignKey(Vec<u8>);
 
@@ -103,7 +108,7 @@ impl Authority {
         let mut drawn = [0; 16];
         SysRng.try_fill_bytes(&mut drawn).map_err(|e| files::problem(folder, e))?;
         let cluster = hex(&drawn);
-        let key = KeyPair::generate().map_err(|e| files::problem(folder, e))?;
+        let key = new_key().map_err(|e| files::problem(folder, e))?;
         let certificate =
             authority_params(&cluster)?.self_signed(&key).map_err(|e| files::problem(folder, e))?;
         files::write(&folder.join(CA_KEY), key.serialize_pem().as_bytes())?;
@@ -166,7 +171,7 @@ impl Authority {
     /// Creates a key and its certificate and writes them to `out`, together with the authority's certificate.
     pub fn issue(&self, subject: &Subject, out: &Path) -> Result<Identity> {
         files::make_folder(out)?;
-        let key = KeyPair::generate().map_err(|e| files::problem(out, e))?;
+        let key = new_key().map_err(|e| files::problem(out, e))?;
         let certificate = self.sign(subject, &key)?;
         write_all(out, &key.serialize_pem(), &certificate, &self.certificate_pem)?;
         Ok(self.identity(subject))

@@ -24,7 +24,7 @@ pub(crate) struct Applicant {
 impl Applicant {
     /// Creates a new key.
     pub(crate) fn new() -> Result<Applicant> {
-        let key = KeyPair::generate();
+        let key = authority::new_key();
         let key = key.map_err(|e| Error::TlsConfig { problem: format!("no key: {e}") })?;
         Ok(Applicant { key })
     }
