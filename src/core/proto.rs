@@ -17,8 +17,9 @@ pub struct Assignment {
     pub end_by_ms: u64,
 }
 
-/// Encodes and decodes any of them.
 pub use prost::{Message, encode_length_delimiter, length_delimiter_len};
+/// Encodes and decodes any of them.
+pub(crate) use prost::{decode_length_delimiter, encoding::encode_varint};
 
 /// All of `proto/` as a `FileDescriptorSet`, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hustings.v1.descriptors"));

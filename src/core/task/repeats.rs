@@ -4,7 +4,9 @@
 use super::TaskSpec;
 use crate::Keep;
 use crate::ids::TaskId;
-use crate::proto::Message;
+use crate::proto::{
+    Message, decode_length_delimiter, encode_length_delimiter, encode_varint, length_delimiter_len,
+};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ pub(crate) const fn key_of(number: u8) -> u8 {
 /// Takes a length-delimited field off `bytes`, if they begin with it.
 pub(crate) fn take_field<'a>(bytes: &mut &'a [u8], key: u8) -> Option<&'a [u8]> {
     let mut rest = bytes.strip_prefix(&[key])?;
-    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    let length = decode_length_delimiter(&mut rest).ok()?;
     let (field, rest) = rest.split_at_checked(length)?;
     *bytes = rest;
     Some(field)
@@ -38,18 +40,18 @@ pub(crate) fn encode_field(key: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut
     let start = out.len();
     content(out);
     let (length, end) = (out.len() - start, out.len());
-    let more = prost::length_delimiter_len(length) - 1;
+    let more = length_delimiter_len(length) - 1;
     if more > 0 {
         out.resize(end + more, 0);
         out.copy_within(start..end, start + more);
     }
     // There is room for it.
-    let _ = prost::encode_length_delimiter(length, &mut &mut out[start - 1..]);
+    let _ = encode_length_delimiter(length, &mut &mut out[start - 1..]);
 }
 
 fn encode_bytes(key: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(key);
-    prost::encoding::encode_varint(bytes.len() as u64, out);
+    encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 

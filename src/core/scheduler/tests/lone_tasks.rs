@@ -4,9 +4,15 @@ use super::*;
 
 const OTHER: NodeId = NodeId(2);
 
-fn call(id: u128, name: &str) -> TaskSpec {
-    let function = FunctionRef { name: name.into(), ..(*spec(id).function).clone() };
-    TaskSpec { function: function.into(), ..spec(id) }
+/// Durations are learnt for each size of arguments.
+fn long(id: u128) -> TaskSpec {
+    TaskSpec { payload: vec![0; 16 << 10].into(), ..spec(id) }
+}
+
+/// Lets time pass, and reports that the task has run since it was assigned.
+fn end_after(bench: &mut Bench, task: u128, us: u64) {
+    bench.cluster.now = bench.cluster.now.after(Duration::from_micros(us));
+    bench.succeed_after(task, HOUR_MS);
 }
 
 /// The leader's node is the slower one, so the policy prefers the other. `runners` are ready on the leader's node.
@@ -16,14 +22,16 @@ fn bench(runners: u32) -> Bench {
         bench.hear(node, ToLeader::Status(Box::new(NodeStatus { runners, ..Default::default() })));
     }
     for pair in [100, 102, 104, 106] {
-        (pair..pair + 2).for_each(|id| bench.submit(call(id, "long")));
-        for id in pair..pair + 2 {
-            bench.succeed_after(id, if bench.holder(id) == Some(LEADER) { 400 } else { 100 });
+        (pair..pair + 2).for_each(|id| bench.submit(long(id)));
+        let mut ends = [pair, pair + 1].map(|id| (bench.holder(id) == Some(LEADER), id));
+        ends.sort();
+        for (is_on_leader, id) in ends {
+            end_after(&mut bench, id, if is_on_leader { 30_000 } else { 10_000 });
         }
     }
     bench.submit(spec(1));
     assert_eq!(bench.holder(1), Some(OTHER), "its duration is unknown");
-    bench.succeed_after(1, 0);
+    end_after(&mut bench, 1, 500);
     bench
 }
 
@@ -32,10 +40,10 @@ fn only_a_short_task_that_is_alone_stays_with_the_leader() {
     let mut bench = bench(1);
     bench.submit(spec(2));
     assert_eq!(bench.holder(2), Some(LEADER));
-    bench.succeed_after(2, 0);
-    bench.submit(call(3, "long"));
+    end_after(&mut bench, 2, 500);
+    bench.submit(long(3));
     assert_eq!(bench.holder(3), Some(OTHER));
-    bench.succeed_after(3, 100);
+    end_after(&mut bench, 3, 10_000);
     bench.submit(with_terms(4, HOUR_MS, 0, 0));
     bench.submit(spec(5));
     assert_eq!(bench.holder(5), Some(OTHER));
