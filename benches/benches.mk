@@ -76,12 +76,13 @@ peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hy
 	for section in payloads latency; do $(BESIDE) $$section --systems hustings,pool,dask,ray,nats; done
 
 release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## counts and times of empty and cached tasks beside earlier releases, which it builds; then tiny calls
-	pythons=$$(for commit in $(RELEASES); do $(BIN)/python tests/support/releases.py $$commit | tail -n 1 || exit; done); \
-	for python in $$pythons; do echo "$$python, for comparison:"; $$python benches/whole_path.py || true; done; \
-	echo "this build:"; $(MEASURE) benches/whole_path.py; \
-	$(MEASURE) benches/release.py $$pythons
 	$(MEASURE) -m pip install --quiet joblib
-	$(MEASURE) benches/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python
+	@# A bound that is missed does not hide the other figures.
+	code=0; pythons=$$(for commit in $(RELEASES); do $(BIN)/python tests/support/releases.py $$commit | tail -n 1 || exit; done); \
+	for python in $$pythons; do echo "$$python, for comparison:"; $$python benches/whole_path.py || true; done; \
+	echo "this build:"; $(MEASURE) benches/whole_path.py || code=1; \
+	$(MEASURE) benches/release.py $$pythons || code=1; \
+	$(MEASURE) benches/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python && exit $$code
 
 builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=PYTHON
 	$(BESIDE) builds --rounds 9 $(if $(BEFORE),--before $(BEFORE))
