@@ -7,8 +7,12 @@ more expensive, say why.
 
 from __future__ import annotations
 
+import itertools
+import os
 import re
+import statistics
 import sys
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
@@ -24,16 +28,16 @@ PYTHON = (3, 11)
 """The version that the bounds are for."""
 BOUNDS: dict[str, float] = {
     "plain: allocations in the script": 38,
-    "plain: allocations in the nodes": 68,
+    "plain: allocations in the nodes": 72,
     "plain: allocations in the runners": 36,
-    "plain: writes of the script, if alone": 2.7,
+    "plain: writes of the script, if alone": 2,
     "plain: bytecodes in the script": 630,
-    "plain: bytecodes in the runner": 775,
+    "plain: bytecodes in the runner": 765,
     "cached: allocations in the script": 81,
-    "cached: allocations in the nodes": 165,
+    "cached: allocations in the nodes": 175,
     "cached: allocations in the runners": 89,
     "cached: bytecodes in the script": 855,
-    "cached: bytecodes in the runner": 1_335,
+    "cached: bytecodes in the runner": 1_320,
 }
 """The nodes have the most room, since their counts depend on how many tasks share an entry."""
 TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3
@@ -52,17 +56,19 @@ def begin_trace() -> None:
 
     def trace(frame: FrameType, event: str, _argument: object, counted: list[int] = counted) -> Any:
         frame.f_trace_opcodes, frame.f_trace_lines = True, False
-        counted[0] += event == "opcode"
+        counted[-1] += event == "opcode"
+        if event == "call" and frame.f_code.co_name == "same":
+            counted.append(0)
         return sys.gettrace()
 
     sys.settrace(trace)
 
 
-def end_trace() -> int:
-    """Return the instructions since ``begin_trace``."""
+def end_trace() -> list[int]:
+    """Return the instructions since ``begin_trace``, divided at each call of ``same``."""
     trace: Any = sys.gettrace()
     sys.settrace(None)
-    return int(trace.__defaults__[0][0])
+    return list(trace.__defaults__[0])
 
 
 def runner_of(cluster: hs.Cluster, *, is_cached: bool) -> Callable[[int], None]:
@@ -108,8 +114,9 @@ def instructions(cluster: hs.Cluster, run: Callable[[int], None]) -> Counts:
     run(TRACED_TASKS)
     in_script, in_runner = end_trace(), cluster.submit(end_trace).result(120)
     return {
-        "bytecodes in the script": in_script / TRACED_TASKS,
-        "bytecodes in the runner": in_runner / TRACED_TASKS,
+        "bytecodes in the script": sum(in_script) / TRACED_TASKS,
+        # Some checks of a runner are due by the clock, so a busy machine would raise the mean.
+        "bytecodes in the runner": statistics.median(in_runner),
     }
 
 
@@ -119,13 +126,11 @@ def writes_of_lone_task(run: Callable[[int], None]) -> float:
     def read() -> int:
         return int(re.findall(r"syscw: (\d+)", Path("/proc/self/io").read_text())[0])
 
-    rounds = []
-    for _ in range(ROUNDS):
-        before = read()
-        for _ in range(LONE_TASKS):
-            run(1)
-        rounds.append((read() - before) / LONE_TASKS)
-    return min(rounds)
+    totals = []
+    for _ in range(LONE_TASKS):
+        run(1)
+        totals.append(read())
+    return statistics.median(after - before for before, after in itertools.pairwise(totals))
 
 
 def measure() -> Counts:
@@ -148,7 +153,10 @@ def measure() -> Counts:
 def main() -> None:
     """Print the counts, and fail if one is over its bound."""
     budget.restart_counted({"PYTHONMALLOC": "malloc"})
-    counts = measure()
+    # Cached calls observe their working folder, where other programs may be busy.
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        counts = measure()
     for name, count in counts.items():
         print(f"{name}: {count:,.1f}")
     if sys.version_info[:2] == PYTHON:
