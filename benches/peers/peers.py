@@ -38,6 +38,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import functools
+import importlib.util
 import json
 import os
 import platform
@@ -55,8 +56,11 @@ from typing import Any
 
 HERE = Path(__file__).parent
 sys.path[:0] = [str(HERE), str(HERE.parent), str(HERE.parents[1] / "tests" / "support")]
-# In another system's environment hustings is not installed; reading processor time needs nothing.
-sys.path.append(str(HERE.parents[1] / "python"))
+# A peer's environment has no hustings, so it reads processor times with the build that is measured.
+if (spec := importlib.util.find_spec("hustings")) and spec.origin:
+    os.environ["PEERS_HUSTINGS"] = str(Path(spec.origin).parents[1])
+else:
+    sys.path.append(os.environ["PEERS_HUSTINGS"])
 
 import peer_work  # noqa: E402
 from bench_run import check_goals, require_optimised  # noqa: E402
