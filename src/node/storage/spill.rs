@@ -248,7 +248,10 @@ mod tests {
         let file = spill.0.as_ref().unwrap();
         file.discard_free_slots();
         let bytes = file.file.metadata().unwrap().blocks() * 512;
-        assert!(bytes < 1 << 20, "{bytes} bytes for four payloads");
+        // The suite `portable` runs the implementation of macOS, which only reuses the space.
+        if crate::platform::System::current() == crate::platform::System::Linux {
+            assert!(bytes < 1 << 20, "{bytes} bytes for four payloads");
+        }
         kept.extend((201..=255).map(write));
         assert!(kept.iter().all(|(byte, content)| *content == vec![*byte; 50_000]));
     }

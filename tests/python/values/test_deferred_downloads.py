@@ -13,6 +13,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually
+from hustings._platform import IS_LINUX
 from received_bytes import ReceivedBytes
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
@@ -48,6 +49,9 @@ def is_part(value, number):
 
 @pytest.mark.parametrize("has_store", [False, True])
 def test_a_result_that_was_passed_on_comes_only_when_it_is_read(tmp_path, has_store):
+    if not (has_store or IS_LINUX):
+        pytest.skip("platform: the values come through a socket, whose bytes /proc does not count")
+
     async def read(first, second):
         return await first, await second.result_async()
 
