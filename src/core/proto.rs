@@ -17,8 +17,8 @@ pub struct Assignment {
     pub end_by_ms: u64,
 }
 
-pub use prost::{Message, encode_length_delimiter, length_delimiter_len};
 /// Encodes and decodes any of them.
+pub use prost::{Message, encode_length_delimiter, length_delimiter_len};
 pub(crate) use prost::{decode_length_delimiter, encoding::encode_varint};
 
 /// All of `proto/` as a `FileDescriptorSet`, for reflection.
