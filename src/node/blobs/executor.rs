@@ -142,7 +142,7 @@ impl BlobExecutor {
     }
 
     /// The content of a value, or the report for an attempt that cannot have it.
-    #[expect(clippy::result_large_err, reason = "moved once for each transfer of a large value")]
+    #[allow(clippy::result_large_err, reason = "moved once for each transfer of a large value")]
     async fn fetch(&self, task: TaskId, blob: BlobRef) -> Result<Bytes, Report> {
         let (values, clock) = (&self.values, &self.values.clock);
         let end = clock.now().after(FETCH_PATIENCE);
