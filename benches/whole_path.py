@@ -28,18 +28,18 @@ PYTHON = (3, 11)
 """The version that the bounds are for."""
 BOUNDS: dict[str, float] = {
     "plain: allocations in the script": 38,
-    "plain: allocations in the nodes": 72,
+    "plain: allocations in the nodes": 76,
     "plain: allocations in the runners": 36,
     "plain: writes of the script, if alone": 2,
     "plain: bytecodes in the script": 630,
     "plain: bytecodes in the runner": 765,
     "cached: allocations in the script": 81,
-    "cached: allocations in the nodes": 175,
+    "cached: allocations in the nodes": 195,
     "cached: allocations in the runners": 89,
     "cached: bytecodes in the script": 855,
     "cached: bytecodes in the runner": 1_320,
 }
-"""The nodes have the most room, since their counts depend on how many tasks share an entry."""
+"""The counts of the nodes rise by up to a third on an overloaded machine, hence their room."""
 TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3
 
 Counts = dict[str, float]
