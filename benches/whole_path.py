@@ -1,6 +1,6 @@
 """Bounds on what a task costs in all processes: allocations, Python's instructions, and messages.
 
-Unlike times, these counts hardly depend on the machine, its load or the optimisation of the build.
+Only the counts of the nodes depend much on the load, and none on the optimisation of the build.
 Any release can run this file. If you make a task cheaper, lower its bound. If you must make it
 more expensive, say why.
 """
@@ -28,18 +28,18 @@ PYTHON = (3, 11)
 """The version that the bounds are for."""
 BOUNDS: dict[str, float] = {
     "plain: allocations in the script": 38,
-    "plain: allocations in the nodes": 76,
+    "plain: allocations in the nodes": 72,
     "plain: allocations in the runners": 36,
     "plain: writes of the script, if alone": 2,
     "plain: bytecodes in the script": 630,
     "plain: bytecodes in the runner": 765,
     "cached: allocations in the script": 81,
-    "cached: allocations in the nodes": 195,
+    "cached: allocations in the nodes": 175,
     "cached: allocations in the runners": 89,
     "cached: bytecodes in the script": 855,
     "cached: bytecodes in the runner": 1_320,
 }
-"""The counts of the nodes rise by up to a third on an overloaded machine, hence their room."""
+"""The nodes have the most room, since their counts depend on how many tasks share an entry."""
 TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3
 
 Counts = dict[str, float]
