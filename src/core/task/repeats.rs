@@ -91,7 +91,7 @@ impl LastTask {
     pub(crate) fn remember(&mut self, spec: &TaskSpec, encoded: &[u8]) {
         // The next task has other values in these fields, and they may be large.
         let is_single = spec.blob.is_some()
-            || spec.cache.is_some()
+            || spec.cache.as_ref().is_some_and(|call| call.digest != 0)
             || spec.given_id.is_some()
             || spec.parent.is_some()
             || !(spec.inputs.is_empty() && spec.shared.is_empty());
@@ -145,8 +145,11 @@ impl LastTask {
         }
     }
 
-    /// Like [`LastTask::encode`], without the arguments and the contents of large inputs.
+    /// Like [`LastTask::encode`], without the arguments, the contents of large inputs, and the key of a cached call.
     pub(super) fn encode_bare(&mut self, spec: &TaskSpec, out: &mut Vec<u8>) {
+        let without_key = (spec.cache.as_ref())
+            .map(|call| TaskSpec { cache: Some(call.without_key().into()), ..spec.clone() });
+        let spec = without_key.as_ref().unwrap_or(spec);
         if !self.encode_alike(spec, &[], out) {
             let mut message = spec.to_proto();
             message.payload = Bytes::new();
@@ -171,7 +174,7 @@ mod tests {
     use crate::proto as pb;
     use crate::rng::SeededRng;
     use crate::state::command::{Batch, Command};
-    use crate::task::{Assignment, Codec, FunctionRef, Input};
+    use crate::task::{Assignment, CachedCall, Codec, FunctionRef, Input};
 
     /// Runs of similar tasks. Between them a field changes: before the arguments, after them, or one that is single.
     fn tasks(seed: u64) -> Vec<Arc<TaskSpec>> {
@@ -186,7 +189,16 @@ mod tests {
                 3 => spec.retries = rng.below(3) as u32,
                 4 => spec.session = SessionId(1 + rng.below(2) as u128),
                 5 => spec.in_order = !spec.in_order,
+                6 => {
+                    let (modules, files) =
+                        (vec![rng.below(2) as u8].into(), "x".repeat(rng.below(2)));
+                    spec.cache = Some(CachedCall { modules, files, ..Default::default() }.into());
+                }
+                7 => spec.cache = None,
                 _ => {}
+            }
+            if let Some(call) = &mut spec.cache {
+                (call.digest, call.code) = (id, 3);
             }
             let inputs = (rng.below(10) == 0).then(|| Input::of(TaskId(7))).into_iter().collect();
             let payload = vec![id as u8; [0, 1, 60, 127, 128, 20_000][rng.below(6)]].into();
@@ -222,7 +234,11 @@ mod tests {
                 assert!(Assignment::from_proto(message, &mut received).unwrap() == assignment);
                 let mut encoded = Vec::new();
                 assignment.encode_bare(&mut written, &mut encoded);
-                Arc::make_mut(&mut assignment.spec).payload = Bytes::new();
+                let bare = Arc::make_mut(&mut assignment.spec);
+                bare.payload = Bytes::new();
+                if let Some(call) = &mut bare.cache {
+                    (call.digest, call.code) = (0, 0);
+                }
                 let message = pb::Assignment::decode(&encoded[..]).unwrap();
                 assert_eq!(message, assignment.to_proto(&mut LastTask::default()));
                 if token.0 % 5 > 0 {

@@ -119,6 +119,11 @@ pub struct KeyParts {
 }
 
 impl CachedCall {
+    /// The fields that a runner reads. Most calls of one function have the same.
+    pub(super) fn without_key(&self) -> Self {
+        CachedCall { modules: self.modules.clone(), files: self.files.clone(), ..Self::default() }
+    }
+
     pub(crate) fn size(&self) -> usize {
         let parts: usize = self.parts.iter().map(|it| it.digests.len() + 40).sum();
         self.modules.len() + self.files.len() + parts + 48

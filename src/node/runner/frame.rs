@@ -138,6 +138,7 @@ pub enum Frame<'a> {
     Marked {
         seq: u64,
         marks: Marks,
+        #[serde(serialize_with = "at_once")]
         reads: &'a [u8],
     },
     /// A call in a shared runner waits for other tasks, or goes on.
