@@ -75,8 +75,8 @@ class Journal(Protocol):
 class Cache(Protocol):
     """Records what a cached call reads; see ``recording.Inputs``."""
 
-    is_doubtful: bool
-
+    @property
+    def is_doubtful(self) -> bool: ...
     def add_record(self, encoded: bytes) -> None: ...
     def finish(self, function: str, keyed_files: str, value: object) -> bytes: ...
 

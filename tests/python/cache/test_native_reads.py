@@ -144,10 +144,13 @@ def test_a_hit_warns_if_its_output_was_overwritten_or_removed(work, result):
 
 
 def opened_during(watching, roots, action):
-    observation = watching.begin([watches.root_of(str(x), True) for x in roots])
+    observation = watching.begin(str(roots[0]), [watches.root_of(str(x), True) for x in roots[1:]])
     action()
-    watching.end(observation)
-    return set(observation.paths)
+    return seen(watching, observation)
+
+
+def seen(watching, observation):
+    return set(getattr(watching.seen_by(observation), "paths", ()))
 
 
 def test_a_call_gets_only_the_events_of_its_time_and_its_folders(tmp_path):
@@ -157,6 +160,23 @@ def test_a_call_gets_only_the_events_of_its_time_and_its_folders(tmp_path):
     assert opened_during(watching, [one.parent, other.parent], other.read_text) == {str(other)}
     one.read_text()
     assert opened_during(watching, [one.parent], other.read_text) == set()
+
+
+def test_calls_share_an_observation_only_if_they_get_the_same_events(tmp_path):
+    one, two, watching = tmp_path / "in" / "one", tmp_path / "in" / "two", watches.Watches()
+    for path in one, two, tmp_path / "other" / "x":
+        write(path, "")
+    first, second = (watching.begin(str(one.parent)) for _ in range(2))
+    assert first is second
+    assert watching.seen_by(first) is None
+    one.read_text()
+    of_first, late = watching.seen_by(first), watching.begin(str(one.parent))
+    elsewhere = watching.begin(str(tmp_path / "other"))
+    two.read_text()
+    assert set(of_first.paths) == {str(one)}
+    assert seen(watching, second) == {str(one), str(two)}
+    assert seen(watching, late) == {str(two)}
+    assert seen(watching, elsewhere) == set()
 
 
 @pytest.mark.parametrize("how", ["removed", "moved"])
@@ -188,10 +208,9 @@ def test_lost_events_are_known(tmp_path):
     paths, watching = [tmp_path / "a", tmp_path / "b"], watches.Watches()
     for path in paths:
         path.touch()
-    observation = watching.begin([watches.root_of(str(tmp_path), True)])
+    observation = watching.begin(str(tmp_path))
     for number in range(
         min(int(Path("/proc/sys/fs/inotify/max_queued_events").read_text()), 1 << 16) + 1
     ):
         os.close(os.open(paths[number % 2], os.O_RDONLY))
-    watching.end(observation)
-    assert not observation.is_complete
+    assert not watching.seen_by(observation).is_complete

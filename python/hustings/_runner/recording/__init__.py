@@ -6,6 +6,7 @@ import contextlib
 import functools
 import os
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from types import FrameType
@@ -16,9 +17,10 @@ from ..._base.attempt import Attempt
 from .. import messages, running
 from ..interpreter import environment
 from . import keyed
-from .inputs import Inputs as Inputs
+from .inputs import Inputs as Inputs, working_folder
+from .lazy import LazyInputs
 from .memos import MemoUse
-from .named import named_paths, words_of
+from .named import Named, named_paths, words_of
 
 _nested: ContextVar[Inputs | None] = ContextVar("hustings_inputs", default=None)
 _of_initializers: dict[str, Inputs] = {}
@@ -29,13 +31,20 @@ def current() -> Inputs | None:
     """Return what records the calling code, if anything does."""
     inputs = _nested.get()
     if (inputs is None or inputs.is_closed) and (attempt := running.find()) is not None:
-        inputs = cast("Inputs | None", attempt.cache)
+        cache = cast("Inputs | LazyInputs | None", attempt.cache)
+        if isinstance(cache, LazyInputs):
+            return None if cache.is_closed else cache.get()
+        inputs = cache
     return None if inputs is None or inputs.is_closed else inputs
 
 
 def begin(attempt: Attempt, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
     """Record a cached call from now on."""
-    inputs = _inputs_of(fn, args, kwargs, observes=True)
+    named = named_paths(fn, args, kwargs)
+    if named is None and not (_of_initializers or attempt.keyed_files):
+        attempt.cache = LazyInputs(_install())
+        return
+    inputs = _inputs_of(named, args, kwargs, observes=True)
     for earlier in _of_initializers.values():
         inputs.add(earlier)
     if attempt.keyed_files:
@@ -53,7 +62,9 @@ def nested(fn: Any, args: Any, kwargs: dict[str, Any]) -> Iterator[Inputs | None
     # A script's own process gets no hooks unless it runs cached calls.
     user = current()
     is_wanted, observes = messages.is_runner() or user is not None, bool(user and user.observes)
-    inputs = _inputs_of(fn, args, kwargs, observes=observes) if is_wanted else None
+    inputs = None
+    if is_wanted:
+        inputs = _inputs_of(named_paths(fn, args, kwargs), args, kwargs, observes=observes)
     token = _nested.set(inputs)
     try:
         yield inputs
@@ -70,21 +81,18 @@ def initialize(owner: str, fn: Any, args: Any, kwargs: dict[str, Any]) -> None:
         _of_initializers[owner] = inputs
 
 
-def _inputs_of(fn: Any, args: Any, kwargs: dict[str, Any], *, observes: bool) -> Inputs:
+def _inputs_of(named: Named | None, args: Any, kwargs: dict[str, Any], *, observes: bool) -> Inputs:
     """Only cached calls take watches, of which the system has few."""
-    inputs = Inputs(_install())
+    inputs = Inputs(_install(), time.time_ns(), working_folder())
     watched: Sequence[tuple[str, bool]] = ()
-    try:
-        if (named := named_paths(fn, args, kwargs)) is not None:
-            paths, inputs.folders, watched, caches, inputs.sources = named
-            inputs.may_have_files = True
+    if named is not None:
+        paths, inputs.folders, watched, caches, inputs.sources = named
+        with contextlib.suppress(Exception):  # such as a path that the system refuses
             if inputs.sources:
                 inputs.words = words_of([*paths, *args, *kwargs.values()])
             inputs.memos = list(map(MemoUse, caches))
             for path in paths:
                 inputs.note_file(path, is_opened=False)
-    except Exception:  # such as a library's path that has no local form
-        pass
     if observes:
         inputs.observe(watched)
     return inputs

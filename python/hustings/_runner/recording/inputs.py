@@ -8,8 +8,7 @@ import itertools
 import json
 import os
 import time
-from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar, cast
+from collections.abc import Sequence
 
 from ..._inspect import names
 from ..._inspect.modules import is_installed_path
@@ -31,7 +30,7 @@ from . import keyed, watches
 from .memos import MemoUse
 from .named import paths_in_result
 
-T = TypeVar("T")
+Observed = tuple[watches.Watches, watches.Observation]
 
 MAX_FILES = 2_000
 """Files that one record has."""
@@ -50,55 +49,37 @@ _last_opened: dict[str, File] = {}
 """The version that this process may still have in memory."""
 
 
-class _Lazy(Generic[T]):
-    """A collection of ``Inputs`` that is created at its first use. Most calls need none."""
-
-    def __init__(self, make: Callable[[], T]) -> None:
-        self._make = make
-
-    def __set_name__(self, _owner: type, name: str) -> None:
-        self._name = name
-
-    def __get__(self, inputs: Inputs, _owner: type | None = None) -> T:
-        inputs.may_have_files = True
-        return cast("T", vars(inputs).setdefault(self._name, self._make()))
-
-
 class Inputs:
     """The files and variables of a task, a ``per_runner`` function or an initializer."""
 
-    may_have_files = False
-    """False as long as the call has named, opened and inherited nothing."""
-    _files, _inherited = _Lazy(dict[str, File]), _Lazy(dict[str, File])
-    _of_children, _written = _Lazy(set[str]), _Lazy(set[str])
-    _added: _Lazy[set[Inputs]] = _Lazy(set)
-    _logs = _Lazy(set[str])
-    """Written files that stand for no result: appended to, changed unseen, or of a child."""
-    variables = _Lazy(dict[str, list[str]])
-    folders: Sequence[str] = ()
-    """Native code may read any file in them."""
-    sources: Sequence[str] = ()
-    """The folders and patterns that the call names."""
-    words: Sequence[str] = ()
-    """The texts by which the call may choose among the files of its sources."""
-    _read = _Lazy(set[str])
-    """The absolute paths that were opened; only kept if the call has sources."""
-    memos: Sequence[MemoUse] = ()
-    observes = is_closed = _has_missed_opens = False
-    _watches: watches.Watches | None = None
-    """Set while the observation goes on."""
-    _observation: watches.Observation | None = None
-    _absolute: Sequence[watches.Root] = ()
-    """Folders that the call names by their absolute paths."""
-    is_doubtful = False
-    """The call may have used another version of a file than its key has."""
-
-    def __init__(self, first_environment: dict[str, str] | None) -> None:
-        self._first, self._began_ns = first_environment, time.time_ns()
-        try:
-            self._folder = os.getcwd()
-        except OSError:
-            self._folder = os.sep
+    def __init__(
+        self, first_environment: dict[str, str] | None, began_ns: int, folder: str
+    ) -> None:
+        self._first, self._began_ns, self._folder = first_environment, began_ns, folder
+        self._files: dict[str, File] = {}
+        self._inherited: dict[str, File] = {}
+        self._of_children: set[str] = set()
+        self._written: set[str] = set()
+        self._logs: set[str] = set()
+        """Written files that stand for no result: appended to, changed unseen, or of a child."""
+        self._added: set[Inputs] = set()
+        self.variables: dict[str, list[str]] = {}
+        self.folders: Sequence[str] = ()
+        """Native code may read any file in them."""
+        self.sources: Sequence[str] = ()
+        """The folders and patterns that the call names."""
+        self.words: Sequence[str] = ()
+        """The texts by which the call may choose among the files of its sources."""
+        self._read: set[str] = set()
+        """The absolute paths that were opened; only kept if the call has sources."""
+        self.memos: Sequence[MemoUse] = ()
+        self._absolute: Sequence[watches.Root] = ()
+        """Folders that the call names by their absolute paths."""
+        self._observed: Observed | None = None
+        """Set while the observation goes on."""
+        self.observes = self.is_closed = self._has_missed_opens = False
+        self.is_doubtful = False
+        """The call may have used another version of a file than its key has."""
 
     def _name_of(self, path: str) -> str:
         """A relative path stays relative, since the script may have a copy of the folder."""
@@ -110,27 +91,23 @@ class Inputs:
 
     def observe(self, folders: Sequence[tuple[str, bool]]) -> None:
         """Learn of the files that are opened below the working folder, and in these folders."""
-        self.observes = True
+        observed = None
         if (watching := watches.of_process()) is not None:
-            roots = [watches.root_of(self._folder, True)]
-            if folders:
-                self._absolute = [watches.root_of(*x) for x in folders if os.path.isabs(x[0])]
-                roots += [watches.root_of(self._path_of(x), is_deep) for x, is_deep in folders]
-            self._watches, self._observation = watching, watching.begin(roots)
+            self._absolute = [watches.root_of(*x) for x in folders if os.path.isabs(x[0])]
+            roots = [watches.root_of(self._path_of(x), is_deep) for x, is_deep in folders]
+            observed = watching, watching.begin(self._folder, roots)
+        self.continue_observation(observed)
 
-    def _end_observation(self) -> None:
-        if self._watches is not None and (observation := self._observation) is not None:
-            self._watches.end(observation)
-            self._watches = None
-            if observation.paths or not observation.is_complete:
-                self.may_have_files, self._has_missed_opens = True, not observation.is_complete
+    def continue_observation(self, observed: Observed | None) -> None:
+        """Take over an observation that began with the call; ``None`` if the system gives none."""
+        self.observes, self._observed = True, observed
 
     def _observed_files(self) -> dict[str, File]:
         """End the observation. Return the files that nothing else tells of, without the outputs."""
-        self._end_observation()
-        observation, self._observation = self._observation, None
-        if observation is None or not observation.paths:
+        observed, self._observed = self._observed, None
+        if observed is None or (observation := observed[0].seen_by(observed[1])) is None:
             return {}
+        self._has_missed_opens = not observation.is_complete
         self._read.update(observation.paths if self.sources else ())
         names = *self._files, *self._inherited, *self._written
         known, found = {os.path.normpath(self._path_of(x)) for x in names}, {}
@@ -339,10 +316,6 @@ class Inputs:
 
     def finish(self, function: str, keyed_files: str, value: object) -> bytes:
         """Return the record of a cached call that has returned this value."""
-        self._end_observation()
-        if not (self.may_have_files or paths_in_result(value)):
-            self.is_closed = True
-            return record.without_inputs(function)
         in_key = list(json.loads(keyed_files)) if keyed_files else []
         if self.memos:
             self._inherit_from_memos(function, keyed_files)
@@ -416,6 +389,14 @@ class Inputs:
                     "be of the old file. Call restart_runners(), or load it in a function with "
                     f"@hs.per_runner{' and give it in depends_on=' if _script_has_files() else ''}",
                 )
+
+
+def working_folder() -> str:
+    """Return the root if the working folder was removed."""
+    try:
+        return os.getcwd()
+    except OSError:
+        return os.sep
 
 
 def _script_has_files() -> bool:

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 from ..._inspect.code import cell_value
 from ..._inspect.kinds import CACHED
-from ..._inspect.modules import is_own
 from ..._serialization.state.reads import Reads, entries_in
 from ..._serialization.state.values import attributes_of, look_up
 
@@ -25,7 +24,21 @@ MAX_JOINED = 16
 _MAX_PATH, _MAX_ANALYSED = 1024, 256
 _WITHOUT_TEXT = frozenset([int, float, bool, type(None)])
 _PLACEHOLDER = re.compile(r"[*?\[{]")
-_analysed: dict[tuple[int, ...], tuple[Reads, list[Any], list[str]]] = {}
+
+
+class _Analysis(NamedTuple):
+    """The parts of some code that may name paths."""
+
+    reads: Reads
+    places: list[Any]
+    """The globals that it reads."""
+    texts: list[str]
+    """Its constants that look like paths."""
+
+
+_analysed: dict[tuple[int, ...], _Analysis] = {}
+_last_plain: tuple[FunctionType, _Analysis] | None = None
+"""The last function without a closure and defaults, whose call had only numbers."""
 
 
 class Named(NamedTuple):
@@ -45,35 +58,46 @@ class Named(NamedTuple):
 
 
 def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named | None:
-    """Look at the first objects of a call. ``None`` if it has no text at all."""
-    given = []
+    """Look at the first objects of a call. ``None`` if it has no text and uses no cache."""
+    global _last_plain
+    given, last = [], _last_plain
     if kwargs or not _WITHOUT_TEXT.issuperset(map(type, args)):
         given = [x for x in (*args, *kwargs.values()) if type(x) not in _WITHOUT_TEXT]
-    # The most frequent call, that of a plain function with numbers, needs no search.
-    if given or type(fn) is not FunctionType or fn.__closure__ or fn.__defaults__:
-        given.insert(0, fn)
-        key = tuple(entries_in(given, 1, 12))
-    else:
-        key = (id(fn.__code__),) if is_own(fn.__globals__.get("__name__")) else ()
-    if (known := _analysed.get(key)) is None or not known[0].is_current():
+    try:
+        if not given and last is not None and last[0] is fn and last[1].reads.is_current():
+            known = last[1]
+        elif given or type(fn) is not FunctionType or fn.__closure__ or fn.__defaults__:
+            known = _analyse(given := [fn, *given])
+        else:
+            _last_plain = fn, (known := _analyse([fn]))
+        return _search(given, known) if given or known.places or known.texts else None
+    except Exception:  # such as a library's path that has no local form
+        return None
+
+
+def _analyse(values: list[Any]) -> _Analysis:
+    key = tuple(entries := entries_in(values, 1, 12))
+    if (known := _analysed.get(key)) is None or not known.reads.is_current():
         if len(_analysed) >= _MAX_ANALYSED:
             _analysed.clear()
-        reads = Reads(entries_in(given or [fn], 1, 12))
+        reads = Reads(entries)
         constants = sorted(x for x in reads.words if ("." in x or "/" in x) and " " not in x)
         texts = list(_texts_in(constants, MAX_GLOBAL_VISITS))
-        known = _analysed[key] = reads, sorted(reads.places, key=repr), texts
-    if not (given or known[1] or known[2]):
-        return None
-    values = list(map(look_up, known[1]))
+        known = _analysed[key] = _Analysis(reads, sorted(reads.places, key=repr), texts)
+    return known
+
+
+def _search(given: list[Any], known: _Analysis) -> Named | None:
+    values = list(map(look_up, known.places))
     groups = [
-        list(_texts_in(given, MAX_ARGUMENT_VISITS)),
+        list(_texts_in(given, MAX_ARGUMENT_VISITS)) if given else [],
         list(_texts_in(values, MAX_GLOBAL_VISITS)) if values else [],
-        known[2],
+        known.texts,
     ]
     first = [text for texts in groups for text in texts[:MAX_JOINED]]
     caches = [x for x in values if type(x) is CACHED]
     if not first:
-        return Named([], [], [], caches, [])
+        return Named([], [], [], caches, []) if caches else None
     folders = list(filter(os.path.isdir, first))
     joined = (os.path.join(x, name.lstrip("/")) for x in folders for name in first if "." in name)
     direct = (x for x in (*given, *values) if issubclass(type(x), (str, PurePath)))

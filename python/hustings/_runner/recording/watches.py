@@ -12,7 +12,7 @@ import itertools
 import os
 import threading
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ... import _core
@@ -52,7 +52,7 @@ class Root(NamedTuple):
 
 
 class Observation:
-    """The file events below some roots during one call."""
+    """The file events below some roots since a call began."""
 
     def __init__(self, roots: list[Root]) -> None:
         self.roots = roots
@@ -70,6 +70,13 @@ class Observation:
             else:
                 self.is_complete = False
 
+    def copy(self) -> Observation:
+        """Return the events so far."""
+        made = Observation(self.roots)
+        made.paths = {path: kinds.copy() for path, kinds in self.paths.items()}
+        made.is_complete = self.is_complete
+        return made
+
 
 class Watches:
     """The watches of this process, which its concurrent calls share."""
@@ -83,14 +90,19 @@ class Watches:
         self._walked: dict[Root, int] = {}
         """With the watch of each root. The tree is walked again if its path leads to another."""
         self._open: set[weakref.ref[Observation]] = set()
-        """A call that fails does not end its observation."""
+        """An observation lasts as long as a call has it."""
+        self._shared: tuple[str, Observation] | None = None
+        """A working folder and its observation, until the next event. Calls that begin before that
+        get the same events, so they need none of their own."""
 
-    def begin(self, roots: list[Root]) -> Observation:
-        """Observe these folders from now on. The first is the working folder."""
-        observation = Observation(roots)
+    def begin(self, folder: str, others: Sequence[Root] = ()) -> Observation:
+        """Observe the working folder and these roots from now on."""
         with self._lock:
             if events := self._events.take():
                 self._note(events)
+            if not others and (shared := self._shared) is not None and shared[0] == folder:
+                return shared[1]
+            observation = Observation(roots := [root_of(folder, True), *others])
             self._open.add(weakref.ref(observation, self._open.discard))
             for root in roots:
                 if root not in self._walked or (root is not roots[0] and self._has_moved(root)):
@@ -98,20 +110,23 @@ class Watches:
                     self._walked[root] = self._walk(
                         root.prefix, MAX_PER_ROOT if root.is_deep else 1
                     )
-        return observation
+            self._shared = None if others else (folder, observation)
+            return observation
 
-    def end(self, observation: Observation) -> None:
-        """Give it the remaining events."""
-        if self._forks == _forks:  # a fork must not take the events of its parent
-            with self._lock:
-                if events := self._events.take():
-                    self._note(events)
-                self._open.discard(weakref.ref(observation))
+    def seen_by(self, observation: Observation) -> Observation | None:
+        """Return a copy with all events until now; ``None`` if there were none."""
+        if self._forks != _forks:  # a fork must not take the events of its parent
+            return observation.copy()
+        with self._lock:
+            if events := self._events.take():
+                self._note(events)
+            return observation.copy() if observation.paths or not observation.is_complete else None
 
     def _observations(self) -> list[Observation]:
         return [found for x in self._open.copy() if (found := x()) is not None]
 
     def _note(self, events: list[tuple[int, str, str]]) -> None:
+        self._shared = None
         observations, added = self._observations(), set()
         for watch, kind, name in events:
             if kind == "overflow":
