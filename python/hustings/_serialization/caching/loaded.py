@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from importlib.machinery import ModuleSpec
 
 from ..._inspect.modules import checksum, imported_source
 
@@ -32,9 +33,13 @@ def other_modules(listed: bytes, reloaded: Mapping[str, str]) -> list[str]:
     """Return the names of the loaded modules that are not as listed. ``reloaded``: the sources that
     were executed in modules after their import."""
     global _last
-    asked = listed, len(sys.modules), dict(reloaded)
-    if (last := _last)[0] != asked:
-        last = _last = asked, [x for x in list(sys.modules) if _differs(x, listed, reloaded)]
+    if (last := _last)[0] != (listed, len(sys.modules), reloaded):
+        # Before the modules are counted, or the next call would compare them all again.
+        from ..shipping.project import own_source_of
+
+        names = list(sys.modules)
+        others = [x for x in names if _differs(x, listed, reloaded, own_source_of)]
+        last = _last = (listed, len(names), dict(reloaded)), others
     return last[1]
 
 
@@ -56,9 +61,12 @@ def _parse(listed: bytes) -> tuple[set[bytes], set[bytes]]:
     return entries, {entry[:NAME_BYTES] for entry in entries}
 
 
-def _differs(name: str, listed: bytes, reloaded: Mapping[str, str]) -> bool:
-    from ..shipping.project import own_source_of
-
+def _differs(
+    name: str,
+    listed: bytes,
+    reloaded: Mapping[str, str],
+    own_source_of: Callable[..., tuple[ModuleSpec | None, str]],
+) -> bool:
     entries, names = _parse(listed)
     is_listed = checksum(name).to_bytes(NAME_BYTES, "little") in names
     if not is_listed and listed[:1] != COMPLETE:
