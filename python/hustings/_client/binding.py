@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from .. import _core
 from .._base.tracing import carrying
-from .._inspect.names import is_named, is_sent_by_value
+from .._inspect.names import NUMBERS, is_named, is_sent_by_value
 from .._serialization import input_classes, typed
 from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of, stable_digest
 from .._serialization.portable import PortableFunction
@@ -32,6 +32,7 @@ CALL_CARRIED = "hustings._unpickling:call_carried"
 """Entry point for a callable that is sent with its arguments."""
 Send = Callable[..., "_core.Future[Any]"]
 """Submits a payload of one task with its options."""
+_NUMBERS = frozenset(NUMBERS)
 
 
 class NamedCall:
@@ -178,6 +179,8 @@ class Bound:
         series: Series | None = None,
     ) -> tuple[Send, bytes]:
         """Serialize a call, and return its send function and payload."""
+        if series is not None and series.plain is not None and _has_only_numbers(args, kwargs):
+            return self._pack_alike(args, series, *series.plain)
         cluster = self.cluster
         # A series has a pickler from its second call on, if the script cannot run in between.
         if (script := cluster._script) is not None and not (series and series.pickler):
@@ -230,6 +233,15 @@ class Bound:
                 send = _sender(cluster, call, self._codec, snapshot, bundle, expected)
                 sent = self._sent = identity, bundle, expected, send
             send = sent[3]
+        if series is not None and series.identity:
+            is_plain = (
+                _has_only_numbers(args, kwargs)
+                and not digest
+                and call._options.depends_on is None
+                and type(payload) is bytes
+                and payload == pickle.dumps((args, kwargs), 5)
+            )
+            series.plain = (send, snapshot, expected) if is_plain else None
         if inputs is None and key is None:
             return send, payload
         send = functools.partial(send, inputs=inputs, cache=key)
@@ -238,6 +250,20 @@ class Bound:
                 send = self._cached.watching_files(send, (args, kwargs), key[3])
             send = self._cached.noting_call(send)
         return send, payload
+
+    def _pack_alike(
+        self,
+        args: tuple[Any, ...],
+        series: Series,
+        send: Send,
+        snapshot: FunctionSnapshot | None,
+        expected: object,
+    ) -> tuple[Send, bytes]:
+        """Like ``pack``, for a call that differs from the last one only in its numbers."""
+        if self._cached is not None:
+            key = self._cached.key_of((args, {}), snapshot, expected, series, has_inputs=False)
+            send = functools.partial(send, cache=key)
+        return send, pickle.dumps((args, {}), 5)
 
     def _describe_id(
         self,
@@ -284,6 +310,10 @@ class Bound:
             _name_at(self.cluster, call), function, self._codec, options, (bundle, None)
         )
         bound.schedule(payload, pace)
+
+
+def _has_only_numbers(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    return not kwargs and _NUMBERS.issuperset(map(type, args))
 
 
 def _describe_child(call: Task[..., Any] | NamedCall, digest: bytes) -> dict[str, Any]:

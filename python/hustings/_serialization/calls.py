@@ -38,6 +38,9 @@ class Series:
         self.identity = object() if is_fixed else None
         self.pickler: ArgumentPickler | None = None
         self.digests: dict[Any, tuple[Any, Any]] | None = {} if is_fixed else None
+        self.plain: tuple[Callable[..., Future[Any]], FunctionSnapshot | None, object] | None = None
+        """The send function, snapshot and state of the last call, if it needed nothing but the
+        pickle of its numbers. The next call with numbers has the same."""
         begin_loop()
 
 

@@ -38,6 +38,14 @@ def test_several_iterables_stop_at_the_shortest(cluster: hs.Cluster) -> None:
     assert list(cluster.map(lambda a, b: a * b, [1, 2, 3], [10, 20])) == [10, 40]
 
 
+def test_calls_with_numbers_and_with_other_values_may_follow_each_other(cluster):
+    values = [1, True, 1.0, None, "a", 2, 3, bytes(1 << 20), 4, 5, 2**20_000]
+    given = [*values, cluster.submit(abs, -6), 7]
+    for function in sample_tasks.give_back, lambda x: x, lambda x, held=values: x:
+        results = list(cluster.map(function, given, timeout=60))
+        assert [(type(x), x) for x in results] == [(type(x), x) for x in [*values, 6, 7]]
+
+
 def test_a_buffer_bounds_what_is_taken_from_the_source(cluster: hs.Cluster) -> None:
     taken: list[int] = []
 
