@@ -29,6 +29,12 @@ def computed(*words):
     return named("".join(words))
 
 
+def numbered(number, is_native):
+    """It has no text that could be a path. The call with 0 opens nothing."""
+    name = f"data-{number}"
+    return number and (named(name) if is_native else Path(name).read_text())
+
+
 def beside(gate, *words):
     Path(gate + "-reached").touch()
     pass_gate(gate)

@@ -54,6 +54,20 @@ def test_a_hit_warns_of_files_below_the_working_folder_and_in_named_ones(work):
                 assert cluster.submit(cached, *words).result(30) == "old"
 
 
+def test_a_call_with_only_numbers_has_its_own_files_and_not_those_of_its_neighbours(work):
+    with hs.Cluster.local(1, slots=1) as cluster:
+        cached = cluster.options(cache=True)
+        for number, is_native in (1, True), (2, False):
+            write(name := f"data-{number}", "old")
+            calls = (0, 0.0, number, None), [is_native] * 4
+            assert list(cached.map(reader_tasks.numbered, *calls)) == [0, 0, "old", None]
+            write(name, "new")
+            for other in 0, 0.0, None:
+                assert cached.submit(reader_tasks.numbered, other, is_native).result(30) == other
+            with pytest.warns(hs.HustingsWarning, match=f": {name} changed"):
+                assert cached.submit(reader_tasks.numbered, number, is_native).result(30) == "old"
+
+
 def test_a_native_output_causes_no_warning(work):
     with hs.Cluster.local(1, slots=1) as cluster:
         for attempts in 1, 0:
