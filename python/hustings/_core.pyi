@@ -280,9 +280,11 @@ class FileEvents:
     def __new__(cls) -> FileEvents: ...
     def watch(self, path: str) -> int: ...
     def unwatch(self, watch: int) -> None: ...
-    def take(self) -> list[tuple[int, str, str]]:
-        """The watch, kind and entry of each queued event. Kinds are ``"opened"``, ``"written"``,
-        ``"added"``, ``"gone"`` and ``"overflow"``. Does not block."""
+    def count(self) -> int:
+        """The number of all events until now, taken or not. Does not block."""
+    def take(self) -> tuple[list[tuple[int, str, str]], int]:
+        """The watch, kind and entry of each new event, and ``count``. Kinds are ``"opened"``,
+        ``"written"``, ``"added"``, ``"gone"`` and ``"overflow"``. Does not block."""
 
 @final
 class SignalTimer:

@@ -10,6 +10,7 @@ from .._serialization.portable import reloaded_sources
 
 TIMED_OUT, OTHER_CODE, BY_POSITION, CHANGED_ARGUMENT = 1, 2, 4, 8
 FITTED = 16
+_REPORTED = BY_POSITION | CHANGED_ARGUMENT
 _log = logging.getLogger("hustings")
 _logged: set[str] = set()
 
@@ -26,17 +27,16 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
 
     They are logged too, since a result that only goes to another task warns no reader.
     """
-    marks = OTHER_CODE if attempt.marks & MARKED_INPUT and attempt.keyed_modules is not None else 0
-    marks |= attempt.marks & (BY_POSITION | CHANGED_ARGUMENT)
+    marks = attempt.marks & _REPORTED
     if attempt.host.is_timed_out:
         marks |= TIMED_OUT
         _log.warning("the task timed out, but caught its timeout and returned")
     if (listed := attempt.keyed_modules) is None:
         return marks
-    names = ", ".join(loaded.other_modules(listed, reloaded_sources())) if listed else ""
-    if listed and attempt.has_submitted():
-        names = names or ", ".join(loaded.edited_modules(listed))
-    if names and names not in _logged:
+    others = loaded.other_modules(listed, reloaded_sources()) if listed else []
+    if attempt.children is not None and listed and not others and attempt.has_submitted():
+        others = loaded.edited_modules(listed)
+    if others and (names := ", ".join(others)) not in _logged:
         _logged.add(names)
         _log.warning(
             "results are not cached: a runner has another version of %s than their keys stand "
@@ -44,5 +44,6 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
             "script too if tasks load it by its name",
             names,
         )
-    has_other_state |= attempt.cache is not None and attempt.cache.is_doubtful
-    return marks | (OTHER_CODE if names or has_other_state else 0)
+    if others or has_other_state or attempt.marks & MARKED_INPUT:
+        return marks | OTHER_CODE
+    return marks | OTHER_CODE if attempt.cache is not None and attempt.cache.is_doubtful else marks

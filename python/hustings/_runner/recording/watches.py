@@ -54,8 +54,9 @@ class Root(NamedTuple):
 class Observation:
     """The file events below some roots since a call began."""
 
-    def __init__(self, roots: list[Root]) -> None:
-        self.roots = roots
+    def __init__(self, roots: list[Root], count: int) -> None:
+        self.roots, self.count = roots, count
+        """``count``: the events of the process before it began."""
         self.paths: dict[str, set[str]] = {}
         """The kinds of each path's events; see ``FileEvents.take``."""
         self.is_complete = True
@@ -72,7 +73,7 @@ class Observation:
 
     def copy(self) -> Observation:
         """Return the events so far."""
-        made = Observation(self.roots)
+        made = Observation(self.roots, self.count)
         made.paths = {path: kinds.copy() for path, kinds in self.paths.items()}
         made.is_complete = self.is_complete
         return made
@@ -92,17 +93,18 @@ class Watches:
         self._open: set[weakref.ref[Observation]] = set()
         """An observation lasts as long as a call has it."""
         self._shared: tuple[str, Observation] | None = None
-        """A working folder and its observation, until the next event. Calls that begin before that
-        get the same events, so they need none of their own."""
+        """A working folder and its observation. Calls that begin before the next event get the same
+        events, so they need none of their own."""
 
     def begin(self, folder: str, others: Sequence[Root] = ()) -> Observation:
         """Observe the working folder and these roots from now on."""
-        with self._lock:
-            if events := self._events.take():
-                self._note(events)
-            if not others and (shared := self._shared) is not None and shared[0] == folder:
+        if not others and (shared := self._shared) is not None:  # noqa: SIM102
+            if shared[0] == folder and shared[1].count == self._events.count():
                 return shared[1]
-            observation = Observation(roots := [root_of(folder, True), *others])
+        with self._lock:
+            self._shared = None
+            roots = [root_of(folder, True), *others]
+            observation = Observation(roots, self._note_new())
             self._open.add(weakref.ref(observation, self._open.discard))
             for root in roots:
                 if root not in self._walked or (root is not roots[0] and self._has_moved(root)):
@@ -117,16 +119,23 @@ class Watches:
         """Return a copy with all events until now; ``None`` if there were none."""
         if self._forks != _forks:  # a fork must not take the events of its parent
             return observation.copy()
+        if observation.count == self._events.count():
+            return None
         with self._lock:
-            if events := self._events.take():
-                self._note(events)
+            self._note_new()
             return observation.copy() if observation.paths or not observation.is_complete else None
+
+    def _note_new(self) -> int:
+        """Return the number of all events until now."""
+        events, count = self._events.take()
+        if events:
+            self._note(events)
+        return count
 
     def _observations(self) -> list[Observation]:
         return [found for x in self._open.copy() if (found := x()) is not None]
 
     def _note(self, events: list[tuple[int, str, str]]) -> None:
-        self._shared = None
         observations, added = self._observations(), set()
         for watch, kind, name in events:
             if kind == "overflow":
