@@ -35,9 +35,9 @@ BOUNDS: dict[str, float] = {
     "plain: bytecodes in the runner": 765,
     "cached: allocations in the script": 81,
     "cached: allocations in the nodes": 175,
-    "cached: allocations in the runners": 56,
+    "cached: allocations in the runners": 52,
     "cached: bytecodes in the script": 480,
-    "cached: bytecodes in the runner": 1_195,
+    "cached: bytecodes in the runner": 1_145,
 }
 """The nodes have the most room, since their counts depend on how many tasks share an entry."""
 TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3

@@ -47,7 +47,7 @@ leadership: $(OPTIMISED_BUILD)  ## 2 min: 30 faults of the holder (full: 200) an
 restarts: $(OPTIMISED_BUILD)  ## 2 min: 13 orders (full: all 90) of stopping and starting three voters, in memory and on disk
 	for where in memory disk; do $(BIN)/python tests/support/restart_orders.py $$where $(call size,7,1); done
 
-limits: $(OPTIMISED_BUILD)  ## 3 min: each limit on a count at 2 % (full: 90 %, hours), with a failover and a restart; LIMITS=keys
+limits: $(OPTIMISED_BUILD)  ## 3 min: each limit on a count at 2 % (full: 90 %, about an hour), with a failover and a restart; LIMITS=keys
 	$(MAKE) test-rust ONLY=a_thousand_workers
 	$(BIN)/python tests/limits.py --share $(call size,0.02,0.9) $(LIMITS)
 
