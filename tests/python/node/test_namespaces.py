@@ -110,7 +110,10 @@ def run_trial(site: Site, cluster: hs.Cluster, desk: str) -> None:
             told["joined"] = time.monotonic() - began
             hosts.cut(cut)
             since = time.monotonic()
-            eventually(lambda: (now := cluster.leader) and now.name != first.name, 60)
+            # While others name the old leader, a question waits for it by its measured answers.
+            eventually(
+                lambda: (now := cluster.snapshot(timeout=60).leader) and now.name != first.name, 60
+            )
             told["leaderless"] = time.monotonic() - since
         if x == TASKS * 8 // 10:
             hosts.heal(cut)
