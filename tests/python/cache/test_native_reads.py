@@ -13,6 +13,7 @@ from harness import eventually
 from hustings._platform import IS_LINUX
 from hustings._runner.recording import watches
 from hustings._runner.recording.inputs import MAX_DIGESTED_OBSERVED
+from hustings._runner.recording.named import named_paths
 from hustings._serialization.caching.files import is_settled, stamp_of
 
 pytestmark = [
@@ -66,6 +67,20 @@ def test_a_call_with_only_numbers_has_its_own_files_and_not_those_of_its_neighbo
                 assert cached.submit(reader_tasks.numbered, other, is_native).result(30) == other
             with pytest.warns(hs.HustingsWarning, match=f": {name} changed"):
                 assert cached.submit(reader_tasks.numbered, number, is_native).result(30) == "old"
+
+
+def test_a_function_that_is_changed_in_place_is_searched_again():
+    def read(number, path):
+        return number
+
+    def edited(number, path):
+        return "new.csv"
+
+    assert named_paths(read, (1,), {}) is None
+    read.__defaults__ = ("default.csv",)
+    assert named_paths(read, (1,), {}).paths == ["default.csv"]
+    read.__code__, read.__defaults__ = edited.__code__, None
+    assert named_paths(read, (1,), {}).paths == ["new.csv"]
 
 
 def test_a_native_output_causes_no_warning(work):

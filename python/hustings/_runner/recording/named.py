@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import PurePath
-from types import FunctionType, MethodType
+from types import CodeType, FunctionType, MethodType
 from typing import Any, NamedTuple
 
 from ..._inspect.code import cell_value
@@ -37,8 +37,8 @@ class _Analysis(NamedTuple):
 
 
 _analysed: dict[tuple[int, ...], _Analysis] = {}
-_last_plain: tuple[FunctionType, _Analysis] | None = None
-"""The last function without a closure and defaults, whose call had only numbers."""
+_last_plain: tuple[CodeType, _Analysis] | None = None
+"""The code of the last function that was called with nothing but numbers."""
 
 
 class Named(NamedTuple):
@@ -61,15 +61,16 @@ def named_paths(fn: Any, args: Any, kwargs: dict[str, Any]) -> Named | None:
     """Look at the first objects of a call. ``None`` if it has no text and uses no cache."""
     global _last_plain
     given, last = [], _last_plain
-    if kwargs or not _WITHOUT_TEXT.issuperset(map(type, args)):
-        given = [x for x in (*args, *kwargs.values()) if type(x) not in _WITHOUT_TEXT]
+    for value in (*args, *kwargs.values()) if kwargs else args:
+        if type(value) not in _WITHOUT_TEXT:
+            given.append(value)
     try:
-        if not given and last is not None and last[0] is fn and last[1].reads.is_current():
-            known = last[1]
-        elif given or type(fn) is not FunctionType or fn.__closure__ or fn.__defaults__:
+        if given or type(fn) is not FunctionType or fn.__closure__ or fn.__defaults__:
             known = _analyse(given := [fn, *given])
+        elif last and last[0] is fn.__code__ and last[1].reads.is_current():
+            known = last[1]
         else:
-            _last_plain = fn, (known := _analyse([fn]))
+            _last_plain = fn.__code__, (known := _analyse([fn]))
         return _search(given, known) if given or known.places or known.texts else None
     except Exception:  # such as a library's path that has no local form
         return None

@@ -176,6 +176,8 @@ class Reads(Walk):
 
     def is_current(self) -> bool:
         """Return True if the names still lead to the same code, and to data of the same types."""
+        if not self._bindings:  # each call asks, and even an empty loop allocates
+            return True
         for names, name, known in self._bindings.values():
             value = names.get(name, ABSENT)
             if value is not known and type(value) is not known:
