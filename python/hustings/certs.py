@@ -5,8 +5,9 @@
     authority (ca.pem, ca.key)  --issues-->  a folder for each node, script and operator:
                                              ca.pem, cert.pem, key.pem   (tls=DIR, --tls DIR)
 
-Whoever has the authority's key can let anybody in: keep it where certificates are issued, and
-nowhere else.
+The authority's key can admit anybody, so in production it stays where certificates are issued.
+For a lab, copy the authority's folder to each computer and give that as ``tls``: each node and
+script then issues its own certificate in memory, and scripts are admins.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def check_folder(value: object, field: str = "tls") -> str | None:
         return None
     if not isinstance(value, (str, os.PathLike)) or not os.fspath(value):
         files = f"ca.pem, {CERT}, key.pem"
-        raise ConfigError(f"{field}={value!r}: give the path of a folder with {files}")
+        raise ConfigError(f"{field}={value!r}: give the path of a folder with {files}, or ca.key")
     return str(os.fspath(value))
 
 
@@ -182,7 +183,8 @@ def revoke(token: str, *, ca: AnyPath) -> None:
 
 
 def read(folder: AnyPath) -> Holder:
-    """Whose certificate lies in ``folder``; checked as a node would check its own.
+    """Whose certificate lies in ``folder``; checked as a node would check its own. For the folder
+    of an authority, that of the admin which a script would issue to itself.
 
     Raises:
         TlsConfigError: a file is missing, broken, or readable by others.

@@ -37,13 +37,14 @@ _SETTINGS = (
     "LOG",
     "TLS",
     "TOKEN",
+    "ALLOW_USERS",
     "MALLOC",
     "IMPORT_SCRIPT",
     "PLATFORM",
 )
 """``HUSTINGS_*`` names that are no knobs: file, profile, where ``up`` keeps its state, whom
-clients ask, what is logged, this end's certificate, a join token, the allocator, whether runners
-import the script, the system whose implementations are used."""
+clients ask, what is logged, this end's certificate, a join token, further users, the allocator,
+whether runners import the script, the system whose implementations are used."""
 _INTERNAL = (
     "RUN_FOLDER",
     "JOB_CANCELLED",

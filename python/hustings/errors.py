@@ -106,7 +106,7 @@ class PlatformError(ConfigError):
 
 
 class AuthError(HustingsError):
-    """No certificate was shown, it is not taken, its role does not suffice; a token is refused."""
+    """The other end belongs to another user, or a certificate, its role or a token is refused."""
 
 
 class InvalidPeersError(ConfigError):

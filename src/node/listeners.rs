@@ -2,38 +2,48 @@
 
 use crate::dashboard::{self, Scrape, Served};
 use crate::net::access::Entrance;
-use crate::net::{address, listen};
+use crate::net::address;
+use crate::net::allowed_users::AllowedUsers;
+use crate::net::listen::{self, Bound};
 use crate::options::NodeOptions;
 use crate::platform::spawn;
 use crate::services::enrolment::{self, EnrolmentServer};
 use crate::services::server::{self, Services};
 use crate::tls::authority::Authority;
+use crate::tls::files::has_only_authority;
 use crate::tls::{Role, Tls};
-use hustings_core::error::{Error, Result};
+use hustings_core::error::Result;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 
 /// The listeners of a node.
 pub(crate) struct Listeners {
     pub tls: Option<Arc<Tls>>,
-    listener: TcpListener,
-    /// The address for other nodes.
-    pub address: String,
-    /// The clients' own listener and its address.
-    clients: Option<(TcpListener, String)>,
+    /// Who may be at the other end of a connection without TLS.
+    pub users: AllowedUsers,
+    nodes: Listener,
+    /// The clients' own listener.
+    clients: Option<Listener>,
     pub authority: Option<Arc<Authority>>,
     enrolment: Option<EnrolmentServer>,
     http: dashboard::Listeners,
 }
 
 impl Listeners {
-    pub(crate) async fn open(options: &NodeOptions) -> Result<Listeners> {
+    pub(crate) async fn open(options: &mut NodeOptions) -> Result<Listeners> {
         let tls = match &options.tls {
             Some(folder) => Some(Tls::open_for_node(folder, &options.name)?),
             None => None,
         };
+        let users = match tls {
+            Some(_) => AllowedUsers::default(),
+            None => AllowedUsers::from_environment()?,
+        };
+        let endpoints = &mut options.endpoints;
+        if endpoints.page.is_some() && endpoints.page_tls.is_none() {
+            endpoints.page_tls = options.tls.clone().filter(|folder| has_only_authority(folder));
+        }
         let place = (options.listen.as_str(), options.advertise.as_deref());
-        let (listener, address) = open(place, "advertise", &tls).await?;
+        let nodes = open(place, "advertise", &tls).await?;
         let clients = match &options.clients {
             Some(own) => {
                 let place = (own.listen.as_str(), own.advertise.as_deref());
@@ -43,22 +53,20 @@ impl Listeners {
         };
         let (authority, enrolment) = enrolment::open(options.enrolment.clone(), &tls).await?;
         let http = dashboard::Listeners::bind(&options.endpoints, tls.is_some()).await?;
-        Ok(Listeners { tls, listener, address, clients, authority, enrolment, http })
+        Ok(Listeners { tls, users, nodes, clients, authority, enrolment, http })
     }
 
     /// Puts the bound ports into `options`, so that a restart listens at the same ones.
     pub(crate) fn pin(&self, options: &mut NodeOptions) {
-        let pin = |listen: &mut String, bound: Option<String>| {
-            bound.into_iter().for_each(|bound| *listen = bound);
-        };
-        let bound = |listener: &TcpListener| Some(listener.local_addr().ok()?.to_string());
-        pin(&mut options.listen, bound(&self.listener));
-        if let (Some(own), Some((listener, _))) = (&mut options.clients, &self.clients) {
-            pin(&mut own.listen, bound(listener));
+        options.listen.clone_from(&self.nodes.bound.address);
+        if let (Some(own), Some(clients)) = (&mut options.clients, &self.clients) {
+            own.listen.clone_from(&clients.bound.address);
         }
         let (Served { metrics, page }, endpoints) = (self.served(), &mut options.endpoints);
         for (endpoint, bound) in [(&mut endpoints.metrics, metrics), (&mut endpoints.page, page)] {
-            endpoint.iter_mut().for_each(|endpoint| pin(&mut endpoint.listen, bound.clone()));
+            if let (Some(endpoint), Some(bound)) = (endpoint, bound) {
+                endpoint.listen = bound;
+            }
         }
     }
 
@@ -72,23 +80,28 @@ impl Listeners {
         self.http.served()
     }
 
+    /// The address for other nodes.
+    pub(crate) fn address(&self) -> String {
+        self.nodes.advertised.clone()
+    }
+
     /// The address of the clients' own listener; empty if they have none.
     pub(crate) fn client_address(&self) -> String {
-        self.clients.as_ref().map(|(_, address)| address.clone()).unwrap_or_default()
+        self.clients.as_ref().map(|clients| clients.advertised.clone()).unwrap_or_default()
     }
 
     pub(crate) fn serve(self, services: &Services, scrape: Scrape) {
         self.http.serve(scrape);
-        let serve = |listener, entrance| {
-            let serving = server::serve(services.clone(), listener, self.tls.clone(), entrance);
-            spawn(serving);
+        let serve = |bound: Bound, entrance| {
+            let (tls, users) = (self.tls.clone(), self.users.clone());
+            spawn(server::serve(services.clone(), bound.listener, tls, users, entrance));
         };
         match self.clients {
-            Some((listener, address)) => {
-                serve(self.listener, Entrance::Nodes { clients: address.into() });
-                serve(listener, Entrance::Clients { nodes: self.address.into() });
+            Some(clients) => {
+                serve(self.nodes.bound, Entrance::Nodes { clients: clients.advertised.into() });
+                serve(clients.bound, Entrance::Clients { nodes: self.nodes.advertised.into() });
             }
-            None => serve(self.listener, Entrance::Common),
+            None => serve(self.nodes.bound, Entrance::Common),
         }
         if let Some(enrolment) = self.enrolment {
             spawn(enrolment.serve(services.peer.view.clone()));
@@ -96,19 +109,19 @@ impl Listeners {
     }
 }
 
-/// Listens at `listen`. Returns the address to tell others: `advertised` if given. `field` is the option that errors
-/// name.
+/// A listener for gRPC, and the address to tell others.
+struct Listener {
+    bound: Bound,
+    advertised: String,
+}
+
+/// Listens at `listen`. `field` is the option that errors name.
 async fn open(
     (listen, advertised): (&str, Option<&str>),
     field: &str,
     tls: &Option<Arc<Tls>>,
-) -> Result<(TcpListener, String)> {
+) -> Result<Listener> {
     let advertised = advertised.map(address::check_one).transpose()?;
-    let bound = listen::bind(listen, tls.is_some(), advertised.is_some(), Some(field));
-    let listener = bound.await?;
-    let here = listener
-        .local_addr()
-        .map_err(|e| Error::Bind { address: listen.to_owned(), reason: e.to_string() })?;
-    let address = advertised.unwrap_or_else(|| here.to_string());
-    Ok((listener, address))
+    let bound = listen::bind(listen, tls.is_some(), advertised.is_some(), Some(field)).await?;
+    Ok(Listener { advertised: advertised.unwrap_or_else(|| bound.address.clone()), bound })
 }

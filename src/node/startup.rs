@@ -129,7 +129,7 @@ impl Inherited {
 /// Starts all parts of the node. Each gets the handles that it uses.
 pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>) -> Result<Parts> {
     let clock = Clock::start();
-    let listeners = Listeners::open(&options).await?;
+    let listeners = Listeners::open(&mut options).await?;
     if listeners.is_worker() {
         options.may_vote = false;
     }
@@ -171,7 +171,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     let (driver, inputs) = DriverHandle::new(&me.name);
 
     let message_bytes = peer_message_bytes(&config.limits);
-    let dialler = Dialler::new(listeners.tls.clone());
+    let dialler = Dialler::new(listeners.tls.clone()).allowing(listeners.users.clone());
     let peers = Arc::new(GrpcRaftTransport::new(me.id, message_bytes, dialler.clone()));
     let injector = FaultInjector::new(me.id, Arc::default());
     let behind = Arc::new(FaultyRaftTransport::new(peers.clone(), injector.clone()));
@@ -540,7 +540,7 @@ fn member_of(
         id: identity.map_or_else(|| NodeId(random_u64().max(1)), |identity| identity.node),
         incarnation: identity.map_or(0, |identity| identity.incarnation),
         name: options.name.clone(),
-        address: listeners.address.clone(),
+        address: listeners.address(),
         client_address: listeners.client_address(),
         slots: options.slots,
         position: options.position,

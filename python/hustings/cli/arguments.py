@@ -212,7 +212,8 @@ def add_tls(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--tls",
         metavar="FOLDER",
-        help="this end's certificate, from `hustings certs` (default: HUSTINGS_TLS; none: no TLS)",
+        help="this end's certificate, or the folder of `hustings certs init` (default: "
+        "HUSTINGS_TLS; none: no TLS)",
     )
 
 

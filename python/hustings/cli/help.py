@@ -35,6 +35,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
             "run one node in the foreground",
             "node --tasks app --data-dir state",
             "node --tasks app --listen 127.0.0.1:7401 --join 127.0.0.1:7400",
+            "node --tasks app --tls lab --listen lab2:7400 --join lab1:7400",
             "node --tasks app --token @token --join 10.0.0.1:7400 --exit-when-idle 10m",
         ],
     },
@@ -129,6 +130,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         "handover": ["move leadership to another voter", "handover", "handover n3"],
         "certs": [
             "certificates for several machines",
+            "certs init lab",
             "certs init ca",
             "certs node a --ca ca --out tls/a",
             "certs client scripts --ca ca --out tls/scripts --days 90",

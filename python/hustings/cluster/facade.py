@@ -888,8 +888,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """Serves the live view on this machine, at ``port`` of 127.0.0.1 (0: a free one), until
         ``close()`` of what is returned, the end of its ``with`` block, or that of the cluster.
 
-        The buttons that kill, freeze, cut off and heal nodes work for anyone with its ``url``,
-        which holds a secret; others who find the port only look.
+        Other users of the machine are refused. The buttons that kill, freeze, cut off and heal
+        nodes need the whole ``url``, which holds a secret.
 
         Raises:
             BindError: The port is taken.

@@ -11,6 +11,7 @@ import threading
 import time
 import warnings
 import weakref
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -72,11 +73,18 @@ _INHERITED = (
 """The arguments that a node passes on to those that are added to its group."""
 
 
-def default_name(tls: str | None) -> str:
-    """Return the certificate's name, or else one made of the host and the process id."""
-    if tls is not None:
+def default_name(tls: str | None, data_dir: str | None) -> str:
+    """Return the certificate's name, or else one made of the host and the process id.
+
+    With TLS, a member keeps its name. So a data directory, which outlasts the process, takes the
+    place of the process id.
+    """
+    if tls is not None and certs.holds_certificate(tls):
         return certs.read(tls).name
-    return f"{socket.gethostname().split('.')[0]}-{os.getpid()}"
+    host = socket.gethostname().split(".")[0]
+    if tls is None or data_dir is None:
+        return f"{host}-{os.getpid()}"
+    return f"{host}-{zlib.crc32(os.fsencode(os.path.abspath(data_dir))):08x}"
 
 
 def check_endpoint(name: str, value: object, is_open: object) -> tuple[str, bool] | None:
@@ -189,7 +197,8 @@ class Node(FixedSettings):
       other. ``advertise_clients`` is to it what ``advertise`` is to ``listen``.
     - ``tls``: the folder with this node's certificate, see :mod:`hustings.certs` (default:
       HUSTINGS_TLS). Then all its connections are inside TLS, it may listen beyond loopback, and its
-      name is the certificate's.
+      name is the certificate's. With the folder of an authority, it issues its own certificate.
+      Without TLS, only processes of the same user can connect.
     - ``ca``, ``admit``: with the authority's folder it renews the certificates of members; with
       ``admit="HOST:PORT"`` too, nodes that have a token get theirs there.
     - ``allow_faults``: any client may break its links and its clock (``Cluster.partition`` and so
@@ -200,13 +209,13 @@ class Node(FixedSettings):
     - ``metrics``, ``http``: addresses, ``"127.0.0.1:9464"`` for instance. There Prometheus reads
       ``/metrics``, and a browser sees the cluster live. Both are for reading only, plain text, and
       on loopback, unless ``metrics_open`` or ``http_open`` says that other machines may read along.
-    - ``http_failures``, ``http_values``: the page shows what failed tasks said only where every
-      local program can ask the node for it anyhow, or with the first; arguments, results and
-      signals only with the second.
+      Without ``http_open``, the page is for the node's user only.
+    - ``http_failures``, ``http_values``: with TLS or ``http_open``, the page shows what failed
+      tasks said only with the first; it shows arguments, results and signals only with the second.
     - ``http_start``: the command that the page shows for nodes that are gone, such as
       ``"ssh {host} sudo systemctl start hustings@{name}"``.
     - ``http_tls``: the folder of a client's certificate, with which the page asks a cluster that
-      uses TLS.
+      uses TLS; not needed if ``tls`` is the folder of an authority.
     - ``otlp``, ``"http://127.0.0.1:4317"`` for instance: the OpenTelemetry collector that is sent
       the spans of traced tasks while this node leads; by default that of
       OTEL_EXPORTER_OTLP_ENDPOINT. Only builds with the cargo feature ``otel`` can.
@@ -274,7 +283,8 @@ class Node(FixedSettings):
         self.task_count = len(functions)
         """How many tasks ``tasks`` led to."""
         places = cores() if slots is None else check_slots(slots, 0)
-        name, config = name or default_name(tls), with_store(config, external_store)
+        data_dir = check_data_dir(data_dir)
+        name, config = name or default_name(tls, data_dir), with_store(config, external_store)
         config._warn_unused(has_score_fn=check_score_fn(score_fn) is not None)
         if config.faults is not None:
             check_live(config.faults)
@@ -292,7 +302,7 @@ class Node(FixedSettings):
             allow_faults=bool(allow_faults),
             load=_own_load(name, choose_load("load", idle, load)),
             config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
-            data_dir=check_data_dir(data_dir),
+            data_dir=data_dir,
             runner_argv=release.resolve_command(runner_argv()),
             runner_env=runner_env(
                 modules,

@@ -57,6 +57,7 @@ pub use crate::proto::{Refusal, Schedule, TaskSpec};
 use crate::clock::Clock;
 use crate::content::naming::RecentValues;
 use crate::net::address;
+use crate::net::allowed_users::AllowedUsers;
 use crate::net::dialling::Dialler;
 use crate::platform::sockets::BlockingStream;
 use crate::platform::watch::{Sender, channel};
@@ -261,7 +262,9 @@ pub(crate) fn check_folder(folder: &Path) -> Result<()> {
 
 /// Creates this client's dialler. The certificate must be one for clients.
 fn dialler(folder: Option<&Path>) -> Result<Dialler> {
-    let Some(folder) = folder else { return Ok(Dialler::default()) };
+    let Some(folder) = folder else {
+        return Ok(Dialler::default().allowing(AllowedUsers::from_environment()?));
+    };
     let tls = Tls::open(folder)?;
     let me = tls.current().me.clone();
     if me.role.is_node() {

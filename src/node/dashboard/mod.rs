@@ -1,7 +1,7 @@
 //! The two HTTP servers of a node: metrics for Prometheus, and the dashboard. Both are read-only.
 //!
 //! ```text
-//!   socket ──▶ server (limits) ──▶ guard (method, host, origin) ──▶ scrape, or page ──▶ feed ──▶ a client of the cluster
+//!   socket ──▶ server (limits, user) ──▶ guard (method, host, origin) ──▶ scrape, or page ──▶ feed ──▶ a client of the cluster
 //! ```
 //!
 //! Each server has its own listener, on loopback by default, and accepts only GET and HEAD. A script
@@ -32,6 +32,7 @@ pub use trouble::{QUESTIONS, Texts, answer as answer_page};
 pub use work::description;
 
 use crate::client;
+use crate::net::allowed_users::AllowedUsers;
 use crate::net::listen::{listen_at, resolve};
 use crate::platform::spawn;
 use crate::tls::Tls;
@@ -50,7 +51,7 @@ const MAX_COMMAND: usize = 1_000;
 pub struct Endpoint {
     /// `host:port`; port 0 takes a free port.
     pub listen: String,
-    /// Also allow addresses other than loopback. There is no encryption and no authentication.
+    /// Also allow addresses other than loopback, and all users. There is no encryption and no authentication.
     pub open: bool,
 }
 
@@ -70,7 +71,7 @@ pub struct Endpoints {
     /// The folder with a client certificate, which the dashboard needs if the cluster uses TLS.
     pub page_tls: Option<PathBuf>,
     /// The dashboard tells messages, tracebacks and output of failed tasks in any case. Otherwise it does so only where
-    /// every program that reaches it can ask the node for them: on loopback, without TLS.
+    /// every program that reaches it can ask the node for them: it is not open, and the node has no TLS.
     pub page_failures: bool,
     /// Where it shows those, it shows arguments, results and signals too.
     pub page_values: bool,
@@ -82,6 +83,7 @@ pub struct Endpoints {
 pub(crate) struct Listeners {
     metrics: Option<(TcpListener, bool)>,
     page: Option<(TcpListener, bool)>,
+    page_users: AllowedUsers,
     page_tls: Option<PathBuf>,
     about: About,
 }
@@ -101,9 +103,10 @@ impl Listeners {
         check_page_tls(endpoints, secret)?;
         check_start(endpoints.page_start.as_deref())?;
         let page = bind("http", endpoints.page.as_ref()).await?;
-        let address = page.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
-        let is_private = !secret && address.is_some_and(|address| address.ip().is_loopback());
-        let texts = match endpoints.page_failures || is_private {
+        let is_private = endpoints.page.as_ref().is_some_and(|page| !page.open);
+        let page_users =
+            if is_private { AllowedUsers::from_environment()? } else { AllowedUsers::Any };
+        let texts = match endpoints.page_failures || (is_private && !secret) {
             true if endpoints.page_values => Texts::Values,
             true => Texts::All,
             false if endpoints.page_values && page.is_some() => {
@@ -118,6 +121,7 @@ impl Listeners {
             page_tls: endpoints.page_tls.clone(),
             metrics: bind("metrics", endpoints.metrics.as_ref()).await?,
             page,
+            page_users,
             about: About { texts, start: endpoints.page_start.clone() },
         })
     }
@@ -138,12 +142,12 @@ impl Listeners {
             // Prometheus uses host names. If metrics are open to the network, the check of names would protect nothing.
             let names = if open { guard::Names::Any } else { guard::Names::Loopback };
             let site: Arc<dyn Site> = Arc::new(scrape);
-            spawn(server::serve(listener, site, names));
+            spawn(server::serve(listener, site, names, AllowedUsers::Any));
         }
         if let Some((listener, _)) = self.page {
             let site: Arc<dyn Site> =
                 Arc::new(page::Page::start(address, self.page_tls, self.about));
-            spawn(server::serve(listener, site, guard::Names::Loopback));
+            spawn(server::serve(listener, site, guard::Names::Loopback, self.page_users));
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The dashboard of a script's own cluster. The page's requests and the actions of its buttons are passed to the
-//! script, which alone knows the faults that it has injected. It listens only on loopback.
+//! script, which alone knows the faults that it has injected. It listens only on loopback, for the allowed users.
 
 use super::answer::{self, Answer, JSON};
 use super::feed::VIEWERS;
 use super::guard::Names;
 use super::server::{self, CONNECTIONS, Line, Site};
 use super::{events, files, page};
+use crate::net::allowed_users::AllowedUsers;
 use crate::platform::{lock, spawn};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -50,6 +51,7 @@ pub struct ScriptServer {
 impl ScriptServer {
     /// Serves at `port`, or at a free port for 0. Without a `key` there are no actions.
     pub async fn start(port: u16, key: Option<String>) -> Result<Self> {
+        let users = AllowedUsers::from_environment()?;
         let wanted = format!("127.0.0.1:{port}");
         let failed =
             |e: std::io::Error| Error::Bind { address: wanted.clone(), reason: e.to_string() };
@@ -57,7 +59,7 @@ impl ScriptServer {
         let address = listener.local_addr().map_err(failed)?.to_string();
         let (script, questions) = mpsc::channel(CONNECTIONS);
         let site = Arc::new(ScriptPage { script, key, viewers: Arc::new(Semaphore::new(VIEWERS)) });
-        let listener = Some(spawn(server::serve(listener, site, Names::Loopback))).into();
+        let listener = Some(spawn(server::serve(listener, site, Names::Loopback, users))).into();
         Ok(ScriptServer {
             address,
             questions: questions.into(),

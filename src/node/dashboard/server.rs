@@ -3,9 +3,12 @@
 
 use super::answer::{self, Answer};
 use super::guard::{self, Names};
-use crate::platform::forks::ClosedOnFork;
+use crate::net::acceptor::{Arrival, arrivals};
+use crate::net::allowed_users::AllowedUsers;
 use crate::platform::spawn;
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
@@ -28,8 +31,6 @@ const ANSWER_TTL: Duration = Duration::from_secs(30);
 const BUFFER: usize = 16 << 10;
 /// Maximum number of headers in a request.
 const HEADERS: usize = 64;
-/// Pause after a failed accept.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
 /// Answers the requests on a listener.
 pub(crate) trait Site: Send + Sync {
@@ -69,19 +70,33 @@ impl Line {
     }
 }
 
+/// Takes the place of the site for a user who is not allowed.
+struct Forbidden(String);
+
+impl Site for Forbidden {
+    fn answer(&self, _: Parts, _: Incoming, _: Arc<Line>) -> BoxFuture<'static, Answer> {
+        Box::pin(std::future::ready(answer::sentence(StatusCode::FORBIDDEN, &self.0)))
+    }
+}
+
 /// Serves until the node ends.
-pub(crate) async fn serve(listener: TcpListener, site: Arc<dyn Site>, names: Names) {
-    let _unshared = ClosedOnFork::new(&listener);
+pub(crate) async fn serve(
+    listener: TcpListener,
+    site: Arc<dyn Site>,
+    names: Names,
+    users: AllowedUsers,
+) {
     let seats = Arc::new(Semaphore::new(CONNECTIONS));
-    loop {
-        let Ok((socket, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_AGAIN).await;
-            continue;
-        };
+    let mut arrivals = arrivals(listener, users);
+    while let Some(Arrival { stream, stranger, .. }) = arrivals.next().await {
         let Ok(seat) = seats.clone().try_acquire_owned() else { continue };
         let site = site.clone();
         spawn(async move {
-            converse(socket, site, names).await;
+            let site = match stranger {
+                Some(stranger) => Arc::new(Forbidden(stranger.refusal("page").await)),
+                None => site,
+            };
+            converse(stream, site, names).await;
             drop(seat);
         });
     }

@@ -1,6 +1,7 @@
-//! Accepts connections: limits their number, sets up TLS, and closes those that stay silent.
+//! Accepts connections: limits their number, identifies the caller by TLS or by its user, and closes those that stay silent.
 
 use super::access::Caller;
+use super::allowed_users::{AllowedUsers, Stranger};
 use super::socket::{Socket, Wire};
 use crate::platform::forks::ClosedOnFork;
 use crate::platform::spawn;
@@ -12,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,6 +29,14 @@ const LINGER_BYTES: u64 = 64 << 10;
 
 /// Returns the TLS configuration for a new connection.
 pub type TlsSource = Arc<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+
+/// A new connection.
+pub(crate) struct Arrival<S> {
+    pub stream: S,
+    /// Where it comes from, for the log.
+    pub from: String,
+    pub stranger: Option<Stranger>,
+}
 
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
@@ -45,30 +54,21 @@ impl Acceptor {
     pub const NODE: Acceptor =
         Acceptor { connections: 16_384, handshakes: 256, patience: Duration::from_secs(5) };
 
-    /// Returns the accepted connections. Listening ends when the stream is dropped.
+    /// Returns the accepted connections. Listening ends when the stream is dropped. `users` counts only without TLS.
     pub fn open(
         self,
         listener: TcpListener,
         secrecy: Option<TlsSource>,
+        users: AllowedUsers,
     ) -> ReceiverStream<io::Result<Socket>> {
-        let listener = (ClosedOnFork::new(&listener), listener);
-        let incoming = stream::unfold(listener, |listener| async {
-            loop {
-                let Ok((tcp, from)) = listener.1.accept().await else {
-                    tokio::time::sleep(ACCEPT_AGAIN).await;
-                    continue;
-                };
-                let _ = tcp.set_nodelay(true);
-                return Some(((tcp, from.to_string()), listener));
-            }
-        });
-        self.admit(incoming.boxed(), secrecy)
+        let users = if secrecy.is_some() { AllowedUsers::Any } else { users };
+        self.admit(arrivals(listener, users), secrecy)
     }
 
-    /// The same for connections of any kind, each with a text that says where it comes from.
+    /// The same for connections of any kind.
     pub(crate) fn admit<S>(
         self,
-        incoming: BoxStream<'static, (S, String)>,
+        incoming: BoxStream<'static, Arrival<S>>,
         secrecy: Option<TlsSource>,
     ) -> ReceiverStream<io::Result<Socket>>
     where
@@ -88,7 +88,7 @@ impl Acceptor {
 
     async fn accept<S>(
         self,
-        mut incoming: BoxStream<'static, (S, String)>,
+        mut incoming: BoxStream<'static, Arrival<S>>,
         secrecy: Option<TlsSource>,
         sender: &mpsc::Sender<io::Result<Socket>>,
     ) where
@@ -97,12 +97,21 @@ impl Acceptor {
     {
         let places = Arc::new(Semaphore::new(self.connections));
         let shaking = Arc::new(Semaphore::new(self.handshakes));
-        while let Some((stream, from)) = incoming.next().await {
+        while let Some(Arrival { stream, from, stranger }) = incoming.next().await {
             let Ok(place) = places.clone().try_acquire_owned() else {
                 let most = self.connections;
                 tracing::warn!(%from, most, "closed a connection: there are too many");
                 continue;
             };
+            if let Some(stranger) = stranger {
+                let sender = sender.clone();
+                spawn(async move {
+                    let caller = Caller::Stranger(stranger.refusal("node").await.into());
+                    let socket = Socket::accepted(stream.into(), caller, self.patience, place);
+                    let _ = sender.send(Ok(socket)).await;
+                });
+                continue;
+            }
             let Some(secrecy) = &secrecy else {
                 let socket = Socket::accepted(stream.into(), Caller::Local, self.patience, place);
                 if sender.send(Ok(socket)).await.is_err() {
@@ -164,6 +173,27 @@ impl Acceptor {
             }
         }
     }
+}
+
+/// The connections of `listener`, without end.
+pub(crate) fn arrivals(
+    listener: TcpListener,
+    users: AllowedUsers,
+) -> BoxStream<'static, Arrival<TcpStream>> {
+    let next = |(unshared, listener, users): (ClosedOnFork, TcpListener, AllowedUsers)| async {
+        loop {
+            let Ok((stream, from)) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_AGAIN).await;
+                continue;
+            };
+            // The connection was reset, or no file descriptor is free. An allowed caller connects again.
+            let Ok(stranger) = users.find_stranger(&stream) else { continue };
+            let _ = stream.set_nodelay(true);
+            let arrival = Arrival { stream, from: from.to_string(), stranger };
+            return Some((arrival, (unshared, listener, users)));
+        }
+    };
+    stream::unfold((ClosedOnFork::new(&listener), listener, users), next).boxed()
 }
 
 /// Reads the rest of the caller's data so that it receives the reason for the refusal. Closing a socket with unread

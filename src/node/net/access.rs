@@ -16,8 +16,10 @@ use tonic::codegen::{Service, http};
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub enum Caller {
-    /// A process on this machine, without TLS.
+    /// A process of an allowed user of this machine, without TLS.
     Local,
+    /// A process of another user, without TLS. It may only check health, and otherwise gets this refusal.
+    Stranger(Arc<str>),
     /// The holder of a certificate of this cluster.
     Known(Arc<Identity>),
     /// A TLS connection without a certificate.
@@ -126,6 +128,8 @@ pub const TABLE: &[Row] = &[
     row("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", OPERATOR_HERE),
 ];
 
+const HEALTH: &str = "grpc.health.v1.Health";
+
 /// Metadata key of a forwarded call; its value is the node that forwarded it. Such a call is not forwarded again.
 pub const FORWARDED: &str = "hustings-forwarded";
 
@@ -164,15 +168,13 @@ impl Entrance {
     fn check(&self, caller: &Caller, rpc: &str, passed_on: bool) -> Result<(), Status> {
         let (service, _) = rpc.split_once('/').unwrap_or((rpc, ""));
         // Nodes and clients both check health, transfer large payloads and open tunnels.
-        let common = matches!(
-            service,
-            "grpc.health.v1.Health" | "hustings.v1.BlobService" | "hustings.v1.RelayService"
-        );
+        let common =
+            matches!(service, HEALTH | "hustings.v1.BlobService" | "hustings.v1.RelayService");
         let from_node = match caller {
             Caller::Known(them) => them.role.is_node(),
             Caller::Local if common => return Ok(()),
             Caller::Local => service == "hustings.v1.PeerService" || passed_on,
-            Caller::Nobody => return Ok(()), // Refused below, because there is no certificate.
+            Caller::Stranger(_) | Caller::Nobody => return Ok(()), // Refused below.
         };
         let problem = match self {
             Entrance::Nodes { clients } if !from_node => {
@@ -197,6 +199,8 @@ fn check<B>(
     entrance.check(caller, rpc, passed_on)?;
     let them = match caller {
         Caller::Local => return Ok(()),
+        Caller::Stranger(_) if rpc.split('/').next() == Some(HEALTH) => return Ok(()),
+        Caller::Stranger(refusal) => return Err(denied(refusal.to_string())),
         Caller::Nobody => {
             let problem = "the certificate says neither cluster nor role".to_owned();
             return Err(Status::unauthenticated(Error::Auth { problem }.to_string()));

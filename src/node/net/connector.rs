@@ -122,7 +122,11 @@ impl Connector {
         place: &str,
         reached: Result<(TcpStream, Duration), StdError>,
     ) -> Result<Socket, StdError> {
-        let socket = self.secure(place, reached?).await?;
+        let (stream, trip) = reached?;
+        if self.dialler.secrecy.is_none() {
+            within_patience(self.dialler.users.check_listener(&stream)).await??;
+        }
+        let socket = self.secure(place, (stream, trip)).await?;
         self.dialler.routes().reach(place);
         Ok(socket)
     }
@@ -186,19 +190,20 @@ impl Connector {
         let Expected { name, may_be_worker } = self.dialler.expected.clone();
         let name = name.or_else(|| self.dialler.routes().name_at(place));
         let (connector, expected) = (secrecy.config().into(), Expected { name, may_be_worker });
-        // The other end waits no longer.
-        let most = Acceptor::NODE.patience;
         let shaken = shake_hands(stream, address::host(place), connector, expected);
         let clock = Clock::start();
-        let socket = tokio::time::timeout(most, shaken).await.map_err(|_| {
-            io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("connected, but no word within {most:?}"),
-            )
-        })??;
+        let socket = within_patience(shaken).await??;
         self.dialler.paths.on_handshake(place, clock.now().since(START));
         Ok(socket)
     }
+}
+
+/// Limits the set-up of a new connection to the time that the other end waits.
+async fn within_patience<F: Future>(set_up: F) -> io::Result<F::Output> {
+    let most = Acceptor::NODE.patience;
+    tokio::time::timeout(most, set_up).await.map_err(|_| {
+        io::Error::new(io::ErrorKind::TimedOut, format!("connected, but no word within {most:?}"))
+    })
 }
 
 /// Connects to `uri` and measures the round trip.

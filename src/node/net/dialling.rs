@@ -6,6 +6,7 @@
 //!
 //! Both limits grow with the measured time of calls to the address; see `paths`.
 
+use super::allowed_users::AllowedUsers;
 use super::callbacks::Callbacks;
 use super::connector::Connector;
 use super::paths::Paths;
@@ -34,6 +35,8 @@ pub(crate) const FRAME: u32 = 64 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Dialler {
     pub(super) secrecy: Option<TlsSource>,
+    /// Without TLS: the users whose listeners may answer.
+    pub(super) users: AllowedUsers,
     pub(crate) paths: Paths,
     /// Stands for all transfers of blobs that this node has begun.
     pub(crate) blobs: Progress,
@@ -72,6 +75,11 @@ impl Dialler {
     /// Uses TLS if `tls` is given.
     pub fn new(tls: Option<Arc<Tls>>) -> Self {
         Dialler { secrecy: tls.map(TlsSource::Files), ..Dialler::default() }
+    }
+
+    /// Without TLS, connects to the listeners of these users.
+    pub(crate) fn allowing(self, users: AllowedUsers) -> Self {
+        Dialler { users, ..self }
     }
 
     /// Always uses this TLS configuration.

@@ -1,9 +1,17 @@
 //! Binds listeners, and refuses addresses that would be unsafe or unreachable.
 
+use super::address::host;
 use hustings_core::error::{Error, Result};
+use rustls::pki_types::DnsName;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use tokio::net::{TcpListener, TcpSocket};
+
+/// A listener, and the `host:port` by which it can be bound again.
+pub(crate) struct Bound {
+    pub listener: TcpListener,
+    pub address: String,
+}
 
 /// Binds `listen`. Addresses other than loopback need TLS. Wildcard addresses also need an advertised address;
 /// `advertise` is the option that the error names.
@@ -12,8 +20,8 @@ pub(crate) async fn bind(
     secret: bool,
     advertised: bool,
     advertise: Option<&str>,
-) -> Result<TcpListener> {
-    let address = resolve(listen)?;
+) -> Result<Bound> {
+    let mut address = resolve(listen)?;
     if !secret && !address.ip().is_loopback() {
         return Err(Error::InsecureBind { address: listen.to_owned() });
     }
@@ -24,9 +32,24 @@ pub(crate) async fn bind(
         );
         return Err(Error::InvalidAddress { value: listen.to_owned(), problem });
     }
-    listen_at(address)
-        .await
-        .map_err(|e| Error::Bind { address: listen.to_owned(), reason: e.to_string() })
+    // Debian resolves the machine's own name to 127.0.1.1. Which address other machines get for it is unknown here.
+    let own_name = Some(host(listen))
+        .filter(|host| secret && address.ip().is_loopback() && is_machine_name(host));
+    if own_name.is_some() {
+        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+    }
+    let failed = |e: io::Error| Error::Bind { address: listen.to_owned(), reason: e.to_string() };
+    let listener = listen_at(address).await.map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+    let address =
+        own_name.map_or_else(|| bound.to_string(), |name| format!("{name}:{}", bound.port()));
+    Ok(Bound { listener, address })
+}
+
+/// False for an IP address, and for `localhost` with its variants such as `localhost.localdomain` and `ip6-loopback`.
+fn is_machine_name(host: &str) -> bool {
+    let host = host.to_ascii_lowercase();
+    DnsName::try_from(&*host).is_ok() && !host.contains("localhost") && !host.contains("loopback")
 }
 
 /// `[::]` means every address, so on a system without IPv6 it is `0.0.0.0`.
@@ -60,4 +83,18 @@ pub(crate) fn resolve(listen: &str) -> Result<SocketAddr> {
         .map_err(|e| refuse(&e.to_string()))?
         .next()
         .ok_or_else(|| refuse("it has no address"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_names_of_loopback_are_no_names_of_the_machine() {
+        let loopback = ["LocalHost", "localhost.localdomain", "app.localhost", "ip6-loopback"];
+        for host in loopback.into_iter().chain(["127.0.1.1", "127.1", "2130706433", "::1"]) {
+            assert!(!is_machine_name(host), "{host}");
+        }
+        assert!(["lab1", "Lab-1.example.org", "pc_7"].into_iter().all(is_machine_name));
+    }
 }

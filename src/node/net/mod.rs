@@ -4,6 +4,7 @@
 pub mod acceptor;
 pub mod access;
 pub(crate) mod address;
+pub mod allowed_users;
 pub(crate) mod beats;
 pub(crate) mod blob_calls;
 pub mod blob_connection;

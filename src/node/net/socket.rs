@@ -22,7 +22,10 @@ use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
 /// Prefix of all errors about a connection that one end did not trust.
-pub(crate) const DISTRUSTED: &str = "TLS: ";
+pub(crate) const DISTRUSTED: &str = "not trusted: ";
+/// Why a caller without TLS is refused by a node with TLS.
+pub(super) const NEEDS_TLS: &str =
+    "the node speaks TLS only; give tls=DIR (--tls DIR, HUSTINGS_TLS)";
 /// Length in bytes of the HTTP/2 preface, which every client sends first.
 const PREFACE: usize = 24;
 /// The first byte of a TLS alert and of a TLS handshake.
@@ -210,11 +213,7 @@ impl Socket {
         let Some(first) = &mut self.first else { return Ok(()) };
         if first.bytes == 0 && !news.is_empty() && matches!(self.wire, Wire::Plain(_)) {
             match (first.end, news[0]) {
-                (End::Caller, TLS_ALERT | TLS_HANDSHAKE) => {
-                    return Err(distrusted(
-                        "the node speaks TLS only; give tls=DIR (--tls DIR, HUSTINGS_TLS)",
-                    ));
-                }
+                (End::Caller, TLS_ALERT | TLS_HANDSHAKE) => return Err(distrusted(NEEDS_TLS)),
                 (End::Called, TLS_HANDSHAKE) => {
                     tracing::warn!(
                         "refused a connection: the caller speaks TLS, this node was started without --tls"

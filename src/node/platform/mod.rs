@@ -20,10 +20,12 @@ pub mod random;
 pub(crate) mod refusals;
 pub mod runners;
 pub mod shared_memory;
+pub(crate) mod socket_owners;
 pub mod sockets;
 pub mod stacks;
 mod system;
 pub mod time_zones;
+pub mod users;
 pub(crate) mod watch;
 
 pub use async_tasks::{spawn, spawn_on};

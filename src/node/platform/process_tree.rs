@@ -183,7 +183,7 @@ fn read(processes: ProcessesToUpdate<'_>, details: ProcessRefreshKind) -> Option
 }
 
 /// A figure of one process, by the portable interface.
-fn figure<T>(
+pub(super) fn figure<T>(
     pid: u32,
     details: ProcessRefreshKind,
     of: impl FnOnce(&sysinfo::Process) -> T,

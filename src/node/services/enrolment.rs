@@ -5,6 +5,7 @@ use super::Reply;
 use crate::clock::Clock;
 use crate::membership::ClusterView;
 use crate::net::acceptor::{Acceptor, TlsSource};
+use crate::net::allowed_users::AllowedUsers;
 use crate::net::listen::bind;
 use crate::platform::lock;
 use crate::proto as pb;
@@ -67,7 +68,7 @@ pub(crate) async fn open(
         return Ok((Some(authority), None));
     }
     // Tokens name the address, so this one may be a wildcard.
-    let listener = bind(&wanted.listen, true, true, None).await?;
+    let listener = bind(&wanted.listen, true, true, None).await?.listener;
     let secrecy: TlsSource = Arc::new(move || tls.current().enrolling.clone());
     Ok((Some(authority.clone()), Some(EnrolmentServer { listener, secrecy, authority })))
 }
@@ -76,7 +77,7 @@ impl EnrolmentServer {
     pub(crate) async fn serve(self, view: Arc<ClusterView>) {
         let doorway =
             Acceptor { connections: CONNECTIONS, handshakes: CONNECTIONS, ..Acceptor::NODE };
-        let incoming = doorway.open(self.listener, Some(self.secrecy));
+        let incoming = doorway.open(self.listener, Some(self.secrecy), AllowedUsers::Any);
         let clerk = Enroller { authority: self.authority, view, tries: Tries::new() };
         let service = EnrolmentServiceServer::new(clerk)
             .max_decoding_message_size(MESSAGE_BYTES)

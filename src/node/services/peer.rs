@@ -428,7 +428,8 @@ impl Peer {
     fn hear_address(&self, member: &Member) {
         let is_own = match access::caller() {
             access::Caller::Known(_) => self.view.holder_of(&member.name) == Some(member.id),
-            access::Caller::Local | access::Caller::Nobody => true,
+            access::Caller::Local => true,
+            access::Caller::Stranger(_) | access::Caller::Nobody => false,
         };
         if is_own {
             self.view.hear_address(member.id, &member.address);

@@ -4,8 +4,9 @@ use super::blob::{Blobs, Room};
 use super::client::Client;
 use super::peer::Peer;
 use super::relay::Relay;
-use crate::net::acceptor::{Acceptor, TlsSource};
+use crate::net::acceptor::{Acceptor, Arrival, TlsSource};
 use crate::net::access::{Entrance, Gatekeeper};
+use crate::net::allowed_users::AllowedUsers;
 use crate::net::dialling::FRAME;
 use crate::net::progress::{NO_PING_TIMEOUT, Progress, Silence};
 use crate::net::socket::Socket;
@@ -53,9 +54,10 @@ pub async fn serve(
     services: Services,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
+    users: AllowedUsers,
     entrance: Entrance,
 ) {
-    serve_all(services, Acceptor::NODE.open(listener, secrecy(tls)), entrance).await;
+    serve_all(services, Acceptor::NODE.open(listener, secrecy(tls), users), entrance).await;
 }
 
 /// Serves the connections that come through tunnels. Most nodes get none, so the server starts with the first.
@@ -66,7 +68,9 @@ pub(crate) async fn serve_tunnels(
 ) {
     let Some(first) = pipes.recv().await else { return };
     let pipes = stream::iter([first]).chain(ReceiverStream::new(pipes));
-    let incoming = pipes.map(|pipe| (pipe, "a tunnel".to_owned())).boxed();
+    // Only an allowed user can open a tunnel.
+    let arrival = |stream| Arrival { stream, from: "a tunnel".to_owned(), stranger: None };
+    let incoming = pipes.map(arrival).boxed();
     serve_all(services, Acceptor::NODE.admit(incoming, secrecy(tls)), Entrance::Common).await;
 }
 

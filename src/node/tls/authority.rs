@@ -1,5 +1,5 @@
 //! The cluster's certificate authority: creates itself and issues certificates for nodes, clients and admins. Only
-//! issuing needs its key, so only nodes that admit others have it.
+//! issuing needs its key, so in production only nodes that admit others have it.
 
 use super::files::{self, CA, CA_KEY, CERT, KEY};
 use super::identity::{self, Identity, Role};
@@ -9,11 +9,11 @@ use hustings_core::error::{Error, Result};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
-    SignatureAlgorithm, date_time_ymd,
+    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    PublicKeyData, SanType, SerialNumber, SignatureAlgorithm, date_time_ymd,
 };
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -120,7 +120,7 @@ impl Authority {
     pub fn open(folder: &Path) -> Result<Authority> {
         let remedy = "make an authority with: hustings certs init DIR";
         let (at, key_at) = (folder.join(CA), folder.join(CA_KEY));
-        let certificate_pem = String::from_utf8(files::read(&at, remedy)?)
+        let certificate_pem = String::from_utf8(files::as_utf8(files::read(&at, remedy)?))
             .map_err(|_| files::problem(&at, "it is not text"))?;
         let certificate = files::read_certificates(&at, remedy)?.swap_remove(0);
         let key = files::read_key(&key_at, "certificates are issued where the authority's key is")?;
@@ -183,12 +183,37 @@ impl Authority {
         self.sign(subject, &ForeignKey(public_key.to_vec()))
     }
 
+    /// Creates a key and its certificate for this process. The certificate is valid whenever the authority is, so it
+    /// needs no renewal, and machines whose clocks differ accept it.
+    pub(super) fn issue_in_memory(
+        &self,
+        role: Role,
+        name: &str,
+    ) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>)> {
+        let terms = Terms::of(&self.certificate)
+            .ok_or_else(|| files::problem(&self.folder.join(CA), "its dates cannot be read"))?;
+        let subject = Subject { lasts: terms.lifetime(), ..Subject::new(role, name, &[], 1)? };
+        let key = new_key().map_err(|e| files::problem(&self.folder, e))?;
+        let certificate = self.sign_at(&subject, &key, Duration::from_secs(terms.issued_s))?;
+        Ok((certificate.der().clone(), PrivatePkcs8KeyDer::from(key.serialize_der()).into()))
+    }
+
     fn identity(&self, subject: &Subject) -> Identity {
         let (cluster, role, name) = (self.cluster.clone(), subject.role, subject.name.clone());
         Identity { cluster, role, name, terms: Terms::default() }
     }
 
     fn sign(&self, subject: &Subject, key: &impl PublicKeyData) -> Result<String> {
+        Ok(self.sign_at(subject, key, Duration::from_micros(Clock::wall_us()))?.pem())
+    }
+
+    /// `wall` is the time of issue, since 1970.
+    fn sign_at(
+        &self,
+        subject: &Subject,
+        key: &impl PublicKeyData,
+        wall: Duration,
+    ) -> Result<Certificate> {
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(&subject.name);
         let uri = self.identity(subject).uri();
@@ -199,7 +224,6 @@ impl Authority {
         for host in &subject.hosts {
             params.subject_alt_names.push(host_name(host)?);
         }
-        let wall = Duration::from_micros(Clock::wall_us());
         params.not_before = date_time_ymd(1970, 1, 1) + wall.saturating_sub(CLOCK_SKEW);
         params.not_after = date_time_ymd(1970, 1, 1) + (wall + subject.lasts);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -209,8 +233,7 @@ impl Authority {
         }
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(serial()?);
-        let signed = params.signed_by(key, &self.issuer);
-        Ok(signed.map_err(|e| files::problem(&self.folder, e))?.pem())
+        params.signed_by(key, &self.issuer).map_err(|e| files::problem(&self.folder, e))
     }
 }
 

@@ -22,6 +22,11 @@ pub const KEY: &str = "key.pem";
 /// Maximum size of a file in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
+/// True for a folder with the key of an authority and no certificate. Each process that uses it issues its own.
+pub(crate) fn has_only_authority(folder: &Path) -> bool {
+    folder.join(CA_KEY).exists() && !folder.join(CERT).exists()
+}
+
 /// An error about `path`.
 pub fn problem(path: &Path, what: impl std::fmt::Display) -> Error {
     Error::TlsConfig { problem: format!("{}: {what}", path.display()) }
@@ -42,7 +47,7 @@ pub fn read(path: &Path, remedy: &str) -> Result<Vec<u8>> {
 }
 
 /// Converts text files with a byte-order mark or in UTF-16, as some editors save them. PEM parsers support neither.
-fn as_utf8(bytes: Vec<u8>) -> Vec<u8> {
+pub(super) fn as_utf8(bytes: Vec<u8>) -> Vec<u8> {
     let wide = |read: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes[2..].as_chunks().0.iter().copied().map(read).collect();
         String::from_utf16_lossy(&units).into_bytes()

@@ -1,8 +1,10 @@
 //! The present TLS configuration, from the files in one folder. When the files change, they are read again, so
 //! certificates can be renewed without a restart. Open connections keep their configuration.
 //!
-//! If files are gone, as after a cleaner of the temporary folder, a renewed certificate is kept only in memory.
+//! If files are gone, as after a cleaner of the temporary folder, a renewed certificate is kept only in memory. So is
+//! the certificate that a process issues to itself, from a folder that has only an authority.
 
+use super::authority::Authority;
 use super::files::{self, CA, CERT, KEY, Stamp};
 use super::identity::{Identity, Role};
 use super::terms::{Terms, now_s};
@@ -29,11 +31,13 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// HTTP/2, the only protocol inside TLS.
 const ALPN: &[u8] = b"h2";
 /// How to create the files, for error messages.
-const REMEDY: &str = "make it with: hustings certs node|client|admin NAME --ca DIR --out DIR";
+const REMEDY: &str = "make it with: hustings certs node|client|admin NAME --ca DIR --out DIR, or copy the whole folder \
+     that was made by: hustings certs init DIR";
 
-/// A folder with `ca.pem`, `cert.pem` and `key.pem`.
+/// A folder with `ca.pem`, `cert.pem` and `key.pem`, or with `ca.pem` and `ca.key`.
 pub struct Tls {
     folder: PathBuf,
+    is_self_issued: bool,
     loaded: Mutex<Loaded>,
     /// The last failure of an automatic renewal.
     not_renewed: Mutex<Option<String>>,
@@ -73,18 +77,24 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Reads the folder. The error names the wrong file.
+    /// Reads the folder. If that has only an authority, this process is an admin. The error names the wrong file.
     pub fn open(folder: &Path) -> Result<Arc<Tls>> {
-        let stamps = stamps(folder);
-        let material = Arc::new(load(folder)?);
+        Tls::open_or_issue(folder, Role::Admin, "admin")
+    }
+
+    fn open_or_issue(folder: &Path, role: Role, name: &str) -> Result<Arc<Tls>> {
+        let (stamps, is_self_issued) = (stamps(folder), files::has_only_authority(folder));
+        let material = if is_self_issued { issue(folder, role, name) } else { load(folder) };
+        let material = Arc::new(material?);
         let is_renewed = material.me.role == Role::Worker;
         let loaded = Loaded { material, stamps, looked_us: Clock::wall_us(), is_renewed }.into();
-        Ok(Arc::new(Tls { folder: folder.to_owned(), loaded, not_renewed: Mutex::default() }))
+        let folder = folder.to_owned();
+        Ok(Arc::new(Tls { folder, is_self_issued, loaded, not_renewed: Mutex::default() }))
     }
 
     /// Like [`Tls::open`], for a node: the certificate must belong to a node with this name.
     pub(crate) fn open_for_node(folder: &Path, name: &str) -> Result<Arc<Tls>> {
-        let tls = Tls::open(folder)?;
+        let tls = Tls::open_or_issue(folder, Role::Peer, name)?;
         let me = tls.current().me.clone();
         if !me.role.is_node() {
             let what =
@@ -138,7 +148,7 @@ impl Tls {
     }
 
     fn has_files(&self) -> bool {
-        stamps(&self.folder).iter().all(Option::is_some)
+        !self.is_self_issued && stamps(&self.folder).iter().all(Option::is_some)
     }
 
     /// Stores a new certificate for the same key, and uses it at once. Only one file changes, so that a crash leaves a
@@ -172,7 +182,7 @@ impl Tls {
         let mut loaded = lock(&self.loaded);
         let now = Clock::wall_us();
         // `abs_diff`, so that a wall clock that was set back does not delay the next check.
-        if now.abs_diff(loaded.looked_us) < LOOK_EVERY.as_micros() as u64 {
+        if self.is_self_issued || now.abs_diff(loaded.looked_us) < LOOK_EVERY.as_micros() as u64 {
             return loaded.material.clone();
         }
         loaded.looked_us = now;
@@ -221,6 +231,12 @@ fn load(folder: &Path) -> Result<Material> {
     let authorities = files::read_certificates(&folder.join(CA), REMEDY)?;
     let chain = files::read_certificates(&folder.join(CERT), REMEDY)?;
     build(folder, authorities, chain, files::read_key(&folder.join(KEY), REMEDY)?)
+}
+
+fn issue(folder: &Path, role: Role, name: &str) -> Result<Material> {
+    let authorities = files::read_certificates(&folder.join(CA), REMEDY)?;
+    let (certificate, key) = Authority::open(folder)?.issue_in_memory(role, name)?;
+    build(folder, authorities, vec![certificate], key)
 }
 
 /// `folder` is only named in errors.
@@ -372,8 +388,7 @@ fn client_config(
 mod tests {
     use super::*;
     use crate::platform::random::random_u64;
-    use crate::tls::Role;
-    use crate::tls::authority::{Authority, Subject};
+    use crate::tls::authority::Subject;
 
     #[test]
     fn a_certificate_is_renewed_after_its_files_were_removed() {

@@ -4,6 +4,7 @@ use super::{Place, authority, issue};
 use crate::cluster::PATIENCE;
 use futures::StreamExt;
 use hustings_node::net::acceptor::{Acceptor, TlsSource};
+use hustings_node::net::allowed_users::AllowedUsers;
 use hustings_node::platform::spawn;
 use hustings_node::tls::{Role, Tls};
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ async fn open(doorway: Acceptor, tls: Option<Arc<Tls>>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let secrecy = tls.map(|tls| Arc::new(move || tls.current().server.clone()) as TlsSource);
-    let mut sockets = doorway.open(listener, secrecy);
+    let mut sockets = doorway.open(listener, secrecy, AllowedUsers::default());
     spawn(async move {
         while let Some(Ok(mut socket)) = sockets.next().await {
             spawn(async move {
