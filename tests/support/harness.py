@@ -43,6 +43,14 @@ def alive(pid: int) -> bool:
     return state not in "ZX"
 
 
+def token_file(folder: Path, token: str) -> str:
+    """Writes a join token to a private file, and returns the argument of ``--token``."""
+    path = folder / "token"
+    path.touch(0o600)
+    path.write_text(token)
+    return f"@{path}"
+
+
 def run_script(
     text: str, *arguments: str, timeout: float = 90.0
 ) -> subprocess.CompletedProcess[str]:

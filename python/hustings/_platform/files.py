@@ -46,6 +46,18 @@ def _folder_with_locks() -> str:
     return tempfile.gettempdir()
 
 
+def is_readable_by_all(path: str) -> bool:
+    """Whether ``path`` is a file whose mode lets every user read it."""
+    return os.path.isfile(path) and bool(os.stat(path).st_mode & stat.S_IROTH)
+
+
+def make_private(descriptor: int) -> None:
+    """Give an open file mode 600, unless it is a pipe or a device, or the system has no modes."""
+    mode = os.fstat(descriptor).st_mode
+    if os.name == "posix" and stat.S_ISREG(mode) and stat.S_IMODE(mode) != 0o600:
+        os.fchmod(descriptor, 0o600)
+
+
 def private_folder(prefix: str) -> Path:
     """Return this user's temporary folder of that name. Raises ``PermissionError`` if others can
     use it."""

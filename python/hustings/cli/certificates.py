@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import io
+import sys
 from argparse import Namespace
 from datetime import datetime
 from typing import Any
 
 from .. import certs
+from .._platform import files
+from ..errors import ConfigError
 from . import terminal
 
 Told = tuple[Any, str]
@@ -48,13 +52,28 @@ def _issue(arguments: Namespace) -> Told:
     return {"identity": uri, "folder": out}, f"{uri} in {out}"
 
 
+def _protect_output() -> None:
+    """The shell creates the file of ``> token`` with a mode that lets all users read it."""
+    try:
+        files.make_private(sys.stdout.fileno())
+    except io.UnsupportedOperation:
+        pass  # the output goes to memory
+    except OSError as error:
+        raise ConfigError(
+            f"the output is a file that cannot get mode 600 ({error.strerror}); write the token "
+            "to a file of your own"
+        ) from None
+
+
 def _token(arguments: Namespace) -> Told:
+    _protect_output()
     options = {name: getattr(arguments, name) for name in ("ca", "at", "hosts", "days", "ttl")}
     token = certs.create_token(arguments.name, **options)
     return {"token": token}, token
 
 
 def _worker_token(arguments: Namespace) -> Told:
+    _protect_output()
     options = {name: getattr(arguments, name) for name in ("ca", "at", "ttl", "lasts")}
     token = certs.create_worker_token(**options)
     return {"token": token, "id": token.split("-")[2]}, token

@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import json
 import os
+import shlex
 import signal
 import sys
 import threading
@@ -80,8 +81,6 @@ def _serve(
     config = _config(arguments.config, arguments.profile)
     if arguments.exit_when_idle is not None and _votes(arguments):
         raise ConfigError("--exit-when-idle: only for workers (--join without --voter or --voters)")
-    if arguments.name is None and tls is not None and certs.holds_certificate(tls):
-        arguments.name = certs.read(tls).name  # others know it by no other name
     if arguments.reload:
         reloading.check(arguments.tasks, allow_threads=arguments.allow_threads)
         os.environ["HUSTINGS_RELOADS"] = "1"
@@ -215,7 +214,7 @@ def _looks(node: Node) -> str:
 def _certificate(arguments: argparse.Namespace, cleanup: contextlib.ExitStack) -> str | None:
     """The folder of this node's certificate, which a token may have to fill first."""
     folder = certs.check_folder(arguments.tls)
-    token: str | None = arguments.token or os.environ.pop("HUSTINGS_TOKEN", None)
+    token = _token(arguments.token)
     if token is None:
         return folder
     if folder is None and (_votes(arguments) or arguments.data_dir):
@@ -231,6 +230,21 @@ def _certificate(arguments: argparse.Namespace, cleanup: contextlib.ExitStack) -
     holder = certs.enrol(token, folder, arguments.name)
     print(f"certificate of {holder.name} in {folder}", file=sys.stderr, flush=True)
     return folder
+
+
+def _token(argument: str | None) -> str | None:
+    """The join token or its ``@FILE``, unless other users can read it."""
+    variable = os.environ.pop("HUSTINGS_TOKEN", None)
+    if argument is not None and not argument.startswith("@"):
+        raise ConfigError(
+            "--token: every user can read a command line; give --token @FILE, or set HUSTINGS_TOKEN"
+        )
+    token = argument or variable
+    if token is not None and token.startswith("@") and files.is_readable_by_all(token[1:]):
+        raise ConfigError(
+            f"{token[1:]}: every user can read this token; chmod 600 {shlex.quote(token[1:])}"
+        )
+    return token
 
 
 def _votes(arguments: argparse.Namespace) -> bool:

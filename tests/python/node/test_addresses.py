@@ -12,6 +12,7 @@ import pytest
 
 import hustings as hs
 import processes
+from harness import token_file
 from hustings import certs
 from processes import free_ports, wait_until
 
@@ -132,7 +133,7 @@ def test_one_address_reaches_workers_that_have_no_inbound_port(start, tls, tmp_p
         # The second one knows only a node with the certificate of a worker.
         for name, listen, join in (("w1", first_worker, gate), ("w2", "127.0.0.1:0", first_worker)):
             behind = ["--listen", listen, "--advertise", voter, "--label", f"is={name}"]
-            start(name, "--token", token, "--join", join, *behind)
+            start(name, "--token", token_file(tmp_path, token), "--join", join, *behind)
         assert first.result(30) == 9
         there = cluster.options(labels={"is": "w2"})
         large = bytes(range(256)) * (1 << 14)
@@ -181,7 +182,7 @@ def test_a_worker_renews_until_its_token_is_revoked(start, tls, tmp_path):
     with hs.Cluster.connect(voter, tls=tls("me", "admin"), timeout=30) as cluster:
         wait_until("the voter", lambda: alive(cluster))
         options = ["--tls", own, "--join", voter, "--listen", "127.0.0.1:0"]
-        worker = start("w", "--token", token, *options)
+        worker = start("w", "--token", token_file(tmp_path, token), *options)
         wait_until("the worker", lambda: "w" in alive(cluster))
         assert certs.read(own).role == "worker"
         issued = certs.expiry(own)
@@ -195,7 +196,7 @@ def test_a_worker_renews_until_its_token_is_revoked(start, tls, tmp_path):
         assert "its join token was revoked" in (tmp_path / "w.log").read_text()
         wait_until("its end", lambda: "w" not in alive(cluster))
         # A fresh token replaces the expired certificate.
-        fresh = certs.create_worker_token(ca=ca, at=admit)
+        fresh = token_file(tmp_path, certs.create_worker_token(ca=ca, at=admit))
         waiting = cluster.submit(SQUARE, 6)
         worker = start("w", "--token", fresh, "--exit-when-idle", "2s", *options)
         assert waiting.result(30) == 36

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from harness import eventually
+from harness import eventually, token_file
 from hustings import certs
 from hustings.simulation.verdict import check_history
 from namespace_tasks import square_slowly
@@ -103,8 +103,7 @@ def run_trial(site: Site, cluster: hs.Cluster, desk: str) -> None:
         futures.append(square_slowly.submit(x))
         if x == TASKS * 2 // 10:
             token = certs.create_token("e", ca=site.ca, at=desk, hosts=[hosts.address(4)])
-            (site.place / "token").write_text(token)
-            site.start(4, "--token", f"@{site.place / 'token'}")
+            site.start(4, "--token", token_file(site.place, token))
         if x == TASKS * 5 // 10:
             eventually(lambda: any(m.name == "e" and m.alive for m in cluster.members()), 60)
             told["joined"] = time.monotonic() - began

@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from harness import eventually
+from harness import eventually, token_file
 from hustings import certs
 from hustings.simulation.verdict import check_history
 from namespace_tasks import digest, held, noise, numbered, square_slowly, sum_of_squares
@@ -327,6 +327,7 @@ def nat(network: Network) -> Network:
     network.entries = network.voters
     network.wait_members()
     token = certs.create_worker_token(ca=network.ca, at=network.address(0, ADMIT_PORT))
+    token = token_file(network.place, token)
     with timed("from the start of the workers behind NAT until they are members"):
         network.start("issued", first, "--join", ",".join(network.voters))
         network.start("enrolled", second, "--join", network.voters[0], "--token", token)

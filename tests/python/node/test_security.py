@@ -23,7 +23,7 @@ import grpc
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command
+from harness import SUPPORT, eventually, run_command, token_file
 from hustings import certs
 from processes import free_ports
 from sample_tasks import square
@@ -337,6 +337,35 @@ def test_certs_on_the_command_line_step_by_step(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.matrix
+@pytest.mark.parametrize("words", [["worker-token"], ["token", "e", "--json"]])
+def test_a_token_goes_only_to_a_private_file(land: Land, tmp_path: Path, words: list[str]) -> None:
+    command = [sys.executable, "-m", "hustings", "certs", *words, "--ca", land.ca, "--at", "a:1"]
+    with (tmp_path / "token").open("w") as file:
+        os.fchmod(file.fileno(), 0o664)
+        subprocess.run(command, stdout=file, check=True)
+    assert stat.S_IMODE((tmp_path / "token").stat().st_mode) == 0o600
+    assert "hustings-join-" in (tmp_path / "token").read_text()
+
+
+@pytest.mark.slow
+def test_a_node_refuses_a_token_that_all_users_can_read(land: Land, tmp_path: Path) -> None:
+    def refusal(*words: str, **environment: str) -> str:
+        done = run_command("node", "--join", land.node.address, *words, **environment)
+        assert done.returncode == 2
+        assert "canary" not in done.stderr
+        return done.stderr
+
+    assert "give --token @FILE, or set HUSTINGS_TOKEN" in refusal("--token", "canary")
+    given = token_file(tmp_path, "canary")
+    (tmp_path / "token").chmod(0o644)
+    assert f"chmod 600 {tmp_path}/token" in refusal("--token", given)
+    assert "chmod 600" in refusal(HUSTINGS_TOKEN=given)
+    assert "chmod 600" in refusal("--token", given, "--tls", str(land.folder("peer", "has-one")))
+    (tmp_path / "token").chmod(0o440)  # as a Secret in the Helm chart
+    assert "token: it lacks its address" in refusal("--token", given)
+
+
 def test_no_secret_shows_in_logs_errors_or_a_tasks_environment(tmp_path: Path) -> None:
     """The token and every line of every key are canaries: they are looked for in all that was
     said, at the most talkative level, with right and wrong tokens."""
@@ -357,7 +386,7 @@ def test_no_secret_shows_in_logs_errors_or_a_tasks_environment(tmp_path: Path) -
     command = [sys.executable, "-m", "hustings", "node", "--tls", str(tmp_path / "e")]
     command += ["--listen", f"{HOST}:{port}", "--join", str(admitting.address)]
     command += ["--tasks", "canary_tasks", "--label", "knows=canaries"]
-    refused = run_command(*command[3:], "--token", wrong)
+    refused = run_command(*command[3:], "--token", token_file(tmp_path, wrong))
     assert refused.returncode == 2
     assert "the token is wrong, was used or revoked, or has expired" in refused.stderr
     said.append(refused.stdout + refused.stderr)

@@ -113,7 +113,9 @@ def _fetch(arguments: Namespace) -> int:
 
 
 def define_node(p: ArgumentParser) -> Run:
-    p.add_argument("--name", help="unique in the cluster (default: host and process id)")
+    p.add_argument(
+        "--name", help="unique in the cluster (default: the certificate's, or one with the host)"
+    )
     add_places(p)
     p.add_argument(
         "--voters", type=int, metavar="N", help="found a cluster of N voters, all in --join"
@@ -214,7 +216,11 @@ def add_places(p: ArgumentParser) -> None:
         "let other machines read the metrics: in plain text, without a password",
     )
     p.add_argument("--http", metavar="HOST:PORT", help="serve the live page there, read-only")
-    add_flag(p, "--http-open", "let other machines see the page: in plain text, without a password")
+    add_flag(
+        p,
+        "--http-open",
+        "let other machines and users see the page: in plain text, without a password",
+    )
     p.add_argument(
         "--http-tls",
         metavar="FOLDER",
@@ -224,7 +230,7 @@ def add_places(p: ArgumentParser) -> None:
         p,
         "--http-failures",
         "show messages, tracebacks and output of failed tasks also on a page that is open to "
-        "other machines, or of a cluster with TLS",
+        "others, or of a cluster with TLS",
     )
     add_flag(p, "--http-values", "the page also shows arguments, results and signals")
     p.add_argument(
@@ -246,9 +252,9 @@ def add_certificate(parser: ArgumentParser) -> None:
     add_tls(parser)
     parser.add_argument(
         "--token",
-        metavar="TOKEN",
-        help="get the certificate into --tls first, by a token of `hustings certs token` "
-        "(@FILE: read it there; default: HUSTINGS_TOKEN)",
+        metavar="@FILE",
+        help="get the certificate into --tls first, by the token of `hustings certs token` in "
+        "this file (default: the token in HUSTINGS_TOKEN)",
     )
     parser.add_argument(
         "--admit", metavar="HOST:PORT", help="admit nodes with a token here; needs --ca"
