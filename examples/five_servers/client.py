@@ -1,15 +1,15 @@
 """Gives the servers 40 tasks, and one of them twice."""
 
-import os
 import time
+
+from layout import ADDRESSES, TLS
 
 import hustings as hs
 
-port, batch = int(os.environ.get("FIRST_PORT", "7400")), time.time_ns()
-servers = [f"localhost:{port + i}" for i in range(5)]
-with hs.Cluster.connect(*servers, timeout=60) as cluster:
+batch = time.time_ns()
+with hs.Cluster.connect(*ADDRESSES, tls=TLS, timeout=60) as cluster:
     futures = [cluster.options(task_id=f"task-{batch}-{x}").submit("work", x) for x in range(40)]
     print("sum of squares:", sum(hs.gather(*futures)))
-with hs.Cluster.connect(*servers, timeout=60) as cluster:
+with hs.Cluster.connect(*ADDRESSES, tls=TLS, timeout=60) as cluster:
     again = cluster.options(task_id=f"task-{batch}-7").submit("work", 7)
     print("duplicate:", again.result(), "from the same task:", again.task_id == futures[7].task_id)

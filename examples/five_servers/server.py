@@ -7,10 +7,12 @@ import sys
 import threading
 import time
 
+from layout import ADDRESSES, TLS
+
 import hustings as hs
 
-number, port = int(sys.argv[1]), int(os.environ.get("FIRST_PORT", "7400"))
-name, peers = f"s{number}", [f"localhost:{port + i}" for i in range(5)]
+number = int(sys.argv[1])
+name = f"s{number}"
 
 logging.basicConfig(format="%(asctime)s %(message)s")
 log = logging.getLogger("server")
@@ -22,8 +24,8 @@ failures = hs.RandomFailures(mtbf_s=float(os.environ.get("MTBF_S", "60")), mttr_
 config = hs.Config.classic(assign_reach=1, steal=hs.StealPolicy(reach=2), faults=failures)
 # On a busy machine nobody would steal. IDLE=0.9 makes each server report that much free CPU.
 idle = float(os.environ["IDLE"]) if "IDLE" in os.environ else None
-place = {"listen": peers[number - 1], "position": (number, 0), "data_dir": f"run/{name}"}
-node = hs.Node(name, join=peers, voters=5, slots=1, config=config, idle=idle, **place)
+place = {"listen": ADDRESSES[number - 1], "position": (number, 0), "data_dir": f"run/{name}"}
+node = hs.Node(name, join=ADDRESSES, voters=5, tls=TLS, slots=1, config=config, idle=idle, **place)
 
 
 @node.task

@@ -12,7 +12,20 @@ import pytest
 
 import hustings as hs
 from harness import ROOT, SUPPORT, eventually
+from hustings import certs
+from namespaces import Hosts, why_not
+from other_users import STRANGER, as_user
 from processes import free_ports
+
+WAIT_FOR_ALL = """
+import time
+import hustings as hs
+from layout import ADDRESSES, TLS
+
+with hs.Cluster.connect(*ADDRESSES, tls=TLS, timeout=60) as cluster:
+    while sum(member.alive for member in cluster.members()) < 5:
+        time.sleep(0.1)
+"""
 
 
 @pytest.fixture
@@ -119,3 +132,46 @@ def test_a_late_client_reports_what_was_done_to_the_servers(addresses, monkeypat
     assert f"and {steals - len(events.steals())} whose events are missing" in title
     legend = hs.viz.map(events, Figure().add_subplot()).get_legend()
     assert [text.get_text().split()[-1] for text in legend.get_texts()] == ["1", "2", "down"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_the_servers_run_on_three_computers_whose_names_are_as_on_debian(tmp_path, monkeypatch):
+    if (missing := why_not()) is not None:
+        pytest.skip(missing)
+    names = ["lab1", "lab2", "lab3"]
+    monkeypatch.setenv("HOSTS", ",".join(names))
+    monkeypatch.setenv("PYTHON", sys.executable)
+    monkeypatch.setenv("MTBF_S", "1e9")
+    monkeypatch.setenv("HUSTINGS_STEAL__COOLDOWN_S", "0.2")
+    ignore = shutil.ignore_patterns("run", "lab")
+    example = shutil.copytree(ROOT / "examples/five_servers", tmp_path / "lab1", ignore=ignore)
+    certs.create_authority(example / "lab")
+
+    def on(name, *command):
+        set_up = f'cd {tmp_path / name}; mount --bind hosts /etc/hosts; hostname {name}; exec "$@"'
+        host = ["ip", "netns", "exec", hosts.names[names.index(name)], "unshare", "--uts"]
+        return [*host, "sh", "-ec", set_up, "-", *command]
+
+    with Hosts(3) as hosts:
+        for name in names[1:]:
+            shutil.copytree(example, tmp_path / name)
+        for name in names:
+            known = {other: hosts.address(i) for i, other in enumerate(names)} | {name: "127.0.1.1"}
+            (tmp_path / name / "hosts").write_text("".join(f"{known[x]} {x}\n" for x in names))
+        try:
+            for name in names:
+                run(*on(name, "./start.sh"))
+            started = [sorted(x.stem for x in (tmp_path / x).glob("run/*.pid")) for x in names]
+            assert started == [["s1", "s4"], ["s2", "s5"], ["s3"]]
+            run(*on("lab3", sys.executable, "-c", WAIT_FOR_ALL))
+            status = [sys.executable, "-m", "hustings", "status", "--connect"]
+            for address in "lab1:7400", "lab2:7401":
+                command = on("lab1", *as_user(STRANGER, *status, address))
+                refused = subprocess.run(command, capture_output=True, text=True, timeout=60)
+                assert (refused.returncode, "tls=DIR" in refused.stderr) == (2, True)
+            run(*on("lab1", "./stop.sh"))
+            assert run(*on("lab3", sys.executable, "client.py")).startswith("sum of squares: 20540")
+        finally:
+            for name in names:
+                run(*on(name, "./stop.sh"))
