@@ -19,7 +19,7 @@ import yaml
 
 import hustings as hs
 import sample_tasks
-from harness import ROOT, SUPPORT
+from harness import ROOT, SUPPORT, eventually
 from hustings import certs, cli
 from processes import free_ports
 from skips import program
@@ -84,6 +84,7 @@ def argv(container: dict[str, Any], name: str, ip: str) -> list[str]:
 def test_every_object_is_what_kubernetes_takes(objects: list[dict[str, Any]], version: str) -> None:
     assert sorted(made["kind"] for made in objects) == [
         "Deployment",
+        "Pod",
         "PodDisruptionBudget",
         "Service",
         "Service",
@@ -151,6 +152,26 @@ def test_a_list_of_certificates_gives_the_number_of_nodes(tmp_path: Path) -> Non
         argv(pod(made["voter"])["containers"][0], "v", "192.0.2.1")
     )
     assert given.voters == len(given.join.split(",")) == 5
+
+
+@pytest.mark.filterwarnings("ignore:node .voter. founds a cluster of its own")
+def test_an_upgrade_is_refused_while_a_voter_is_not_ready(objects):
+    (hook,) = (made for made in objects if made["kind"] == "Pod")
+    assert hook["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
+    *program, voters, port = hook["spec"]["containers"][0]["command"]
+    assert f"--join={voters}" in pod(sets(objects)["voter"])["containers"][0]["args"]
+    assert port == "9464"
+    (port,) = free_ports(1)
+
+    def check():
+        command = [sys.executable, *program[1:], "127.0.0.1:7400,127.0.0.1:7400", str(port)]
+        return subprocess.run(command, capture_output=True, text=True)
+
+    assert "127.0.0.1 is not ready" in check().stderr
+    with hs.Node("voter", slots=0, metrics=f"127.0.0.1:{port}") as node:
+        eventually(lambda: check().returncode == 0)
+        node.drain()
+        assert (check().returncode, "is leaving" in check().stderr) == (1, True)
 
 
 def create_secrets(folder: Path, at: str) -> dict[str, Path]:
