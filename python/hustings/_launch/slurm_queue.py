@@ -76,6 +76,12 @@ def submit_environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name not in is_other}
 
 
+def _login() -> dict[str, str]:
+    """Return the variables by which Slurm's commands log in. They expire, so none is stored."""
+    names = ("SLURM_JWT", "SLURM_SACK_SOCKET")
+    return {name: os.environ[name] for name in names if name in os.environ}
+
+
 class Queue:
     """Each job is named after the cluster and its node."""
 
@@ -93,7 +99,7 @@ class Queue:
                 capture_output=True,
                 encoding="utf-8",
                 errors="surrogateescape",
-                env=self._setup["environment"],
+                env=self._setup["environment"] | _login(),
                 timeout=_COMMAND_S,
                 start_new_session=True,
             )

@@ -18,7 +18,6 @@ MODULE = "pyarrow.lib"
 SPARE_BYTES = 256
 SPARE_SHARE = 0.1
 """An array is copied if its buffers have more than both of these beyond its own bytes."""
-_VIEW_BYTES = 16
 
 
 def _refuse(share: Callable[[pickle.PickleBuffer], Any] | None, buffer: pickle.PickleBuffer) -> Any:
@@ -57,12 +56,30 @@ class Reducer:
         held = array.get_total_buffer_size()
         if held <= SPARE_BYTES:
             return None
-        if str(array.type) in ("string_view", "binary_view"):
-            # Their size includes all texts of the array that they were cut or filtered from.
-            plain = array.cast(self._arrow.large_binary())
-            is_small = _is_wasteful(held, plain.nbytes + _VIEW_BYTES * len(array))
-            return plain.cast(array.type) if is_small else None
-        return self._arrow.concat_arrays([array]) if _is_wasteful(held, array.nbytes) else None
+        plain = self._without_views(array.type)
+        if plain == array.type:
+            return self._arrow.concat_arrays([array]) if _is_wasteful(held, array.nbytes) else None
+        # Views keep all texts of the array that they were cut or filtered from.
+        own = self._arrow.concat_arrays([array]).cast(plain).cast(array.type)
+        return own if _is_wasteful(held, own.get_total_buffer_size()) else None
+
+    def _without_views(self, kind: Any) -> Any:
+        """Return a type like ``kind`` whose texts, at any depth, are no views."""
+        arrow = self._arrow
+        if str(kind) in ("string_view", "binary_view"):
+            return arrow.large_binary()
+        fields = [kind.field(index) for index in range(kind.num_fields)]
+        plain = [field.with_type(self._without_views(field.type)) for field in fields]
+        if plain == fields:
+            return kind
+        if isinstance(kind, arrow.StructType):
+            return arrow.struct(plain)
+        if isinstance(kind, arrow.MapType):
+            return arrow.map_(*plain[0].type, kind.keys_sorted)
+        if isinstance(kind, arrow.FixedSizeListType):
+            return arrow.list_(plain[0], kind.list_size)
+        is_list = isinstance(kind, arrow.ListType | arrow.LargeListType)
+        return arrow.large_list(plain[0]) if is_list else kind
 
 
 def _is_wasteful(held: int, used: int) -> bool:

@@ -8,7 +8,7 @@ import pytest
 
 import hustings as hs
 from hustings import cli
-from hustings._launch import node_options, scaling, slurm_plan, ssh_plan
+from hustings._launch import node_options, scaling, slurm_plan, slurm_queue, ssh_plan
 from hustings._launch.slurm_queue import Job, parse_time
 from hustings._launch.slurm_terms import Times
 
@@ -150,6 +150,17 @@ def test_times_are_read_as_slurm_writes_them_and_a_bare_number_is_explained(caps
 def test_the_cluster_of_slurm_is_chosen_as_by_sbatch(words, monkeypatch):
     monkeypatch.setenv("SLURM_CLUSTERS", "a" if words else "b")
     assert slurm_plan._take_cluster([*words.split(), "-c2"]) == ("b", ["-c2"])
+
+
+def test_commands_of_slurm_log_in_as_this_process_does(tmp_path, monkeypatch):
+    (tmp_path / "squeue").write_text('#!/bin/sh\necho "1|hustings-x-v1|$SLURM_JWT|$SLURM_JOB_ID"')
+    (tmp_path / "squeue").chmod(0o700)
+    monkeypatch.setenv("SLURM_JOB_ID", "7")
+    monkeypatch.setenv("SLURM_JWT", "expired")
+    setup = {"id": "x", "environment": slurm_queue.submit_environment()}
+    monkeypatch.setenv("SLURM_JWT", "fresh")
+    assert "expired" not in setup["environment"].values()
+    assert slurm_queue.Queue(tmp_path, setup).jobs() == [Job("1", "v1", "fresh", "")]
 
 
 def test_a_running_cluster_takes_more_hosts_but_gives_up_none_that_has_a_node():

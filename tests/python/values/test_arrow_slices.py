@@ -14,10 +14,17 @@ pa = pytest.importorskip("pyarrow")
 ROWS = 20_000
 NUMBERS = pa.array(range(ROWS))
 TEXTS = pa.array(None if n % 7 == 0 else f"a text that is long: {n}" for n in range(ROWS))
+VIEWS = TEXTS.cast(pa.string_view())
+OFFSETS = pa.array(range(ROWS + 1), pa.int32())
 COLUMNS = {
     "numbers": NUMBERS,
     "texts": TEXTS,
-    "views": TEXTS.cast(pa.string_view()),
+    "views": VIEWS,
+    "views in lists": pa.ListArray.from_arrays(OFFSETS, VIEWS),
+    "views in maps": pa.MapArray.from_arrays(OFFSETS, NUMBERS, VIEWS),
+    "views in structs in arrays": pa.FixedSizeListArray.from_arrays(
+        pa.StructArray.from_arrays([NUMBERS, VIEWS], ["n", "t"]), 1
+    ),
     "lists": pa.array([n, n] for n in range(ROWS)),
     "structs": pa.StructArray.from_arrays([NUMBERS, TEXTS], ["n", "t"]),
     "extension": pa.array([bytes(16)] * ROWS, pa.uuid()),
