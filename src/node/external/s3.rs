@@ -120,7 +120,7 @@ pub(super) fn explain(error: &object_store::Error) -> StoreError {
         }
         Some((401, _))
         | Some((
-            403,
+            _,
             Some(
                 "InvalidAccessKeyId"
                 | "SignatureDoesNotMatch"

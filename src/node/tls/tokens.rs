@@ -86,10 +86,11 @@ pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Resul
     let (mut id, mut secret) = ([0; ID], [0; SECRET]);
     let drawn = SysRng.try_fill_bytes(&mut id).and_then(|()| SysRng.try_fill_bytes(&mut secret));
     drawn.map_err(|e| files::problem(&folder, e))?;
-    let expires = now_s().saturating_add(life.as_secs());
+    let made = now_s();
+    let expires = made.saturating_add(life.as_secs());
     let days = subject.lasts.as_secs() / 86_400;
     let mut record = format!(
-        "hash {}\nexpires {expires}\nname {}\ndays {days}\n",
+        "hash {}\nmade {made}\nexpires {expires}\nname {}\ndays {days}\n",
         hex(&hash(&secret)),
         subject.name
     );
@@ -173,10 +174,9 @@ pub fn list(authority: &Authority) -> Vec<(String, u64)> {
     listed
 }
 
-/// When a token of workers was stored, in seconds since 1970.
+/// When a token of workers was made, in seconds since 1970.
 pub(super) fn made_s(authority: &Authority, id: &str) -> Option<u64> {
-    let stored = fs::metadata(of_workers(authority, id)?.0).and_then(|it| it.modified()).ok()?;
-    Some(stored.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs())
+    Some(of_workers(authority, id)?.1.made_s)
 }
 
 fn used(at: &Path) -> PathBuf {
@@ -190,6 +190,8 @@ fn hash(secret: &[u8]) -> [u8; 32] {
 /// The stored data of a token.
 struct Record {
     hash: [u8; 32],
+    /// 0 in a record without this time, whose token then counts as long-lived.
+    made_s: u64,
     expires_s: u64,
     name: String,
     days: u64,
@@ -210,6 +212,7 @@ impl Record {
             workers,
             hosts: hosts.map(|(_, host)| host.to_owned()).collect(),
             hash: unhex(one("hash")?)?.try_into().ok()?,
+            made_s: one("made").map_or(Ok(0), str::parse).ok()?,
             expires_s: one("expires")?.parse().ok()?,
             name: one("name").or(workers.map(|_| ""))?.to_owned(),
             days: one("days")?.parse().ok()?,

@@ -1,7 +1,7 @@
 """What will end, reach a limit or has stopped is in `status`, in the log and in one metric."""
 
 import json
-import os
+import re
 import sys
 import time
 import urllib.error
@@ -133,7 +133,8 @@ def test_the_end_of_a_token_that_has_served_for_months_is_announced(tmp_path):
     made = run_command("certs", "worker-token", "--ca", str(ca), "--at", "127.0.0.1:7401")
     assert made.returncode == 0
     (record,) = (ca / "tokens").iterdir()
-    os.utime(record, (time.time() - 300 * 86_400,) * 2)
+    earlier = f"made {int(time.time()) - 300 * 86_400}"
+    record.write_text(re.sub(r"made \d+", earlier, record.read_text()))
     with (
         hs.Node("a", tls=tmp_path / "a", ca=ca, slots=0) as node,
         hs.Cluster.connect(node.address, tls=tmp_path / "admin") as cluster,

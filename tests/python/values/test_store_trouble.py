@@ -114,9 +114,10 @@ def test_only_wrong_credentials_keep_a_voter_down_and_the_status_names_other_cau
         assert cluster.submit(abs, -1).result(60) == 1
         members = lambda: cluster._client.status()["members"]  # noqa: E731
         eventually(lambda: any(words in (x["store_problem"] or "") for x in members()))
-    s3.error_for = lambda _method, _part: (403, "InvalidAccessKeyId")
-    with pytest.raises(hs.ConfigError, match="credentials are wrong"):
-        local(data_dir=tmp_path)
+    for wrong in [(403, "InvalidAccessKeyId"), (400, "InvalidToken")]:
+        s3.error_for = lambda _method, _part, wrong=wrong: wrong
+        with pytest.raises(hs.ConfigError, match="credentials are wrong"):
+            local(data_dir=tmp_path)
 
 
 @pytest.mark.slow
