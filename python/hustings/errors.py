@@ -53,7 +53,7 @@
         ├── TaskLostError              its nodes or runners died too often: it is quarantined;
         │   │                          ``attempts``
         │   ├── TaskForgottenError (TaskNotFoundError)  its cluster lost the log that had it
-        │   └── TaskMemoryError (MemoryError)  its process took more than ``memory`` allows
+        │   └── TaskMemoryError (MemoryError)  too little memory for it or for its values
         ├── TaskTimeoutError (TimeoutError)  its ``timeout``, ``queue_timeout`` or ``deadline``
         │                              passed
         └── Retry                      raised *by* a task that shall be tried again
@@ -328,8 +328,8 @@ class TaskForgottenError(TaskLostError, TaskNotFoundError):
 
 
 class TaskMemoryError(TaskLostError, MemoryError):
-    """The task's process took more memory than it may, and was killed, with no retry left. The text
-    says how much it had."""
+    """The task's process took more memory than it may, and was killed, with no retry left; or no
+    node can hold the task's large values; or this process cannot hold its result."""
 
 
 class TaskTimeoutError(TaskError, TimeoutError):

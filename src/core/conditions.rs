@@ -23,8 +23,12 @@ pub enum Kind {
     Code,
     DiskHung,
     DiskSpace,
+    GaveWay,
     Limit,
+    Link,
+    LostWorker,
     Schedule,
+    ScoreSettings,
     Token,
 }
 

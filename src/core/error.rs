@@ -105,6 +105,8 @@ pub enum Error {
          submit the task again"
     )]
     ValueLost { task: String },
+    #[error("this process has no memory for the result of task {task}, which has {size} bytes")]
+    NoMemory { task: String, size: u64 },
     /// The arguments or the result of a task exceed a limit.
     #[error("{what} is {size} bytes, the limit is {limit} ({setting})")]
     PayloadTooLarge {

@@ -23,6 +23,11 @@ pub struct Load {
 }
 
 impl Load {
+    /// False for the default value, which a node has until its first measurement.
+    pub fn is_measured(&self) -> bool {
+        *self != Load::default()
+    }
+
     pub fn to_proto(self) -> pb::Load {
         let Load { cpu_available, memory_available, uptime_s, synthetic, .. } = self;
         pb::Load { cpu_available, memory_available, uptime_s, synthetic }

@@ -202,6 +202,10 @@ pub enum Effect {
         task: TaskId,
         token: FencingToken,
     },
+    /// See [`ToWorker::HoldParents`].
+    HoldParents {
+        below: u8,
+    },
 
     Record(Record),
 }
@@ -218,6 +222,10 @@ pub enum ToWorker {
     Abandon(Vec<(TaskId, FencingToken)>),
     /// The reports about these tasks are committed, so the worker can forget them.
     Settle(Vec<TaskId>),
+    /// Paused attempts whose priority is below this one do not resume, until the next such message or session.
+    HoldParents {
+        below: u8,
+    },
     /// All voters and some other members.
     Members(Arc<Vec<Member>>),
     /// The leader still leads. Non-voters have no other sign of it.

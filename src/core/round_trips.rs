@@ -73,6 +73,8 @@ impl Limit {
     pub const LEASE: Limit = writing(5.0, 0);
     /// The length of a script's leadership. The lower bound comes from the profile. No disk takes part in a renewal.
     pub const LEADERSHIP: Limit = reading(5.0, 0);
+    /// A time without calls or entries while heartbeats pass. The lower bound is twice the longest silence.
+    pub(crate) const STALL: Limit = writing(20.0, 0);
     /// The confirmation of a quorum that this node leads.
     pub const CONFIRMATION: Limit = writing(4.0, 400);
     /// The commit of a claim or of a change of the voters, with the entries before it.

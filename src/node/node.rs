@@ -312,7 +312,8 @@ impl Node {
         if self.is_stopped() {
             return true;
         }
-        parts.lifecycle.stopping.store(true, SeqCst);
+        // An error means that another stop has begun.
+        let _ = parts.lifecycle.stopping.set(());
 
         let drained = match self.handle() {
             Some(handle) => stop_on(&handle, parts.clone(), grace).await.unwrap_or(false),

@@ -84,7 +84,7 @@ pub(crate) async fn warn_without_leader(
     lifecycle: Arc<Lifecycle>,
 ) {
     let mut seconds = 0;
-    while !lifecycle.stopping.load(SeqCst) && !lifecycle.removed.load(SeqCst) {
+    while !lifecycle.stopping.initialized() && !lifecycle.removed.load(SeqCst) {
         let voter = view.consensus.as_ref().filter(|it| it.voters().contains_key(&view.me.id));
         let has_leader = match voter {
             Some(consensus) => leader.leads() || consensus.heard_leader().is_some(),

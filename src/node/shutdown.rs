@@ -54,7 +54,7 @@ impl Shutdown {
             consensus.set_score(0.0, Load::default());
         }
         let grace = self.hand_over(grace).await;
-        if self.lifecycle.stopping.load(Ordering::Acquire) {
+        if self.lifecycle.stopping.initialized() {
             // Clients that still send tasks here are told to use another node.
             self.lifecycle.refusing.store(true, Ordering::Release);
         }
@@ -62,7 +62,7 @@ impl Shutdown {
         let mut finished = false;
         let work = async {
             finished = self.finish().await;
-            if self.lifecycle.stopping.load(Ordering::Acquire) {
+            if self.lifecycle.stopping.initialized() {
                 self.values.hand_over().await;
             }
         };
@@ -71,7 +71,7 @@ impl Shutdown {
             _ = tokio::time::timeout(grace, work) => {}
             () = self.lifecycle.hurry.notified() => {}
         }
-        if !finished && self.lifecycle.stopping.load(Ordering::Acquire) {
+        if !finished && self.lifecycle.stopping.initialized() {
             // Interrupted attempts do not count as crashes; the leader runs their tasks elsewhere.
             self.driver.tell(Input::HandBack);
             let _ = tokio::time::timeout(HAND_BACK, self.finish()).await;
@@ -90,7 +90,7 @@ impl Shutdown {
     /// Takes work again after a drain. Returns false if the node is leaving for good.
     pub(crate) fn undrain(&self) -> bool {
         let Lifecycle { stopping, removed, draining, .. } = &*self.lifecycle;
-        if stopping.load(Ordering::Acquire) || removed.load(Ordering::Acquire) {
+        if stopping.initialized() || removed.load(Ordering::Acquire) {
             return false;
         }
         draining.store(false, Ordering::Release);

@@ -206,6 +206,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         }),
         local: LocalCopies::open(&me.name, clock.clone(), state.clone(), medium.clone())?,
         cache_bytes: capacity.memory / CACHE_SHARE,
+        input_bytes: capacity.input_bytes(),
         store,
         cluster: view.cluster_id.clone(),
     });
@@ -392,6 +393,7 @@ fn services(
     }
     let peer = Peer {
         seats,
+        leaving: Arc::default(),
         config: config.clone(),
         view: view.clone(),
         envelopes,
@@ -440,6 +442,8 @@ fn watch_conditions(
         pool: parts.pool.clone(),
         tls: listeners.tls.clone(),
         files: files.clone(),
+        leaving: services.peer.leaving.clone(),
+        dialler: services.peer.dialler.clone(),
     };
     spawn(watch.run());
     files
@@ -549,7 +553,7 @@ fn member_of(
         labels: options.labels.clone(),
         resources: options.resources.clone(),
         level: options.config.limits.feature_level,
-        capacity: if options.may_vote { capacity } else { Capacity::default() },
+        capacity,
         ends_ms: if lifetime_ms == 0 { 0 } else { Clock::wall_us() / 1_000 + lifetime_ms },
     }
 }

@@ -77,9 +77,10 @@ impl Scoring {
                 None => scorer.update(now, &load, random_jitter()),
             };
             let score = if lifecycle.draining.load(Ordering::Acquire) { 0.0 } else { smooth };
-            driver.handle(Event::Measured { load, score });
-            if let Some(consensus) = &view.consensus {
-                consensus.set_score(score, load);
+            // The first sample only assumes the use of the CPU.
+            if is_read {
+                driver.handle(Event::Measured { load, score });
+                view.consensus.iter().for_each(|consensus| consensus.set_score(score, load));
             }
             if begun {
                 admission.founding.on_score(score);

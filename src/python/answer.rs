@@ -58,6 +58,13 @@ impl Answer<'_> {
         loaded: bool,
         is_stored: impl FnOnce(Option<&Frame<'_>>, RunResult<'_>) -> bool,
     ) -> PyResult<()> {
+        // Memory that the attempt has left behind, or a library in an unknown state, would fail the next ones.
+        if let Answer::Raised { classes, .. } = self
+            && classes.iter().any(|class| class == "builtins.MemoryError")
+        {
+            line.is_spent.store(true, Ordering::Relaxed);
+            line.queue(&Frame::Spent { must_die: false })?;
+        }
         let (marks, reads) = self.marks();
         let is_plain = marks == Marks::NONE && reads.is_empty();
         let marked = (!is_plain).then_some(Frame::Marked { seq, marks, reads });

@@ -9,7 +9,6 @@ use pyo3::buffer::PyBuffer;
 use pyo3::exceptions::PyValueError;
 use pyo3::ffi;
 use pyo3::prelude::*;
-use pyo3::types::PyByteArray;
 use std::ffi::c_int;
 
 /// The start of a pickled result whose arrays use its memory; see `hustings._mapped_pickle`.
@@ -42,7 +41,7 @@ impl Buffer {
         let region = blob.and_then(|blob| Region::find_open(blob.id));
         match region.and_then(|region| region.map_writable().ok()) {
             Some(mapping) => Buffer::mapped(py, mapping),
-            None => Ok(PyByteArray::new(py, content).into_any()),
+            None => new_bytearray(py, content),
         }
     }
 
@@ -100,6 +99,13 @@ pub(super) fn new_bytes<'py>(py: Python<'py>, content: &[u8]) -> PyResult<Bound<
         block.write_copy_of_slice(content);
         Ok(made)
     }
+}
+
+/// Like `PyByteArray::new`, without a panic if memory is short.
+pub(super) fn new_bytearray<'py>(py: Python<'py>, content: &[u8]) -> PyResult<Bound<'py, PyAny>> {
+    let (start, size) = (content.as_ptr().cast(), content.len() as isize);
+    // SAFETY: the call copies `content`, and returns a new reference or null.
+    unsafe { Bound::from_owned_ptr_or_err(py, ffi::PyByteArray_FromStringAndSize(start, size)) }
 }
 
 /// The buffer of an object whose bytes have no gaps.

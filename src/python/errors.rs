@@ -32,6 +32,7 @@ fn build<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
 fn class_name(error: &Error) -> String {
     match error {
         Error::ValueLost { .. } => "TaskLostError".into(),
+        Error::NoMemory { .. } => "TaskMemoryError".into(),
         Error::BelowLevel { .. } => "VersionMismatchError".into(),
         Error::NotStarted { .. } => "StoppedError".into(),
         Error::NotDownloaded { .. } => "StoppedError".into(),

@@ -152,7 +152,7 @@ pub(super) fn decode_value(
         let body = Buffer::of_result(py, (value.codec, value.blob), &value.body)?;
         return hooks()?.decode.call1(py, (codec, body));
     }
-    hooks()?.decode.call1(py, (codec, PyBytes::new(py, &value.body)))
+    hooks()?.decode.call1(py, (codec, new_bytes(py, &value.body)?))
 }
 
 fn blank<'py>(py: Python<'py>, kind: &str, message: &str) -> PyResult<Bound<'py, PyDict>> {

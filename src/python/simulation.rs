@@ -357,6 +357,8 @@ fn step_from(step: &Bound<'_, PyAny>) -> PyResult<Step> {
         "reconnect" => Action::Reconnect(one()?),
         "campaign" => Action::Campaign(one()?),
         "lag" => Action::Lag(one()?),
+        "firewall" => Action::Firewall(one()?),
+        "narrow" => Action::Narrow(one()?),
         "partition" => {
             let groups: Vec<Vec<String>> = arguments.extract()?;
             let groups = groups.into_iter().map(|group| group.into_iter().map(who).collect());

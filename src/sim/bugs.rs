@@ -53,6 +53,8 @@ pub enum Bug {
     AddressNotLearned,
     /// A voter that refuses a candidate with an older log keeps its own, lower term.
     HigherTermIgnored,
+    /// A leader stays while its heartbeats are answered, although it takes no calls or its entries do not arrive.
+    StallIgnored,
     /// A message without an answer renews a leadership.
     SilenceRenews,
     /// A leadership is measured by a clock that stops while its node is frozen.
@@ -204,7 +206,8 @@ const fn between(first: Bug, last: Bug) -> &'static [Bug] {
 
 impl Bug {
     pub fn parse(name: &str) -> Result<Self> {
-        let all = [BUGS, TASK_BUGS, VALUE_BUGS, HOURS_BUGS, RECOVERY_BUGS].concat();
+        let all =
+            [BUGS, TASK_BUGS, VALUE_BUGS, HOURS_BUGS, RECOVERY_BUGS, &[Bug::StallIgnored]].concat();
         choose(&all, "bug", name, "is no planted bug; choose one of")
     }
 }
@@ -434,6 +437,14 @@ pub(super) fn answer_for_the_silent(
     }
     let made_up = HeartbeatReply { term, ..HeartbeatReply::default() };
     async move { Ok(answer.await.unwrap_or(made_up)) }.boxed()
+}
+
+/// Leaves out what a voter says of stalls, if the bug demands it.
+pub(super) fn hide_stalls(bug: Option<Bug>, reply: HeartbeatReply) -> HeartbeatReply {
+    match bug {
+        Some(Bug::StallIgnored) => HeartbeatReply { stalls: Default::default(), ..reply },
+        _ => reply,
+    }
 }
 
 fn grant(request: &pb::VoteRequest) -> pb::VoteResponse {

@@ -6,6 +6,7 @@ use hustings_core::ids::NodeId;
 use hustings_core::record::{Cause, Record};
 use hustings_core::rng::SeededRng;
 use hustings_node::net::faults::LinkFault;
+use hustings_node::platform::lock;
 use std::sync::Arc;
 use std::time::Duration;
 use strum::VariantArray;
@@ -215,6 +216,7 @@ impl Director {
     pub(super) fn repair_links(&self, name: &Arc<str>) {
         let Some((id, ..)) = self.world().soul(name) else { return };
         self.world().lags().retain(|(_, voter)| *voter != id);
+        lock(&self.world().obstructed).retain(|(node, _)| *node != id);
         for other in self.ids() {
             for (from, to) in [(id, other), (other, id)] {
                 // Removing a fault never fails.

@@ -387,6 +387,7 @@ impl InlineCluster {
             ToWorker::Kill(_)
             | ToWorker::Abandon(_)
             | ToWorker::Settle(_)
+            | ToWorker::HoldParents { .. }
             | ToWorker::Members(_)
             | ToWorker::Heartbeat => {}
         }

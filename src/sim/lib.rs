@@ -39,6 +39,7 @@ pub mod scheduler;
 pub mod script;
 mod sickness;
 pub mod slowness;
+mod stalls;
 pub mod states;
 mod tampering;
 mod timetable;

@@ -16,6 +16,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::pace::OwnDelays;
+use hustings_core::election::stalls::{Failure, LinkTest};
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::proto::{self as pb, Message};
@@ -102,7 +103,9 @@ impl Wire {
     /// Delivers one message between `from` and `towards`.
     pub(super) async fn carry(&self, to: &Incarnation, from: NodeId, towards: NodeId) -> Sent {
         let world = &self.world;
-        if world.table.fault(from, towards).cut {
+        // This node has opened the connection, whichever way the message goes.
+        let called = if from == self.me { towards } else { from };
+        if world.table.fault(from, towards).cut || world.is_obstructed(called, Failure::Calls) {
             return Sent::Cut;
         }
         let Passage::After(extra) = world.table.passage(from, towards) else { return Sent::Lost };
@@ -371,9 +374,10 @@ impl RaftTransport for Wire {
             content: Content::new("ranking", heartbeat.term),
             word: |_: &HeartbeatReply| "score",
         };
-        let term = heartbeat.term;
-        let answer =
-            |consensus: Arc<Consensus>| async move { Ok(consensus.on_heartbeat(heartbeat)) };
+        let (term, bug) = (heartbeat.term, self.world.bug);
+        let answer = move |consensus: Arc<Consensus>| async move {
+            Ok(bugs::hide_stalls(bug, consensus.on_heartbeat(heartbeat)))
+        };
         bugs::answer_for_the_silent(self.world.bug, term, self.call(to, ttl, sent, answer))
     }
 
@@ -439,6 +443,24 @@ impl RaftTransport for Wire {
         async move { tokio::time::timeout(within, dialling).await.unwrap_or(Dialled::Silent) }
             .boxed()
     }
+
+    fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
+        let answers =
+            |(_, life): (_, Arc<Incarnation>)| test == LinkTest::Port || life.is_running();
+        let takes = self.world.test_link(self.me, to.node, test);
+        let takes = takes.filter(|takes| *takes < ttl && self.receiver(to).is_ok_and(answers));
+        let world = self.world.clone();
+        async move {
+            world.clock.sleep(takes.unwrap_or(ttl)).await;
+            takes.is_some()
+        }
+        .boxed()
+    }
+
+    /// A simulated message arrives whole or not at all.
+    fn has_entries_moved(&self, _: &Target, _: tokio::time::Instant) -> bool {
+        false
+    }
 }
 
 impl Wire {
@@ -480,6 +502,11 @@ impl Wire {
                     let lags = || wire.world.lags().contains(&(wire.me, node));
                     while !request.entries.is_empty() && lags() && !wire.life.has_ended() {
                         wire.world.clock.sleep(LAG_CHECK).await;
+                    }
+                    if wire.world.loses_as_large(wire.me, &request) {
+                        wire.world.sends(Content::new(kind, term), wire.me, node).end(Fate::Lost);
+                        wire.world.clock.sleep(KEEP_ALIVE).await;
+                        return Err(Error::Consensus { problem: "no acknowledgement".to_owned() });
                     }
                     wire.pass_recorded(&life, wire.me, node, content).await?;
                     wire.world.trace(APPEND, wire.me, node, &request.encode_to_vec());

@@ -100,6 +100,7 @@ impl Place {
             transport: wire.clone(),
             local: LocalCopies::open(&name, clock.clone(), state.clone(), medium)?,
             cache_bytes: config.limits.blobs_bytes / CACHE_SHARE,
+            input_bytes: u64::MAX,
             store: Some(&config.external_store).filter(|url| !url.is_empty()).map(|url| {
                 ExternalStore::new(url, Arc::new(Access(world.clone(), id)), clock.clone())
             }),

@@ -5,6 +5,7 @@ use crate::invariants::{Fact, PaperFact};
 use crate::nodes::Nodes;
 use crate::world::{SimVoter, World};
 use hustings_core::election::handover::HandoverReason;
+use hustings_core::election::stalls::Failure;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::record::{Cause, Record};
 use hustings_core::state::command::{Batch, Command};
@@ -53,6 +54,10 @@ pub enum Action {
     Campaign(Who),
     /// The leader appends an entry. From it on, a voter gets this leader's heartbeats, but not its entries.
     Lag(Who),
+    /// No call reaches a node, while its own calls are answered.
+    Firewall(Who),
+    /// A node loses the large packets that it sends: its entries, but not its heartbeats.
+    Narrow(Who),
     /// Sets the fault of messages from one node to another; `None`: all nodes.
     Link(Option<Who>, Option<Who>, LinkFault),
     /// Sets the speed of a node's clock.
@@ -117,7 +122,9 @@ impl Director {
                     action
                 }
                 Action::Reconnect(Who::Leader) => Action::Reconnect(isolated.clone()),
-                action @ Action::Isolate(Who::Leader) => {
+                action @ (Action::Isolate(Who::Leader)
+                | Action::Firewall(Who::Leader)
+                | Action::Narrow(Who::Leader)) => {
                     isolated = self.name(&Who::Leader).map_or(isolated, Who::Named);
                     action
                 }
@@ -141,6 +148,8 @@ impl Director {
             | Freeze(who)
             | Isolate(who)
             | Campaign(who)
+            | Firewall(who)
+            | Narrow(who)
             | Unseat(who)
             | Seat(who)
             | Rot(who)
@@ -226,6 +235,8 @@ impl Director {
             Action::Reconnect(who) => self.repair_links(&self.name(&who)?),
             Action::Campaign(who) => self.campaign(&self.voter(&who)?),
             Action::Lag(who) => self.lag(&who).await,
+            Action::Firewall(who) => self.obstruct(&self.name(&who)?, Failure::Calls),
+            Action::Narrow(who) => self.obstruct(&self.name(&who)?, Failure::Entries),
             Action::Link(from, to, fault) => self.set_links(from.as_ref(), to.as_ref(), fault),
             Action::ClockRate(who, rate) => self.set_rate(&who, rate),
             Action::Handover(to) => self.hand_over(to.as_ref()),
@@ -257,6 +268,7 @@ impl Director {
             Action::Heal => {
                 world.table.heal();
                 world.lags().clear();
+                lock(&world.obstructed).clear();
                 world.record_fault(NodeId(0), NodeId(0), Record::fault(Cause::HEALED), 0.0);
             }
         }

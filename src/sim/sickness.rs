@@ -9,7 +9,7 @@ use hustings_core::ids::{NodeId, Term};
 use hustings_core::record::{Cause, Record};
 use hustings_node::driver::Request;
 use hustings_node::net::faults::LinkFault;
-use hustings_node::platform::spawn;
+use hustings_node::platform::{lock, spawn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -121,7 +121,7 @@ impl World {
 }
 
 /// True if the voter has its seat and its large values, and neither it nor its links have a fault.
-fn is_well(world: &World, post: &SimVoter) -> bool {
+pub(super) fn is_well(world: &World, post: &SimVoter) -> bool {
     let is_whole = |(_, other): &(Arc<str>, SimVoter)| {
         [(post.id, other.id), (other.id, post.id)]
             .iter()
@@ -129,6 +129,7 @@ fn is_well(world: &World, post: &SimVoter) -> bool {
     };
     post.life.is_running()
         && !post.clock.is_wrong()
+        && lock(&world.obstructed).iter().all(|(node, _)| *node != post.id)
         && post.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
         && post.consensus.voters().contains_key(&post.id)
         && world.place_of(post.id).is_none_or(|place| place.has_caught_up())

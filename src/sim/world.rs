@@ -15,6 +15,7 @@ use crate::slowness::Slowness;
 use crate::states::Sampler;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
+use hustings_core::election::stalls::Failure;
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::load::Position;
 use hustings_core::messages::Change;
@@ -196,6 +197,8 @@ pub struct World {
     pub(crate) rolled_back: Mutex<BTreeSet<NodeId>>,
     /// Leaders and the voters that their entries do not reach.
     lags: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// Nodes behind a firewall, and nodes that lose their large packets.
+    pub(crate) obstructed: Mutex<Vec<(NodeId, Failure)>>,
     /// The times of the script's steps that could not be performed.
     pub(crate) skipped: Mutex<Vec<Duration>>,
     /// The contents of the external store.
@@ -239,6 +242,7 @@ impl World {
             is_repaired: AtomicBool::new(false),
             rolled_back: Mutex::default(),
             lags: Mutex::default(),
+            obstructed: Mutex::default(),
             skipped: Mutex::default(),
             bucket: Mutex::new(Bucket::new(spec)),
             ways: spec.ways.clone(),
@@ -340,6 +344,11 @@ impl World {
             resent *= 2;
         }
         takes
+    }
+
+    /// The longest round trip between two nodes without a loss.
+    pub(crate) fn longest_trip(&self, from: NodeId, to: NodeId) -> Duration {
+        self.ways.between(&self.name_of(from), &self.name_of(to)).1 * 2
     }
 
     fn loses(&self) -> bool {

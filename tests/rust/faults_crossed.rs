@@ -54,7 +54,13 @@ async fn call_all(peers: &GrpcRaftTransport, target: &Target) -> usize {
         insistent: true,
     };
     let told = Told { term: 1 << 40, leased: true, reachable: 3 };
-    let heartbeat = Heartbeat { term: 1 << 40, table: Vec::new(), told, synthetic: Vec::new() };
+    let heartbeat = Heartbeat {
+        term: 1 << 40,
+        table: Vec::new(),
+        told,
+        synthetic: Vec::new(),
+        wants_trials: false,
+    };
     let pieces = Box::pin(futures::stream::iter([bytes::Bytes::from_static(b"nonsense")]));
     let answers = [
         peers.request_vote(target, request, TTL).await.err(),

@@ -21,6 +21,7 @@ mod simulated_paper;
 mod simulated_recovery;
 mod simulated_slowness;
 mod simulated_stability;
+mod simulated_stalls;
 mod simulated_tasks;
 mod simulated_values;
 mod simulation;

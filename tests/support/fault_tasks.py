@@ -126,3 +126,13 @@ def step_then_signal(path):
     context = hs.get_context()
     context.step(mark)
     return context.wait_for("go")
+
+
+@hs.task
+def filled(byte: int, size: int) -> bytes:
+    return bytes([byte]) * size
+
+
+@hs.task
+def length(*parts: bytes) -> int:
+    return sum(map(len, parts))

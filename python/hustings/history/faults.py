@@ -14,6 +14,8 @@ NODE_FAULTS = {"killed": ("restarted",), "frozen": ("resumed", "killed", "restar
 """What is done to a node, and the words that end it."""
 LINK_FAULTS = ("cut", "delayed", "lossy")
 """What is done to the words of one node to another."""
+PORT_FAULTS = ("firewall", "narrow")
+"""What is done to all links of one node."""
 OUTAGES = ("killed", "crashed", "frozen", "unreachable")
 """The faults during which a node is down."""
 
@@ -189,10 +191,10 @@ class _Reader:
         for key, place in list(self._open.items()):
             fault = self.found[place]
             if not subject:
-                mended = fault.what in (*LINK_FAULTS, "partitioned")
+                mended = fault.what in (*LINK_FAULTS, *PORT_FAULTS, "partitioned")
             elif subject == writer:
                 ends = (fault.node, fault.listener)
-                mended = fault.what in LINK_FAULTS and subject in ends
+                mended = fault.what in (*LINK_FAULTS, *PORT_FAULTS) and subject in ends
                 mended = mended or (subject,) in fault.groups
             else:
                 mended = (fault.node, fault.listener) == (writer, subject)

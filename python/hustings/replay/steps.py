@@ -43,6 +43,8 @@ _FAULTS = {
     "resumed": ("{} wakes up. It does not know yet what it has missed.", "{} wake up."),
     "restarted": ("{} starts again.", "{} start again."),
     "power": ("The power of {} goes.", "The power of {} goes."),
+    "firewall": ("Nobody can call {} any more.", "Nobody can call {} any more."),
+    "narrow": ("The large packets of {} are lost.", "The large packets of {} are lost."),
     "clock": ("The clock of {} changes its speed.", "The clocks of {} change their speed."),
 }
 """What happened to one node, and to several."""

@@ -56,6 +56,8 @@ _ACTIONS: dict[str, tuple[int, int]] = {
     "reconnect": (1, 1),
     "campaign": (1, 1),
     "lag": (1, 1),
+    "firewall": (1, 1),
+    "narrow": (1, 1),
     "partition": (2, MAX_NODES),
     "cut": (2, 2),
     "delay": (3, 4),

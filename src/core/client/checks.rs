@@ -38,7 +38,8 @@ pub(super) fn check_payload(task: &TaskSpec, limit: usize) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn check_name(name: &str) -> Result<()> {
+/// Checks the length of a function's name.
+pub fn check_name(name: &str) -> Result<()> {
     if name.is_empty() || name.len() > MAX_NAME {
         return Err(Error::config(
             "name",

@@ -39,7 +39,7 @@ pub mod wire;
 
 pub use backoff::Backoff;
 pub use cache_notes::CacheNotes;
-pub use checks::{MAX_BODY, MAX_KEY};
+pub use checks::{MAX_BODY, MAX_KEY, check_name};
 pub use downloads::DownloadId;
 pub use functions::{Functions, hash_of};
 pub use messages::{Attachments, Control, Effect, Event, Future, Settled, Submitted, TaskName};

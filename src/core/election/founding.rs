@@ -9,6 +9,7 @@
 //!
 //! Founders agree on a list instead of on scores, because scores change while they travel.
 
+use super::formulas::{Formula, Formulas};
 use super::ranking::{RankEntry, Ranking};
 use super::score::TieBreak;
 use crate::MonotonicTime;
@@ -35,6 +36,7 @@ pub struct Introduction {
     pub member: Member,
     /// `None` until it has measured itself.
     pub score: Option<f64>,
+    pub formula: Formula,
     /// Addresses of the founders in its configuration, sorted; empty if it has none yet.
     pub addresses: Vec<String>,
     pub cluster: Option<ClusterId>,
@@ -136,7 +138,7 @@ impl Founding {
             cluster: cluster.or(listed),
             met: self.met.values().map(|met| met.id).collect(),
             list: self.list.clone(),
-            lacks_log: false,
+            ..Introduction::default()
         }
     }
 
@@ -237,7 +239,8 @@ impl Founding {
         answers: &[Introduction],
         config: &Config,
     ) -> Next {
-        let own = Introduction { member: me.clone(), score: self.score, ..Introduction::default() };
+        let (member, score, formula) = (me.clone(), self.score, Formula::of(&config.score));
+        let own = Introduction { member, score, formula, ..Introduction::default() };
         let founders: BTreeMap<NodeId, &Introduction> =
             answers.iter().chain([&own]).map(|them| (them.member.id, them)).collect();
         let cluster = cluster_of(founders.keys().copied());
@@ -251,12 +254,14 @@ impl Founding {
         if !measured && now < due {
             return Next::CallAgainBy(due);
         }
-        let mut sanitizer = ScoreSanitizer::new(&config.score);
+        let (mut sanitizer, mut formulas) =
+            (ScoreSanitizer::new(&config.score), Formulas::default());
+        founders.iter().for_each(|(node, them)| formulas.set(*node, them.formula.clone()));
         let row = |(node, them): (&NodeId, &&Introduction)| RankEntry {
             node: *node,
             score: them
                 .score
-                .filter(|_| !config.election.plain)
+                .filter(|_| !config.election.plain && !formulas.is_outvoted(*node))
                 .map_or(0.0, |told| sanitizer.take(*node, told).0),
             // A founder without a score ranks last.
             caught_up: them.score.is_some(),

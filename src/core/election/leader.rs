@@ -1,9 +1,10 @@
 //! The leader's part of the election: it builds and sends the table of scores, hands over leadership, and repairs a
 //! failed handover.
 
+use super::formulas::{Formula, Formulas};
 use super::handover::HandoverReason;
 use super::handover::{Failed, PastHandovers, plan_handover};
-use super::ranking::RankEntry;
+use super::ranking::{RankEntry, Ranking};
 use super::suspicion::TICK;
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
@@ -23,7 +24,8 @@ impl Elector {
         score: f64,
         last_log: (Term, LogIndex),
     ) -> bool {
-        let score = self.take_claim(node, score);
+        let is_comparable = !self.formulas.is_outvoted(node);
+        let score = if is_comparable { self.take_claim(node, score) } else { 0.0 };
         // A score ages only from the time at which the next one can arrive.
         let fresh_until = now.after(self.exchange(node, false));
         let row = self.peers.note(fresh_until, node, score, last_log, self.view.last_log);
@@ -37,6 +39,26 @@ impl Elector {
     /// The rest of the same answer.
     pub fn on_peer_handovers(&mut self, node: NodeId, handovers: PastHandovers) {
         self.peers.note_handovers(node, handovers);
+    }
+
+    /// The rest of the same answer.
+    pub fn on_peer_formula(&mut self, node: NodeId, formula: Formula) {
+        if self.view.role == RaftRole::Leader && self.view.voters.contains(&node) {
+            self.formulas.set(node, formula);
+        }
+    }
+
+    /// The rest of the same answer.
+    pub fn set_measured(&mut self, node: NodeId, is_measured: bool) {
+        match is_measured {
+            true => self.unmeasured.remove(&node),
+            false => self.view.voters.contains(&node) && self.unmeasured.insert(node),
+        };
+    }
+
+    /// Empty unless this node leads.
+    pub fn formulas(&self) -> &Formulas {
+        &self.formulas
     }
 
     pub fn own_handovers(&self, now: MonotonicTime) -> PastHandovers {
@@ -53,7 +75,7 @@ impl Elector {
             return None;
         }
         let (term, rows) = self.build_table(now)?;
-        self.told_score = Some(self.own_score);
+        self.told_score = Some(self.own_score());
         self.broadcast.on_told(now, &rows, self.view.last_log);
         Some((term, rows))
     }
@@ -63,10 +85,17 @@ impl Elector {
         if self.view.role != RaftRole::Leader {
             return None;
         }
-        let (term, own) = (self.view.term, (self.me, self.own_score));
-        self.ranking = self.peers.table(now, term, &self.view.voters, own, self.ties);
+        let (term, own) = (self.view.term, (self.me, self.own_score()));
+        let mut rows = self.peers.rows(now, &self.view.voters, own);
+        for row in rows.iter_mut().filter(|row| self.formulas.is_outvoted(row.node)) {
+            row.score = 0.0;
+        }
+        self.ranking = Ranking::order(term, rows, self.ties);
+        self.set_measured(self.me, self.is_measured());
         for record in self.scored.rows(now, &self.ranking) {
-            self.record(record);
+            if !self.unmeasured.contains(&record.subject) {
+                self.record(record);
+            }
         }
         if self.plain {
             return Some((term, self.ranking.rows().to_vec()));
@@ -136,7 +165,7 @@ impl Elector {
                 (Cause::NO_TAKEOVER, "the first choice did not take over")
             }
         };
-        self.record(record.score(self.own_score).cause(cause).detail(detail));
+        self.record(record.score(self.own_score()).cause(cause).detail(detail));
         self.push(ElectionEffect::TransferLeader { to });
     }
 

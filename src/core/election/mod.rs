@@ -6,6 +6,7 @@
 //! ```text
 //!   appends, ECONNREFUSED ──▶ suspicion ──▶ campaign ──Poll──▶ voters ──quorum──▶ Campaign (RequestVote)
 //!   heartbeat replies ──▶ peer_scores ──▶ ranking ──▶ (rank, patience, handover)
+//!                     └──▶ stalls ──▶ the leader gives way
 //! ```
 
 pub mod addresses;
@@ -13,6 +14,7 @@ pub mod answers;
 pub mod boundary;
 pub(crate) mod broadcast;
 pub(crate) mod campaign;
+pub mod formulas;
 pub mod founding;
 pub mod handover;
 mod leader;
@@ -27,6 +29,7 @@ pub mod score;
 pub(crate) mod score_sanitizer;
 mod scored;
 pub mod slowness;
+pub mod stalls;
 pub(crate) mod suspicion;
 pub mod voter;
 pub(crate) mod watchdog;
@@ -40,6 +43,7 @@ use crate::round_trips::{ByPeer, LONGEST_EXCHANGE, Limit, Samples};
 use boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
 use broadcast::{Broadcast, is_news};
 use campaign::Campaign;
+use formulas::{Formula, Formulas};
 use handover::{Stabiliser, Transfer};
 use lease::{Contacts, Told};
 use pace::Pace;
@@ -50,6 +54,7 @@ use score::TieBreak;
 use score_sanitizer::ScoreSanitizer;
 use scored::Scored;
 use slowness::SlowParts;
+use stalls::{Failure, Stalls};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +102,8 @@ pub struct Elector {
     ties: TieBreak,
     heartbeat: Limit,
     lease: Limit,
+    stall: Limit,
+    stalls: Stalls,
     paces: ByPeer<NodeId, Pace>,
     /// The times of small durable writes on this node, and their median.
     writes: Samples,
@@ -107,7 +114,13 @@ pub struct Elector {
     slow_parts: SlowParts,
     /// The time of the last tick or change of Raft.
     observed: MonotonicTime,
-    own_score: f64,
+    /// `None` until the first measurement.
+    own_score: Option<f64>,
+    own_formula: Formula,
+    /// Those that the voters have told this leader, and its own.
+    formulas: Formulas,
+    /// Voters that have told this leader that they have no measurement yet.
+    unmeasured: BTreeSet<NodeId>,
     /// Voters whose loads are not measured.
     synthetic: BTreeSet<NodeId>,
     view: RaftView,
@@ -143,6 +156,8 @@ impl Elector {
             ties: TieBreak::of(&config.score),
             heartbeat: Limit::HEARTBEAT.at_least(election.heartbeat),
             lease: Limit::LEASE.at_least(election.dispatch_lease()),
+            stall: Limit::STALL.at_least(election.suspicion_max * 2),
+            stalls: Stalls::default(),
             paces: ByPeer::default(),
             writes: Samples::default(),
             disk: Duration::ZERO,
@@ -150,7 +165,10 @@ impl Elector {
             is_saving_vote: false,
             slow_parts: SlowParts::default(),
             observed: MonotonicTime::default(),
-            own_score: 0.0,
+            own_score: None,
+            own_formula: Formula::of(&config.score),
+            formulas: Formulas::default(),
+            unmeasured: BTreeSet::new(),
             synthetic: BTreeSet::new(),
             view: RaftView::default(),
             detector: Detector::new(election),
@@ -175,13 +193,27 @@ impl Elector {
     /// Sets this node's score. Returns true if this node leads and should send a new table at once.
     pub fn set_score(&mut self, score: f64) -> bool {
         if score.is_finite() {
-            self.own_score = score;
+            self.own_score = Some(score);
         }
         self.view.role == RaftRole::Leader && self.has_news()
     }
 
+    /// 0 before the first measurement, and for a while after this voter gave way, so that it ranks last.
     pub fn own_score(&self) -> f64 {
-        self.own_score
+        self.own_score.filter(|_| !self.has_penalty()).unwrap_or_default()
+    }
+
+    pub fn is_measured(&self) -> bool {
+        self.own_score.is_some()
+    }
+
+    pub fn own_formula(&self) -> Formula {
+        self.own_formula.clone()
+    }
+
+    /// True if the next tick has effects.
+    pub fn has_effects(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     /// Notes whether the load of `node` is synthetic, so that its score is labelled.
@@ -201,13 +233,13 @@ impl Elector {
 
     /// True if this node's score differs from the one that the leader was last told.
     pub fn has_news(&self) -> bool {
-        self.told_score.is_some_and(|told| is_news(told, self.own_score))
+        self.told_score.is_some_and(|told| is_news(told, self.own_score()))
     }
 
     /// Returns this node's score and notes that the leader is told now.
     pub fn tell_score(&mut self) -> f64 {
-        self.told_score = Some(self.own_score);
-        self.own_score
+        self.told_score = Some(self.own_score());
+        self.own_score()
     }
 
     /// The leader that this node may suspect; `None` in plain Raft.
@@ -268,14 +300,26 @@ impl Elector {
             self.campaign.on_vote_granted(now, view.term);
         }
         if was_leading && (!leads || new_term) {
-            self.record(Record::new(RecordKind::SteppedDown).term(self.view.term).subject(self.me));
+            let record = Record::new(RecordKind::SteppedDown).term(self.view.term).subject(self.me);
+            self.record(match self.gave_way_in(self.view.term) {
+                Some(Failure::Calls) => {
+                    record.cause(record::Cause::NO_CALLS).detail("the voters cannot call it")
+                }
+                Some(Failure::Entries) => {
+                    record.cause(record::Cause::NO_ENTRIES).detail("its entries do not arrive")
+                }
+                None => record,
+            });
+            self.formulas = Formulas::default();
             self.stabiliser.on_following();
             self.transfer.on_ended();
             self.detector.on_stepped_down(now);
         }
         if leads && (!was_leading || new_term) {
             let record = Record::new(RecordKind::BecameLeader).term(view.term).subject(self.me);
-            self.record(record.score(self.own_score));
+            self.record(record.score(self.own_score()));
+            self.formulas.set(self.me, self.own_formula());
+            self.unmeasured.clear();
             self.stabiliser.on_leading(now);
             if let Some(these) = self.passed_over(&view) {
                 self.stabiliser.allow_early_except(these);
@@ -303,6 +347,8 @@ impl Elector {
         for node in before.iter().filter(|node| !self.view.voters.contains(node)) {
             self.paces.remove(node);
             self.synthetic.remove(node);
+            self.unmeasured.remove(node);
+            self.formulas.set(*node, Formula::default());
             self.contacts.forget(*node);
             self.peers.forget(*node);
             self.sanitizer.forget(*node);
@@ -474,8 +520,10 @@ impl Elector {
         }
         let ranked = !self.ranking.rows().is_empty();
         let rank = ranked.then(|| self.ranking.rank_of(self.me, dead));
-        let due = self.campaign.due(since, rank, self.own_score);
-        if now >= due && !self.campaign.is_polling(now) && !self.awaits_disk(now) {
+        let due = self.campaign.due(since, rank, self.own_score());
+        let must_wait =
+            self.campaign.is_polling(now) || self.awaits_disk(now) || self.abstains(now);
+        if now >= due && !must_wait {
             self.open_poll(now, dead.unwrap_or_default(), rank.unwrap_or(0));
         }
     }
@@ -534,7 +582,7 @@ impl Elector {
 
     /// This node's score in the last table, which all voters share; without a table its own measurement.
     fn agreed_score(&self) -> f64 {
-        self.ranking.row(self.me).map_or(self.own_score, |row| row.score)
+        self.ranking.row(self.me).map_or(self.own_score(), |row| row.score)
     }
 
     fn is_voter(&self) -> bool {

@@ -2,7 +2,6 @@
 
 use super::handover::PastHandovers;
 use super::ranking::{MAX_RANKED, RankEntry, Ranking};
-use super::score::TieBreak;
 use crate::MonotonicTime;
 use crate::ids::{LogIndex, NodeId, Term};
 use std::collections::BTreeMap;
@@ -90,15 +89,13 @@ impl PeerScores {
         self.heard.remove(&node);
     }
 
-    /// Builds the table of `voters`. `own` is the score of `me`.
-    pub(crate) fn table(
+    /// The rows of `voters`, not ordered yet. `own` is the score of `me`.
+    pub(crate) fn rows(
         &self,
         now: MonotonicTime,
-        term: Term,
         voters: &[NodeId],
         (me, own): (NodeId, f64),
-        ties: TieBreak,
-    ) -> Ranking {
+    ) -> Vec<RankEntry> {
         let row = |node: NodeId| {
             if node == me {
                 return RankEntry { node, score: own, caught_up: true };
@@ -112,13 +109,14 @@ impl PeerScores {
                 if stale > 0.0 { heard.score * (-stale / FADE_S).exp() } else { heard.score };
             RankEntry { node, score, caught_up: heard.caught_up && age <= STALE_AFTER }
         };
-        Ranking::order(term, voters.iter().take(MAX_RANKED).copied().map(row).collect(), ties)
+        voters.iter().take(MAX_RANKED).copied().map(row).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::election::score::TieBreak;
 
     const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -127,13 +125,8 @@ mod tests {
     fn check(log: (Term, LogIndex), age_s: u64, expected: (f64, bool)) {
         let mut scores = PeerScores::default();
         scores.note(MonotonicTime(0), NodeId(2), 0.8, log, (2, 1000));
-        let table = scores.table(
-            MonotonicTime(age_s * 1_000_000),
-            2,
-            &VOTERS,
-            (NodeId(1), 0.5),
-            TieBreak::DEFAULT,
-        );
+        let rows = scores.rows(MonotonicTime(age_s * 1_000_000), &VOTERS, (NodeId(1), 0.5));
+        let table = Ranking::order(2, rows, TieBreak::DEFAULT);
         let row = table.row(NodeId(2)).unwrap();
         assert!((row.score - expected.0).abs() < 1e-3, "{row:?}");
         assert_eq!(row.caught_up, expected.1);
@@ -161,8 +154,8 @@ mod tests {
         let mut scores = PeerScores::default();
         scores.inherit(MonotonicTime(9_000_000), &old, Some(NodeId(1)));
         assert!(!scores.is_live(MonotonicTime(9_000_000), NodeId(3), FRESH_FOR));
-        let table =
-            scores.table(MonotonicTime(9_000_000), 3, &VOTERS, (NodeId(2), 0.8), TieBreak::DEFAULT);
+        let rows = scores.rows(MonotonicTime(9_000_000), &VOTERS, (NodeId(2), 0.8));
+        let table = Ranking::order(3, rows, TieBreak::DEFAULT);
         let order: Vec<u64> = table.rows().iter().map(|row| row.node.0).collect();
         assert_eq!(order, [2, 3, 1]);
     }

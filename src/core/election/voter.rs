@@ -20,6 +20,7 @@ impl Elector {
     pub fn on_poll(&mut self, now: MonotonicTime, question: &PreVoteRequest) -> PreVoteResponse {
         let refuse = |reason, retry_after| PreVoteResponse::Refuse { reason, retry_after };
         if self.view.role == RaftRole::Leader {
+            self.on_polled_as_leader(now, question.candidate);
             return self.on_poll_as_leader(question);
         }
         let Some((since, _)) = self.suspicion(now) else {

@@ -242,7 +242,7 @@ impl Engine {
                 self.lead(now, env, |s, step| s.on_broken(step, node, refused));
             }
             Event::LeaderConnected { term } => self.on_leader_connected(now, term, env),
-            Event::LeaderDisconnected => worker.on_disconnected(),
+            Event::LeaderDisconnected => worker.on_disconnected(out),
             Event::FromLeader { term, message } => {
                 if matches!(message, ToWorker::Revoke(_)) {
                     worker.on_begun(&env.begun());

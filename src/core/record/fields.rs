@@ -50,6 +50,10 @@ impl Cause {
     pub(crate) const SICK_DISK: Cause = Cause(Cow::Borrowed("sick_disk"));
     pub(crate) const STUCK_LOOP: Cause = Cause(Cow::Borrowed("stuck_loop"));
 
+    // Why a leader gave way.
+    pub(crate) const NO_CALLS: Cause = Cause(Cow::Borrowed("no_calls"));
+    pub(crate) const NO_ENTRIES: Cause = Cause(Cow::Borrowed("no_entries"));
+
     // Which rows were dropped.
     pub const TASKS: Cause = Cause(Cow::Borrowed("tasks"));
     pub const ELECTIONS: Cause = Cause(Cow::Borrowed("elections"));
@@ -68,6 +72,8 @@ impl Cause {
     pub const CUT: Cause = Cause(Cow::Borrowed("cut"));
     pub const DELAYED: Cause = Cause(Cow::Borrowed("delayed"));
     pub const LOSSY: Cause = Cause(Cow::Borrowed("lossy"));
+    pub const FIREWALL: Cause = Cause(Cow::Borrowed("firewall"));
+    pub const NARROW: Cause = Cause(Cow::Borrowed("narrow"));
 
     // Faults of a disk.
     pub const DISK_FAILED: Cause = Cause(Cow::Borrowed("disk_failed"));

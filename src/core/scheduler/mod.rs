@@ -46,7 +46,7 @@ use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::Command;
 use crate::state::notes::Note;
-use assign::{Durations, Kind, Pools, Reach, Reservations};
+use assign::{Durations, HeldParents, Kind, Pools, Reach, Reservations};
 use custom::CustomPolicies;
 use explain::Diagnoses;
 use extensions::{Extensions, Schedules, TimeZones};
@@ -106,6 +106,7 @@ pub struct Scheduler {
     pools: Pools,
     durations: Durations,
     reservations: Reservations,
+    held_parents: HeldParents,
     /// The last step has placed a whole slice.
     has_more_to_place: bool,
 

@@ -10,6 +10,7 @@
 //! Only a reservation is the leader's own decision. All other moves follow the log. A steal is a
 //! reservation on the thief, and then `take_from` the victim and `hold` on the thief.
 
+use super::assign::SizeClass;
 use super::nodes::TaskCost;
 use super::queue::{Head, NEVER, Turn, first_limit_ms};
 use super::{Scheduler, Step};
@@ -95,6 +96,8 @@ impl Scheduler {
                 .or_else(|| self.refusals.of(live.spec.id).map(|refused| refused.node));
             let turn = if cost.avoids.is_some() || cost.in_order { Turn::First } else { turn };
             let number = turn.number(live, self.scan.accepted);
+            cost.avoids = cost.avoids.or_else(|| self.too_small(&live.spec, &cost).next());
+            cost.size_class = SizeClass::of(&cost, &self.pools).map(Into::into);
             self.pending.push(live, (live.spec.depth(), number), cost);
         }
     }
@@ -139,6 +142,9 @@ impl Scheduler {
 
     /// Counts a task on `node` while its assignment is on its way into the log.
     pub(super) fn reserve(&mut self, node: NodeId, task: TaskId, cost: TaskCost) {
+        if cost.slots() > 1 {
+            self.held_parents.watch(node);
+        }
         if let Some(worker) = self.workers.get_mut(&node) {
             worker.holds.expect(task, cost);
         }

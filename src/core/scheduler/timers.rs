@@ -58,6 +58,7 @@ timers! { |s, step|
     Replacement: due NO_TIME => s.enqueue_replacements(step);
     /// Assignment. It goes on at once if the last step has placed a whole slice.
     Placement: due s.has_more_to_place.then_some(AT_ONCE) => s.place_waiting(step);
+    Parents: due NO_TIME => s.hold_parents(step);
     /// Stealing for nodes that have asked before. One that was not worth its cost is tried again.
     Steal: due s.idle_workers.next() => s.offer_work(step);
     /// An attempt takes too long. Copies wait for queued tasks, whose time is among the others.

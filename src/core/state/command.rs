@@ -414,7 +414,6 @@ pub struct Member {
     pub level: u32,
     /// Resources besides slots, in thousandths.
     pub resources: BTreeMap<String, u64>,
-    /// Known for nodes that may vote.
     pub capacity: Capacity,
     /// When the node will stop, in milliseconds since 1970; 0: not planned.
     pub ends_ms: u64,

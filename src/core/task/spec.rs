@@ -254,6 +254,13 @@ impl TaskSpec {
         self.own_blob().into_iter().chain(parts).chain(inputs).chain(self.bundle_blobs())
     }
 
+    /// The size of the distinct blobs. A node holds them all in memory while it runs the task.
+    pub fn blob_bytes(&self) -> u64 {
+        let distinct =
+            std::collections::BTreeMap::from_iter(self.blobs().map(|it| (it.id, it.size)));
+        distinct.into_values().fold(0, u64::saturating_add)
+    }
+
     /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields
     /// before it runs the task.
     pub fn blobs_mut(&mut self) -> impl Iterator<Item = (BlobRef, &mut Bytes)> {

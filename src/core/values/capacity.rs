@@ -1,9 +1,11 @@
-//! Lowers the default limits to what the smallest voter can hold.
+//! What a node can hold. The default limits are lowered to the smallest voter.
 
 use crate::config::Limits;
 
 /// Memory that a voter needs without any task: the interpreter, threads, buffers and the log.
 const BASE_BYTES: u64 = 192 << 20;
+/// Every node takes a task whose large values have at most so many bytes.
+pub const SMALL_INPUT_BYTES: u64 = 32 << 20;
 /// The least storage that is assumed. Below it, the limits would refuse ordinary work.
 const MIN_STORAGE: u64 = 256 << 20;
 /// Memory besides payloads for an unfinished task on the leader, a kept outcome and a remembered id, in bytes.
@@ -11,7 +13,7 @@ const TASK_BYTES: u64 = 1_500;
 const OUTCOME_BYTES: u64 = 700;
 const ID_BYTES: u64 = 50;
 
-/// The memory and storage of a voter, in bytes; 0: unknown.
+/// The memory and storage of a node, in bytes; 0: unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
     pub memory: u64,
@@ -58,6 +60,11 @@ impl Capacity {
     /// All memory that the voter's process may use.
     pub(crate) fn whole_memory(self) -> u64 {
         self.memory + BASE_BYTES
+    }
+
+    /// The bytes that the large values of the node's attempts may have together.
+    pub fn input_bytes(self) -> u64 {
+        if self.memory == 0 { u64::MAX } else { self.memory.max(SMALL_INPUT_BYTES) }
     }
 
     /// The smaller of each known figure.

@@ -31,6 +31,8 @@ pub struct Worker {
     term: Term,
     connected: bool,
     draining: bool,
+    /// See [`ToWorker::HoldParents`].
+    holds_parents_below: u8,
     queue: Queue,
     /// Slots and resources of this node.
     me: Member,
@@ -150,8 +152,9 @@ impl Worker {
     }
 
     /// The session with the leader has ended.
-    pub(crate) fn on_disconnected(&mut self) {
+    pub(crate) fn on_disconnected(&mut self, out: &mut Outbox) {
         self.connected = false;
+        self.hold_parents(0, out);
         // A cool-down continues. If it began anew, leaders that change more often would prevent all steals.
         if self.cooldown.is_zero() {
             self.ask_at = None;
@@ -213,10 +216,17 @@ impl Worker {
                 attempts.into_iter().for_each(|(task, token)| self.kill(task, token..=token, out));
             }
             ToWorker::Settle(tasks) => self.on_settled(&tasks),
+            ToWorker::HoldParents { below } => self.hold_parents(below, out),
             // These concern the connections of the node, not its tasks.
             ToWorker::Members(_) | ToWorker::Heartbeat => return,
         }
         self.advance(now, out);
+    }
+
+    fn hold_parents(&mut self, below: u8, out: &mut Outbox) {
+        if std::mem::replace(&mut self.holds_parents_below, below) != below {
+            out.push(Effect::HoldParents { below });
+        }
     }
 
     /// A node that drains takes no work.
@@ -236,6 +246,7 @@ impl Worker {
     pub(crate) fn on_connected(&mut self, term: Term, out: &mut Outbox) {
         self.term = term;
         self.connected = true;
+        self.hold_parents(0, out);
         self.ask_wait = MIN_ASK_WAIT;
         let staged = self.staged.iter().map(|staged| (staged.task, staged.token));
         let queued = self.queue.iter().map(|a| (a.spec.id, a.token));

@@ -29,6 +29,8 @@ struct Inner {
     idle: BTreeMap<u64, BlobId>,
     uses: u64,
     bytes: u64,
+    /// Bytes of the values with users.
+    used_bytes: u64,
     limit: u64,
 }
 
@@ -62,6 +64,7 @@ impl Cache {
                 inner.bytes += size;
                 Entry { size, ..Entry::default() }
             });
+            inner.used_bytes += if entry.users == 0 { entry.size } else { 0 };
             entry.users += 1;
             inner.idle.remove(&entry.last_use);
             ids.push(id);
@@ -74,6 +77,13 @@ impl Cache {
             inner.remove(oldest);
         }
         InUse(self.inner.clone(), ids)
+    }
+
+    /// The bytes that would be in use with these distinct values.
+    pub(super) fn used_bytes_with(&self, blobs: &[BlobRef]) -> u64 {
+        let inner = lock(&self.inner);
+        let is_new = |blob: &&BlobRef| inner.entries.get(&blob.id).is_none_or(|it| it.users == 0);
+        blobs.iter().filter(is_new).fold(inner.used_bytes, |sum, it| sum.saturating_add(it.size))
     }
 
     /// The cell of a value, which counts as used now.
@@ -106,17 +116,19 @@ impl Inner {
         if let Some(entry) = self.entries.remove(&id) {
             self.idle.remove(&entry.last_use);
             self.bytes -= entry.size;
+            self.used_bytes -= if entry.users > 0 { entry.size } else { 0 };
         }
     }
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let Inner { entries, idle, uses, .. } = &mut *lock(&self.0);
+        let Inner { entries, idle, uses, used_bytes, .. } = &mut *lock(&self.0);
         for id in &self.1 {
             let Some(entry) = entries.get_mut(id).filter(|entry| entry.users > 0) else { continue };
             entry.users -= 1;
             if entry.users == 0 {
+                *used_bytes -= entry.size;
                 *uses += 1;
                 entry.last_use = *uses;
                 idle.insert(*uses, *id);

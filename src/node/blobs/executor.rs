@@ -15,7 +15,7 @@ use hustings_core::messages::{Assignment, Ended, Event, Progress};
 use hustings_core::state::command::{Failure, Function, Payload, Report};
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::{Denial, Purpose};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -25,6 +25,8 @@ use tokio::task::AbortHandle;
 const RETRY: Duration = Duration::from_millis(100);
 /// An attempt whose values cannot be fetched for this long is handed back, so that it does not hold its slot.
 const FETCH_PATIENCE: Duration = Duration::from_secs(10);
+/// Time between checks of an attempt that waits for memory.
+const ROOM_CHECK: Duration = Duration::from_millis(10);
 /// Values of one attempt that are fetched at once.
 const FETCHED_AT_ONCE: usize = 4;
 
@@ -36,6 +38,8 @@ pub struct BlobExecutor {
     transfers: Arc<Mutex<BTreeMap<FencingToken, Transfer>>>,
     bodies: Arc<Bodies>,
     in_use: Arc<Mutex<BTreeMap<FencingToken, InUse>>>,
+    /// Attempts wait for memory in the order of this lock.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Transfer {
@@ -59,8 +63,8 @@ impl BlobExecutor {
         runners: Arc<dyn TaskExecutor>,
         mut ends: UnboundedReceiver<Vec<Ended>>,
     ) -> Arc<Self> {
-        let (transfers, bodies, in_use) = Default::default();
-        let executor = BlobExecutor { values, runners, transfers, bodies, in_use };
+        let (transfers, bodies, in_use, turn) = Default::default();
+        let executor = BlobExecutor { values, runners, transfers, bodies, in_use, turn };
         let reporter = executor.clone();
         spawn(async move {
             loop {
@@ -102,9 +106,12 @@ impl BlobExecutor {
     fn fetch_and_run(&self, assignment: Assignment, function: Arc<Function>) {
         let (this, (task, token)) = (self.clone(), (assignment.spec.id, assignment.token));
         let cached = assignment.spec.blobs().filter(|blob| self.values.local.peek(*blob).is_none());
-        let in_use = self.values.cache.reserve(Vec::from_iter(cached));
-        lock(&self.in_use).insert(token, in_use);
+        let cached = Vec::from_iter(BTreeSet::from_iter(cached));
+        let has_room = self.turn.try_lock().is_ok() && self.reserve(token, &cached);
         let fetch = async move {
+            if !has_room {
+                this.await_room(token, &cached).await?;
+            }
             let (this, bundle) = (&this, &Vec::from_iter(assignment.spec.bundle_blobs()));
             let fetch = |blob| async move {
                 match bundle.contains(&blob).then(|| this.runners.bundle(blob)).flatten() {
@@ -124,6 +131,48 @@ impl BlobExecutor {
             Ok(attempt) => this.runners.run(vec![attempt]),
             Err(report) => this.tell(Ended::without_start(task, token, report)),
         });
+    }
+
+    /// Keeps these values in memory for the attempt, unless they do not fit beside those of the others.
+    fn reserve(&self, token: FencingToken, blobs: &[BlobRef]) -> bool {
+        let (Values { cache, input_bytes, .. }, mut in_use) = (&*self.values, lock(&self.in_use));
+        let fits = cache.used_bytes_with(blobs) <= *input_bytes;
+        if fits {
+            in_use.insert(token, cache.reserve(blobs.iter().copied()));
+        }
+        fits
+    }
+
+    /// Waits until other attempts have ended. Those that are paused may be waiting for this one.
+    #[allow(clippy::result_large_err, reason = "moved once for an attempt that fails")]
+    async fn await_room(&self, token: FencingToken, blobs: &[BlobRef]) -> Result<(), Report> {
+        let (own, most) =
+            (blobs.iter().map(|blob| blob.size).sum::<u64>(), self.values.input_bytes);
+        let refusal = |beside: &str| {
+            let (own, most, node) = (own >> 20, most >> 20, &self.values.local.node);
+            out_of_memory(format!(
+                "the task's large values have {own} MiB, and node {node} can hold {most} MiB{beside}; give the task \
+                 less at once, or a node more memory"
+            ))
+        };
+        if own > most {
+            return Err(refusal(""));
+        }
+        let _turn = self.turn.lock().await;
+        loop {
+            let paused = self.runners.paused();
+            let is_last_try = lock(&self.in_use).keys().all(|other| paused.contains(other));
+            // An attempt that was killed meanwhile would never release its values.
+            let is_reserved = {
+                let transfers = lock(&self.transfers);
+                !transfers.contains_key(&token) || self.reserve(token, blobs)
+            };
+            match (is_reserved, is_last_try) {
+                (true, _) => return Ok(()),
+                (false, true) => return Err(refusal(", of which waiting parents keep a part")),
+                (false, false) => self.values.clock.sleep(ROOM_CHECK).await,
+            }
+        }
     }
 
     /// Returns true if the attempt needs no transfer, and adds the content of its bundle then.
@@ -153,6 +202,7 @@ impl BlobExecutor {
                 Err(TransferError::Lost) => return Err(lost(blob)),
                 // Below feature level 3 no leader declares a value lost.
                 Err(TransferError::NotHere) if is_late => return Err(lost(blob)),
+                Err(TransferError::NoMemory(problem)) => return Err(out_of_memory(problem)),
                 // The task has ended meanwhile.
                 Err(TransferError::Unlisted) => return Err(Report::Stopped),
                 // No voter reaches the store either, so another attempt would gain nothing.
@@ -247,6 +297,11 @@ fn lost(blob: BlobRef) -> Report {
     Report::Failure(Failure::final_error("TaskLostError", text))
 }
 
+fn out_of_memory(message: String) -> Report {
+    let type_name = "hustings.errors.TaskMemoryError".into();
+    Report::Failure(Failure { type_name, message, ..Failure::default() })
+}
+
 impl TaskExecutor for BlobExecutor {
     fn run(&self, attempts: Vec<(Assignment, Arc<Function>)>) {
         let mut whole = Vec::with_capacity(attempts.len());
@@ -257,6 +312,10 @@ impl TaskExecutor for BlobExecutor {
             }
         }
         self.runners.run(whole);
+    }
+
+    fn hold_parents(&self, below: u8) {
+        self.runners.hold_parents(below);
     }
 
     fn take_progress(&self) -> Vec<(TaskId, FencingToken, Progress)> {

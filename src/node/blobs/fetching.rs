@@ -133,6 +133,7 @@ impl Values {
             voter.note(&answer);
             match answer {
                 Ok(content) => return Ok(content),
+                Err(error @ TransferError::NoMemory(_)) => return Err(error),
                 Err(error) => errors.push(error),
             }
         }

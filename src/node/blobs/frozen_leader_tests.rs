@@ -74,6 +74,7 @@ fn worker(voters: &[NodeId]) -> Arc<Values> {
         transport: Arc::new(Surroundings),
         local: local.unwrap(),
         cache_bytes: 0,
+        input_bytes: u64::MAX,
         store: None,
         cluster: Arc::default(),
     });

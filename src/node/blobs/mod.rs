@@ -71,6 +71,7 @@ pub struct Values {
     /// The copies that this node keeps as a voter.
     pub local: LocalCopies,
     cache: Cache,
+    input_bytes: u64,
     voters: Voters,
     store: Option<ExternalStore>,
     cluster: Arc<OnceLock<Bytes>>,
@@ -94,6 +95,8 @@ pub struct ValuesOptions {
     pub local: LocalCopies,
     /// Bytes of recently used values that the nodes of this machine keep in memory.
     pub cache_bytes: u64,
+    /// Bytes that the values of this node's attempts may have together.
+    pub input_bytes: u64,
     pub store: Option<ExternalStore>,
     /// The id of the cluster, once it is known.
     pub cluster: Arc<OnceLock<Bytes>>,
@@ -111,6 +114,7 @@ impl Values {
             transport: options.transport,
             local: options.local,
             cache: Cache::new(options.cache_bytes),
+            input_bytes: options.input_bytes,
             voters: Voters::default(),
             store: options.store,
             cluster: options.cluster,

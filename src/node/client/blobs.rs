@@ -8,12 +8,14 @@ use crate::external::ExternalStore;
 use crate::net::blob_calls::BlobPeer;
 use crate::net::value_transport::{Put, Receipt, Transfer, TransferError};
 use crate::platform::lock;
+use crate::platform::measurements::usable_memory;
 use bytes::Bytes;
 use futures::FutureExt;
 use hustings_core::client::{DownloadId, Event, stopped};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{BlobRef, NodeId, TaskId};
 use hustings_core::values::Lease;
+use hustings_core::values::capacity::SMALL_INPUT_BYTES;
 use hustings_core::values::uploads::{Denial, Purpose};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -214,7 +216,9 @@ impl Shared {
                         answered = clock.now().after(ROUND);
                         break;
                     }
-                    Err(TransferError::Unavailable(text)) => problem = text,
+                    Err(TransferError::Unavailable(text) | TransferError::NoMemory(text)) => {
+                        problem = text
+                    }
                     Err(TransferError::StoreDown(text)) => {
                         self.warn_of_store(&text);
                         problem = text;
@@ -247,6 +251,11 @@ pub(super) async fn download(shared: Arc<Shared>, id: DownloadId, blob: BlobRef)
 
 /// Downloads the result of `task`. An outage is waited out, as it is for an outcome that has not come yet.
 async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes> {
+    let no_memory = || Error::NoMemory { task: task.into(), size: blob.size };
+    // Shared memory is not refused beyond the limit of a container: the kernel kills the process instead.
+    if blob.size > SMALL_INPUT_BYTES && (1..blob.size).contains(&usable_memory()) {
+        return Err(no_memory());
+    }
     let fetch = async {
         let (_room, clock) = (shared.fetching.acquire().await, Clock::start());
         let mut doubted = clock.now();
@@ -258,6 +267,7 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
                         return Err(Error::TaskNotFound { task: task.into() });
                     }
                     Err(TransferError::Lost) => return Err(Error::ValueLost { task: task.into() }),
+                    Err(TransferError::NoMemory(_)) => return Err(no_memory()),
                     Err(TransferError::NotHere) => {}
                     Err(TransferError::StoreDown(text)) => {
                         shared.warn_of_store(&text);

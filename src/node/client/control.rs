@@ -14,7 +14,7 @@ use crate::net::task_filter::TaskFilter;
 use crate::platform::lock;
 use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
-use hustings_core::client::hash_of;
+use hustings_core::client::{check_name, hash_of};
 use hustings_core::error::{Error, Result};
 use hustings_core::feature::Feature;
 use hustings_core::ids::{NodeId, TaskId};
@@ -391,6 +391,7 @@ impl Client {
 
     /// Stops or resumes the starts of a function's tasks.
     pub async fn pause(&self, function: &str, paused: bool, timeout: Duration) -> Result<()> {
+        check_name(function)?;
         let request = proto::PauseFunctionRequest { function_name: function.to_owned(), paused };
         self.ask(timeout, "function", rpc!(pause_function, request)).await.map(drop)
     }

@@ -56,7 +56,7 @@ impl Phase {
             Settled::Failed(
                 Error::TaskNotFound { .. } | Error::TaskForgotten { .. } | Error::ValueLost { .. },
             ) => Phase::Lost,
-            Settled::Failed(Error::Deadlock { .. }) => Phase::Failed,
+            Settled::Failed(Error::Deadlock { .. } | Error::NoMemory { .. }) => Phase::Failed,
             Settled::Refused { .. } | Settled::Failed(_) => Phase::Rejected,
         }
     }

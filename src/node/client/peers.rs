@@ -372,7 +372,27 @@ impl Peers {
         let pick = |answer: &Respondent| leads(&answer.status).then(|| answer.clone());
         // A leader answers later than the others, since it asks its quorum first.
         let stragglers = |found: &[Respondent]| (!names_leader(found)).then_some(STATUS_TIMEOUT);
-        self.gather(ask, stragglers, pick).await
+        tokio::select! { biased;
+            answers = self.gather(ask, stragglers, pick) => answers,
+            leader = self.await_new_leader() => (Some(leader), Vec::new(), String::new()),
+        }
+    }
+
+    /// Returns a leader that is elected while a silent node keeps a round of questions open.
+    async fn await_new_leader(&self) -> Respondent {
+        let mut term = None;
+        tokio::time::sleep(ROUND).await;
+        loop {
+            let (found, others, _) = self.ask_hastily(term).await;
+            term = term.or(others.iter().map(|other| other.status.term).min());
+            if let Some(Found { address, .. }) = found
+                && let Ok(status) = self.status(&address, STATUS_TIMEOUT).await
+                && leads(&status)
+            {
+                return Respondent { address, status };
+            }
+            tokio::time::sleep(STRAGGLERS).await;
+        }
     }
 
     /// Searches for a leader like [`Peers::ask_all`], but faster: once most nodes have answered, the others have little

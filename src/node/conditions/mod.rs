@@ -8,19 +8,24 @@
 
 mod callers;
 mod files;
+mod lost_workers;
+mod voters;
 
 pub(crate) use callers::Callers;
 pub(crate) use files::FileCheck;
+pub(crate) use lost_workers::Leaving;
 
 use crate::clock::Clock;
 use crate::driver::{DriverHandle, Request};
 use crate::log::conditions::ConditionLog;
 use crate::membership::ClusterView;
+use crate::net::dialling::Dialler;
 use crate::platform::lock;
 use crate::runner::Pool;
 use crate::tls::Tls;
 use hustings_core::conditions::{Condition, Kind, Usage, worst};
 use hustings_core::config::Config;
+use lost_workers::LostWorkers;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,18 +41,29 @@ pub(crate) struct ConditionWatch {
     pub pool: Arc<Pool>,
     pub tls: Option<Arc<Tls>>,
     pub files: Arc<FileCheck>,
+    pub leaving: Arc<Leaving>,
+    pub dialler: Dialler,
 }
 
 impl ConditionWatch {
     /// Runs as long as the node.
     pub(crate) async fn run(self) {
         let (mut log, mut reading) = (ConditionLog::default(), None);
+        let mut lost_workers = LostWorkers::default();
         loop {
             let done = reading.get_or_insert_with(|| self.files.start());
             if tokio::time::timeout(CHECK_EVERY, done).await.is_ok() {
                 reading = None;
             }
-            let own = worst(self.find());
+            let mut own = self.find();
+            if let Some(consensus) = &self.view.consensus {
+                let (now, state) = (self.clock.now(), consensus.state());
+                let lost = lost_workers.check(now, &state, &self.leaving, &self.dialler).await;
+                // The other voters may only lack a link to the worker.
+                own.extend(lost.into_iter().filter(|_| consensus.may_dispatch()));
+                own.extend(voters::find(consensus, &self.view.me.name));
+            }
+            let own = worst(own);
             let asked = self.driver.ask(|answer| Request::Conditions(own.clone(), answer));
             let Ok(of_cluster) = asked.await else { return };
             log.tell(self.clock.now(), &[own, of_cluster].concat());

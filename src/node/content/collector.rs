@@ -1,7 +1,7 @@
 //! Joins the pieces of a blob, in shared memory if possible, and checks them against its id.
 
 use super::naming::Naming;
-use super::region::{Draft, LEAST};
+use super::region::{Draft, LEAST, reserve};
 use bytes::Bytes;
 use hustings_core::ids::BlobRef;
 
@@ -51,7 +51,7 @@ impl Collector {
             Target::Shared(draft) => draft.write(piece).map_err(|error| error.to_string()),
             Target::Nowhere => Ok(()),
             Target::Heap(content) => {
-                let reserved = content.try_reserve_exact(size as usize - content.len());
+                let reserved = reserve(content, size as usize);
                 reserved.map(|()| content.extend_from_slice(piece)).map_err(|e| e.to_string())
             }
         };

@@ -68,7 +68,7 @@ pub struct OpenRegion {
 
 impl Mapping {
     fn new(file: &SharedFile, size: usize, is_writable: bool) -> io::Result<Self> {
-        if !has_room() {
+        if !has_room() || !limits::has_address_space_for(size as u64) {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         let mut range = MmapOptions::new();
@@ -126,9 +126,20 @@ impl Draft {
         if let Ok(region) = file.seal().and_then(|()| Region::map(self.blob, file.clone())) {
             return Ok(region.content());
         }
-        let mut copy = vec![0; size];
+        let mut copy = Vec::new();
+        reserve(&mut copy, size)?;
+        copy.resize(size, 0);
         files::read_exact_at(file.file(), &mut copy, 0).map(|()| copy.into())
     }
+}
+
+/// Makes room for a blob of `size` bytes, or fails without ending the process.
+pub(super) fn reserve(content: &mut Vec<u8>, size: usize) -> io::Result<()> {
+    let is_large = size > LEAST && content.capacity() < size;
+    if is_large && !limits::has_address_space_for(size as u64) {
+        return Err(io::ErrorKind::OutOfMemory.into());
+    }
+    Ok(content.try_reserve_exact(size - content.len())?)
 }
 
 fn open_file(place: &str, blob: BlobRef) -> Option<SharedFile> {

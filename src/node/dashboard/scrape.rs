@@ -72,8 +72,7 @@ impl Scrape {
         if let Some(error) = self.view.refusal() {
             return unwell(error.to_string());
         }
-        if self.lifecycle.draining.load(Ordering::Acquire)
-            || self.lifecycle.stopping.load(Ordering::Acquire)
+        if self.lifecycle.draining.load(Ordering::Acquire) || self.lifecycle.stopping.initialized()
         {
             return unwell("this node is leaving");
         }

@@ -88,6 +88,11 @@ impl Attempts {
         self.executor.take_back(task, token)
     }
 
+    pub(super) fn hold_parents(&mut self, below: u8) {
+        self.start();
+        self.executor.hold_parents(below);
+    }
+
     /// Kills all attempts, so that the leader runs them elsewhere.
     pub(super) fn hand_back(&mut self) {
         self.start();

@@ -390,6 +390,7 @@ impl TaskLoop {
                 }
             }
             Effect::KillRunner { task, token } => self.attempts.kill(task, token),
+            Effect::HoldParents { below } => self.attempts.hold_parents(below),
             Effect::TakeBack { task, token } => {
                 let has_begun = !self.attempts.take_back(task, token);
                 let taken = Event::TakenBack { task, token, has_begun };

@@ -46,6 +46,9 @@ pub fn instructions(request: pb::AssignTaskRequest, limits: &Limits) -> Instruct
         unless_empty(ids(&request.revoked), ToWorker::Revoke),
         unless_empty(ids(&request.killed), ToWorker::Kill),
         unless_empty(wire::attempts(&request.abandoned).unwrap_or_default(), ToWorker::Abandon),
+        request
+            .hold_parents_below
+            .map(|below| ToWorker::HoldParents { below: below.min(10) as u8 }),
         unless_empty(assignments.filter_map(Result::ok).collect(), ToWorker::Assign),
     ];
     // Pickled functions are accepted here; the check whether they may run comes later.

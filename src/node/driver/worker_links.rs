@@ -317,6 +317,9 @@ fn encode(
         ToWorker::Abandon(attempts) => {
             vec![pb::AssignTaskRequest { abandoned: wire::attempts_out(&attempts), ..blank() }]
         }
+        ToWorker::HoldParents { below } => {
+            vec![pb::AssignTaskRequest { hold_parents_below: Some(below.into()), ..blank() }]
+        }
         ToWorker::Members(members) => {
             let members = members.iter().map(Member::to_proto).collect();
             vec![pb::AssignTaskRequest { members, ..blank() }]

@@ -9,6 +9,7 @@ use crate::net::{describe, wire};
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
 use crate::tls::verify::A_VOTER;
+use hustings_core::election::formulas::Formula;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
@@ -110,6 +111,7 @@ impl AdmissionCalls {
             protocol: *PROTOCOLS.end(),
             oldest_protocol: *PROTOCOLS.start(),
             score: me.score,
+            formula: me.formula.as_str().to_owned(),
             seat_name: seat_name.to_owned(),
         };
         let mut client = PeerServiceClient::new(self.channel(address)?);
@@ -127,6 +129,7 @@ impl AdmissionCalls {
         Ok(Introduction {
             member: wire::member_in(answer.me.unwrap_or_default()).map_err(malformed)?,
             score: answer.score,
+            formula: Formula::from_text(&answer.formula),
             addresses: answer.founders,
             cluster: ClusterId::from_bytes(&answer.cluster_id),
             met: answer.met.iter().map(|member| NodeId(member.id)).collect(),
@@ -138,7 +141,9 @@ impl AdmissionCalls {
     /// This node's introduction to other founders.
     pub fn introduce(&self) -> Introduction {
         let (cluster, lacks_log) = (self.view.cluster(), !self.view.has_log());
-        Introduction { lacks_log, ..self.founding.lock().introduce(self.view.member(), cluster) }
+        let formula = self.view.consensus.as_ref().map(|it| it.own_formula()).unwrap_or_default();
+        let introduction = self.founding.lock().introduce(self.view.member(), cluster);
+        Introduction { lacks_log, formula, ..introduction }
     }
 
     /// Asks the node at `address` to let this node join. With `probe`, a leader first calls this node.

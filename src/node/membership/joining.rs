@@ -245,7 +245,7 @@ impl Joiner {
         loop {
             tokio::time::sleep(TELL_EVERY).await;
             let Lifecycle { stopping, removed, .. } = &*self.lifecycle;
-            let is_over = stopping.load(Ordering::Acquire) || removed.load(Ordering::Acquire);
+            let is_over = stopping.initialized() || removed.load(Ordering::Acquire);
             if is_over || self.leader.is_connected() || was_admitted.load(Ordering::Acquire) {
                 return;
             }

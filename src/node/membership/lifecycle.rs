@@ -12,8 +12,8 @@ use tokio::sync::SetOnce;
 pub struct Lifecycle {
     /// The node is leaving the cluster; its score is 0.
     pub(crate) draining: AtomicBool,
-    /// The node is about to stop; new clients are refused.
-    pub stopping: AtomicBool,
+    /// Set when the node begins to stop; new clients are refused then.
+    pub stopping: SetOnce<()>,
     /// Submissions are refused, on open streams too.
     pub(crate) refusing: AtomicBool,
     /// This node was removed from its cluster.

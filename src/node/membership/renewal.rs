@@ -80,8 +80,8 @@ impl Renewal {
                 continue;
             }
             let Lifecycle { stopping, removed, draining, .. } = &*self.lifecycle;
-            let is_drained =
-                [stopping, removed, draining].iter().any(|is| is.load(Ordering::Acquire));
+            let is_drained = stopping.initialized()
+                || [removed, draining].iter().any(|is| is.load(Ordering::Acquire));
             if std::mem::take(&mut was_expired) && !is_drained {
                 self.driver.handle(Event::DrainEnded);
             }

@@ -1,4 +1,4 @@
-//! Accepts connections: limits their number, identifies the caller by TLS or by its user, and closes those that stay silent.
+//! Accepts connections: limits their number, identifies the caller by TLS or by its user, and closes silent ones.
 
 use super::access::Caller;
 use super::allowed_users::{AllowedUsers, Stranger};

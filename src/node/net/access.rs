@@ -122,7 +122,6 @@ pub const TABLE: &[Row] = &[
     row("hustings.v1.ClientService/ForceNewCluster", OPERATOR_HERE),
     row("hustings.v1.ClientService/Backup", OPERATOR_HERE),
     row("grpc.health.v1.Health/Check", MEMBER),
-    row("grpc.health.v1.Health/List", MEMBER),
     row("grpc.health.v1.Health/Watch", MEMBER),
     row("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", OPERATOR_HERE),
     row("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", OPERATOR_HERE),

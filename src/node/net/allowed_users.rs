@@ -43,7 +43,8 @@ impl AllowedUsers {
             socket_owners::check_support().map_err(|error| {
                 let problem = format!(
                     "the kernel cannot tell which user owns a socket ({error}), so other users of this machine cannot \
-                     be kept out; use TLS, allow AF_NETLINK in the sandbox, or set {VARIABLE}=any to let all users in"
+                     be kept out; use TLS, allow AF_NETLINK in the sandbox, or set {VARIABLE}=any to let all \
+                     users in"
                 );
                 Error::config(VARIABLE, problem)
             })?;
@@ -142,7 +143,7 @@ async fn describe(other: User) -> (String, String) {
     (own.unwrap_or_default(), other)
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

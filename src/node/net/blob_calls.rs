@@ -185,7 +185,7 @@ impl BlobPeer<'_> {
                     "the transfer of a large value broke off after {ran:.0?}, and begins anew: {problem}"
                 );
             }
-            Err(TransferError::Unavailable(_)) => {}
+            Err(TransferError::Unavailable(_) | TransferError::NoMemory(_)) => {}
             _ => dialler.spare.keep(address, connection),
         }
         answer

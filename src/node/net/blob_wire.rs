@@ -22,6 +22,7 @@ const UNLISTED: &[u8] = b"unlisted";
 const LOST: &[u8] = b"lost";
 /// Details of `UNAVAILABLE`.
 const STORE_DOWN: &[u8] = b"store";
+const NO_MEMORY: &[u8] = b"memory";
 
 /// Reads a blob reference from a message.
 pub(crate) fn blob_in(blob: &pb::Blob) -> Result<BlobRef, Status> {
@@ -113,7 +114,10 @@ pub(crate) fn error_out(blob: BlobRef, error: TransferError) -> Status {
         TransferError::NotHere => Status::not_found("this node does not hold it"),
         TransferError::Unlisted => not_found("the cluster does not keep it any more", UNLISTED),
         TransferError::Lost => not_found("it was lost with all voters that had it", LOST),
-        TransferError::Unavailable(text) => Status::unavailable(text),
+        // The caller may have the memory, and can ask another node.
+        TransferError::Unavailable(text) | TransferError::NoMemory(text) => {
+            Status::unavailable(text)
+        }
         TransferError::StoreDown(text) => {
             Status::with_details(Code::Unavailable, text, Bytes::from_static(STORE_DOWN))
         }
@@ -134,6 +138,7 @@ pub(crate) fn error_in(address: &str, status: &Status) -> TransferError {
         }
         (Code::Aborted, _) => TransferError::Denied(Denial::Busy),
         (Code::Unavailable, STORE_DOWN) => TransferError::StoreDown(status.message().to_owned()),
+        (Code::Unavailable, NO_MEMORY) => TransferError::NoMemory(status.message().to_owned()),
         (Code::NotFound, UNLISTED) => TransferError::Unlisted,
         (Code::NotFound, LOST) => TransferError::Lost,
         (Code::NotFound, _) => TransferError::NotHere,
@@ -154,7 +159,11 @@ pub(crate) async fn collect(
 ) -> Result<Bytes, Status> {
     let refuse = |error: CollectError| match error {
         CollectError::Damaged(_) => Status::data_loss(format!("blob: {error}")),
-        CollectError::NoMemory(..) => Status::unavailable(error.to_string()),
+        CollectError::NoMemory(..) => Status::with_details(
+            Code::Unavailable,
+            error.to_string(),
+            Bytes::from_static(NO_MEMORY),
+        ),
     };
     let silent = |_| Status::unavailable(format!("no piece of the blob came for {NEXT_PIECE:?}"));
     let mut collector = Collector::new(blob);

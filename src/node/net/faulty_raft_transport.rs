@@ -14,11 +14,13 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::pace::OwnDelays;
+use hustings_core::election::stalls::LinkTest;
 use hustings_core::ids::Term;
 use hustings_core::proto as pb;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// Without a first message for this long, a stream counts as not opened, like a failed connection attempt.
 const OPEN: Duration = Duration::from_millis(200);
@@ -191,5 +193,17 @@ impl<P: RaftTransport> RaftTransport for FaultyRaftTransport<P> {
             }
         }
         .boxed()
+    }
+
+    /// Of the injected faults only a cut fails a test: heartbeats show the others.
+    fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
+        match self.injector.is_cut(to.node) {
+            true => tokio::time::sleep(ttl).map(|()| false).boxed(),
+            false => self.inner.test_link(to, test, ttl),
+        }
+    }
+
+    fn has_entries_moved(&self, to: &Target, since: Instant) -> bool {
+        self.inner.has_entries_moved(to, since)
     }
 }

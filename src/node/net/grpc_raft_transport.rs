@@ -18,6 +18,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::pace::OwnDelays;
+use hustings_core::election::stalls::LinkTest;
 use hustings_core::ids::{ClusterId, NodeId, Term};
 use hustings_core::round_trips::LONGEST_EXCHANGE;
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
@@ -37,6 +39,8 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const MAX_CHANNELS: usize = 256;
 /// Longest time without progress of a snapshot. After its last byte, the receiver has to install it.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
+/// Padding of a large test, which is more than one jumbo frame.
+static PADDING: [u8; 16 << 10] = [0; _];
 
 type Peer = PeerServiceClient<Channel>;
 
@@ -48,7 +52,7 @@ pub struct GrpcRaftTransport {
     cluster: OnceLock<ClusterId>,
     life: OnceLock<Incarnation>,
     lives: Mutex<Incarnations>,
-    channels: Mutex<BTreeMap<(Target, Lane), Channel>>,
+    channels: Mutex<BTreeMap<(Target, Lane), (Channel, Progress)>>,
 }
 
 impl GrpcRaftTransport {
@@ -101,13 +105,15 @@ impl GrpcRaftTransport {
         let mut channels = lock(&self.channels);
         let key = (to.clone(), lane);
         let channel = match channels.get(&key) {
-            Some(channel) => channel.clone(),
+            Some((channel, _)) => channel.clone(),
             None => {
                 if channels.len() >= MAX_CHANNELS {
                     channels.pop_first();
                 }
-                let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint(to)?).lazily();
-                channels.insert(key, channel.clone());
+                let progress = self.dialler.paths.progress(&to.address).part();
+                let watched = self.dialler.to_voter(&to.name).between_nodes(endpoint(to)?);
+                let channel = watched.marking(progress.clone()).lazily();
+                channels.insert(key, (channel.clone(), progress));
                 channel
             }
         };
@@ -294,7 +300,8 @@ impl RaftTransport for GrpcRaftTransport {
     }
 
     fn probe(&self, to: &Target) -> Reply<OwnDelays> {
-        let message = proto::ProbeRequest { envelope: Some(self.envelope(to)) };
+        let message =
+            proto::ProbeRequest { envelope: Some(self.envelope(to)), ..Default::default() };
         let ask = |mut client: Peer, request| async move {
             match client.probe(request).await {
                 // An earlier release does not know the call. Its refusal takes the same time.
@@ -343,5 +350,25 @@ impl RaftTransport for GrpcRaftTransport {
             }
         }
         .boxed()
+    }
+
+    fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
+        let padding = match test {
+            LinkTest::Port => return self.dial(to, ttl).map(|it| it == Dialled::Accepted).boxed(),
+            LinkTest::Call => Bytes::new(),
+            LinkTest::LargeCall => Bytes::from_static(&PADDING),
+        };
+        let Ok(endpoint) = endpoint(to) else { return future::ready(false).boxed() };
+        let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint).lazily();
+        let mut client = self.client_on(channel);
+        let request = proto::ProbeRequest { envelope: Some(self.envelope(to)), padding };
+        async move { matches!(tokio::time::timeout(ttl, client.probe(request)).await, Ok(Ok(_))) }
+            .boxed()
+    }
+
+    fn has_entries_moved(&self, to: &Target, since: Instant) -> bool {
+        let channels = lock(&self.channels);
+        let entries = channels.get(&(to.clone(), Lane::Replication));
+        entries.is_some_and(|(_, progress)| progress.after(since).is_some())
     }
 }

@@ -4,14 +4,17 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
+use hustings_core::election::formulas::Formula;
 use hustings_core::election::handover::PastHandovers;
 use hustings_core::election::lease::Told;
 use hustings_core::election::pace::OwnDelays;
 use hustings_core::election::ranking::RankEntry;
+use hustings_core::election::stalls::{LinkTest, StallReport};
 use hustings_core::ids::{LogIndex, NodeId, Term};
 use hustings_core::load::Load;
 use hustings_core::proto as pb;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The voter to call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +67,8 @@ pub struct Heartbeat {
     pub told: Told,
     /// Voters of the table whose loads are synthetic.
     pub synthetic: Vec<NodeId>,
+    /// See [`hustings_core::election::stalls`].
+    pub wants_trials: bool,
 }
 
 /// A voter's answer to the leader.
@@ -78,6 +83,10 @@ pub struct HeartbeatReply {
     /// (term, index) of the last entry in the voter's log.
     pub last_log: (Term, LogIndex),
     pub handovers: PastHandovers,
+    pub formula: Formula,
+    /// The voter has no measurement yet.
+    pub is_unmeasured: bool,
+    pub stalls: StallReport,
 }
 
 /// The future result of a call.
@@ -131,4 +140,8 @@ pub trait RaftTransport: Send + Sync + 'static {
     fn tether(&self, to: &Target) -> Reply<()>;
     /// Opens a connection and closes it at once.
     fn dial(&self, to: &Target, ttl: Duration) -> BoxFuture<'static, Dialled>;
+    /// True if the test, on a new connection, is answered within `ttl`.
+    fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool>;
+    /// True if bytes of entries have arrived at the voter after `since`, also of an entry that is not whole yet.
+    fn has_entries_moved(&self, to: &Target, since: Instant) -> bool;
 }

@@ -54,6 +54,8 @@ pub enum TransferError {
     Unavailable(String),
     /// The external store cannot be used now.
     StoreDown(String),
+    /// The receiver cannot hold the value.
+    NoMemory(String),
 }
 
 pub type Transfer<T> = Result<T, TransferError>;

@@ -3,10 +3,12 @@
 use crate::net::raft_transport::{Heartbeat, HeartbeatReply};
 use crate::proto;
 use hustings_core::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
+use hustings_core::election::formulas::Formula;
 use hustings_core::election::handover::PastHandovers;
 use hustings_core::election::lease::Told;
 use hustings_core::election::pace::OwnDelays;
 use hustings_core::election::ranking::{MAX_RANKED, RankEntry};
+use hustings_core::election::stalls::StallReport;
 use hustings_core::ids::{ClusterId, NodeId, Term};
 use hustings_core::load::Load;
 use hustings_core::round_trips::LONGEST_EXCHANGE;
@@ -101,6 +103,7 @@ pub fn heartbeat_request(
         leased: heartbeat.told.leased,
         reachable: heartbeat.told.reachable,
         synthetic: heartbeat.synthetic.iter().map(|node| node.0).collect(),
+        wants_trials: heartbeat.wants_trials,
     }
 }
 
@@ -116,6 +119,7 @@ pub fn heartbeat(request: &proto::HeartbeatRequest) -> Heartbeat {
         table: request.table.iter().take(MAX_RANKED).map(row).collect(),
         told: Told { term: request.term, leased: request.leased, reachable: request.reachable },
         synthetic: request.synthetic.iter().take(MAX_RANKED).copied().map(NodeId).collect(),
+        wants_trials: request.wants_trials,
     }
 }
 
@@ -128,10 +132,17 @@ pub fn heartbeat_response(reply: &HeartbeatReply) -> proto::HeartbeatResponse {
         last_log_index: reply.last_log.1,
         recent_handovers: reply.handovers.recent,
         resigned_in: reply.handovers.resigned_in,
+        formula: reply.formula.as_str().to_owned(),
+        is_unmeasured: reply.is_unmeasured,
+        calls_fail_ms: reply.stalls.calls_fail_for.as_millis().try_into().unwrap_or(u32::MAX),
+        is_writing: reply.stalls.is_writing,
+        answer_calls: reply.stalls.answer_calls.iter().map(|node| node.0).collect(),
+        answer_large_calls: reply.stalls.answer_large_calls.iter().map(|node| node.0).collect(),
     }
 }
 
 pub(crate) fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatReply {
+    let nodes = |ids: &[u64]| ids.iter().take(MAX_RANKED).copied().map(NodeId).collect();
     HeartbeatReply {
         term: response.term,
         // The elector checks scores and counts invalid ones.
@@ -141,6 +152,14 @@ pub(crate) fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatR
         handovers: PastHandovers {
             recent: response.recent_handovers,
             resigned_in: response.resigned_in,
+        },
+        formula: Formula::from_text(&response.formula),
+        is_unmeasured: response.is_unmeasured,
+        stalls: StallReport {
+            calls_fail_for: Duration::from_millis(response.calls_fail_ms.into()),
+            is_writing: response.is_writing,
+            answer_calls: nodes(&response.answer_calls),
+            answer_large_calls: nodes(&response.answer_large_calls),
         },
     }
 }
@@ -198,12 +217,30 @@ mod tests {
             table: vec![row(0.5), row(-3.0)],
             told,
             synthetic: vec![NodeId(3)],
+            wants_trials: true,
         };
         let got = heartbeat(&heartbeat_request(proto::Envelope::default(), &sent));
         assert_eq!(got, sent);
         let load = Load { cpu_available: 0.3, uptime_s: 9.0, ..Load::default() };
         let handovers = PastHandovers { recent: 2, resigned_in: 1 };
-        let reply = HeartbeatReply { term: 2, score: 0.4, load, last_log: (2, 8), handovers };
+        let stalls = StallReport {
+            calls_fail_for: Duration::from_millis(750),
+            is_writing: true,
+            answer_calls: [NodeId(2), NodeId(3)].into(),
+            answer_large_calls: [NodeId(3)].into(),
+        };
+        let (formula, is_unmeasured) = (Formula::from_text("cpu 1"), true);
+        let (term, score, last_log) = (2, 0.4, (2, 8));
+        let reply = HeartbeatReply {
+            term,
+            score,
+            load,
+            last_log,
+            handovers,
+            formula,
+            is_unmeasured,
+            stalls,
+        };
         assert_eq!(heartbeat_reply(&heartbeat_response(&reply)), reply);
     }
 }

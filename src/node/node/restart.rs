@@ -246,7 +246,7 @@ async fn end_when_broken(node: Weak<Node>, parts: Arc<Parts>) {
         tokio::time::sleep(super::CHECK_EVERY).await;
     }
     let lifecycle = &parts.lifecycle;
-    let is_leaving = lifecycle.stopping.load(SeqCst) || lifecycle.removed.load(SeqCst);
+    let is_leaving = lifecycle.stopping.initialized() || lifecycle.removed.load(SeqCst);
     // An abort closes the storage before all async tasks have ended, and their errors are no failure of the node.
     let Some(node) = node.upgrade().filter(|node| !is_leaving && !node.is_stopped()) else {
         return;

@@ -91,6 +91,9 @@ pub fn populate(block: &mut [MaybeUninit<u8>]) {
         let (start, page) = (block.as_mut_ptr(), rustix::param::page_size());
         let skipped = start.align_offset(page).min(block.len());
         let size = (block.len() - skipped) / page * page;
+        if size == 0 {
+            return;
+        }
         // SAFETY: the range lies within `block`, and keeps its content. Linux before 5.14 refuses, which does no harm.
         unsafe { libc::madvise(start.add(skipped).cast(), size, libc::MADV_POPULATE_WRITE) };
     }

@@ -34,6 +34,13 @@ pub(super) fn memory() -> Option<u64> {
     }
 }
 
+/// False if `bytes` more would take the address space that the process needs. Its other allocations cannot fail.
+pub(crate) fn has_address_space_for(bytes: u64) -> bool {
+    const SPARE_BYTES: u64 = 64 << 20;
+    let is_limited = memory().is_some();
+    !is_limited || memmap2::MmapMut::map_anon(bytes.saturating_add(SPARE_BYTES) as usize).is_ok()
+}
+
 /// Raises the limit of open files on macOS, whose default of 256 is too low for five nodes in one process.
 pub(crate) fn allow_open_files() {
     #[cfg(unix)]

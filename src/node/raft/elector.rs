@@ -196,12 +196,13 @@ impl Consensus {
         let told = Told { term, leased: self.may_dispatch(), reachable };
         let ranked = table.iter().map(|row| row.node);
         let synthetic: Vec<NodeId> = ranked.filter(|node| self.is_synthetic(*node)).collect();
+        let wants_trials = self.elector().wants_trials(self.clock.now());
         for target in self.others() {
             if !lock(&self.in_flight.heartbeats).insert(target.node) {
                 continue;
             }
-            let heartbeat =
-                Heartbeat { term, table: table.to_vec(), told, synthetic: synthetic.clone() };
+            let (table, synthetic) = (table.to_vec(), synthetic.clone());
+            let heartbeat = Heartbeat { term, table, told, synthetic, wants_trials };
             let (begun, sent) = (self.clock.now(), self.clock.lease_time());
             let ttl = self.elector().limit(Limit::TABLE, target.node);
             let answer = self.peers.heartbeat(&target, heartbeat, ttl);
@@ -216,9 +217,13 @@ impl Consensus {
                     this.observe_raft();
                     let now = this.clock.now();
                     let (score, log) = (reply.score, reply.last_log);
-                    this.elector().set_synthetic(target.node, reply.load.synthetic);
-                    let is_news = this.elector().on_peer_score(now, target.node, score, log);
-                    this.elector().on_peer_handovers(target.node, reply.handovers);
+                    let mut elector = this.elector();
+                    elector.set_synthetic(target.node, reply.load.synthetic);
+                    elector.set_measured(target.node, !reply.is_unmeasured);
+                    elector.on_peer_formula(target.node, reply.formula);
+                    let is_news = elector.on_peer_score(now, target.node, score, log);
+                    elector.on_peer_handovers(target.node, reply.handovers);
+                    elector.on_stall_report(target.node, reply.stalls, log);
                     if is_news {
                         this.wake.notify_one();
                     }

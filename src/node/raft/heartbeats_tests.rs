@@ -18,6 +18,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use hustings_core::config::Config;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::pace::OwnDelays;
+use hustings_core::election::stalls::LinkTest;
 use hustings_core::error::Error;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::load::Load;
@@ -122,6 +123,14 @@ impl RaftTransport for Voters {
 
     fn dial(&self, _: &Target, _: Duration) -> BoxFuture<'static, Dialled> {
         ready(Dialled::Accepted).boxed()
+    }
+
+    fn test_link(&self, _: &Target, _: LinkTest, _: Duration) -> BoxFuture<'static, bool> {
+        ready(true).boxed()
+    }
+
+    fn has_entries_moved(&self, _: &Target, _: tokio::time::Instant) -> bool {
+        false
     }
 }
 

@@ -20,6 +20,7 @@ pub mod planned;
 mod reclaiming;
 mod replica;
 mod server;
+mod stalls;
 pub mod state_machine;
 mod times;
 pub(crate) mod view;
@@ -47,6 +48,7 @@ use hustings_core::config::Config;
 use hustings_core::election::Elector;
 use hustings_core::election::addresses::Addresses;
 use hustings_core::election::answers::Answers;
+use hustings_core::election::formulas::{Formula, Formulas};
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{FencingToken, LogIndex, NodeId, Term};
@@ -272,6 +274,7 @@ impl Consensus {
         }
         self.keep(spawn(self.clone().run_elector()));
         self.keep(spawn(self.clone().run_heartbeats()));
+        self.keep(spawn(self.clone().run_stall_checks()));
     }
 
     /// True if the log contains the voters; then there is nothing to found.
@@ -352,6 +355,15 @@ impl Consensus {
     /// True if the score of this voter comes from a synthetic load.
     pub(crate) fn is_synthetic(&self, node: NodeId) -> bool {
         self.elector().is_synthetic(node)
+    }
+
+    /// The settings of the voters' scores; empty unless this node leads.
+    pub(crate) fn formulas(&self) -> Formulas {
+        self.elector().formulas().clone()
+    }
+
+    pub(crate) fn own_formula(&self) -> Formula {
+        self.elector().own_formula()
     }
 
     /// The ranking of voters that the leader distributes, best first. Empty before the first leader.

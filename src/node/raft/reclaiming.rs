@@ -6,6 +6,7 @@
 //! ```
 
 use super::Consensus;
+use crate::storage::Stores;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,11 +36,17 @@ impl Consensus {
             if is_wasteful(self.progress.snapshot_bytes() + grown, needed, least) {
                 // An error means that Raft has stopped.
                 let _ = self.raft.trigger().snapshot().await;
-            } else if !self.stores.log.shrink(least) {
+            } else if !self.shrink_log(least).await {
                 continue;
             }
             self.stores.snapshots.spill.discard_free_slots();
         }
+    }
+
+    /// Compaction copies the entries that are left.
+    async fn shrink_log(&self, least: u64) -> bool {
+        let Stores { log, snapshots } = &self.stores;
+        snapshots.has_room_for(log.bytes()).await && log.shrink(least)
     }
 }
 

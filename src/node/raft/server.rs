@@ -15,6 +15,7 @@ use hustings_core::MonotonicTime;
 use hustings_core::election::RaftRole;
 use hustings_core::election::boundary::{PreVoteRequest, PreVoteResponse};
 use hustings_core::election::membership::is_stranger;
+use hustings_core::election::stalls::StallReport;
 use hustings_core::election::voter::{Position, refusal};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{LogIndex, NodeId, Term};
@@ -275,8 +276,9 @@ impl Consensus {
         let view = self.raft_view();
         // The answer renews a leadership, and openraft may show a vote only after it has been sent.
         let term = view.term.max(self.highest_term());
-        let mut elector = self.elector();
+        let (mut elector, mut stalls) = (self.elector(), StallReport::default());
         if heartbeat.term >= view.term {
+            stalls = elector.report_stalls(heartbeat.wants_trials);
             for row in heartbeat.table.iter().filter(|row| row.node != self.me) {
                 elector.set_synthetic(row.node, heartbeat.synthetic.contains(&row.node));
             }
@@ -291,6 +293,9 @@ impl Consensus {
             load,
             last_log: view.last_log,
             handovers,
+            formula: elector.own_formula(),
+            is_unmeasured: !elector.is_measured(),
+            stalls,
         }
     }
 

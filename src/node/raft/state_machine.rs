@@ -222,7 +222,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         // Writing may take long; entries are applied meanwhile.
         let (meta, state) = (self.meta.clone(), std::mem::take(&mut self.state));
-        let snapshot = self.machine.snapshots.keep_state(meta.clone(), state).await?;
+        let snapshot = match self.machine.snapshots.keep_state(meta.clone(), state).await {
+            // An error would stop the node, while openraft ignores a snapshot that covers nothing.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                return Ok(Snapshot { meta: Default::default(), snapshot: SnapshotData::empty() });
+            }
+            kept => kept?,
+        };
         self.machine.progress.kept.notify_one();
         Ok(Snapshot { meta, snapshot })
     }
@@ -255,6 +261,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         }
         Ok(())
+    }
+
+    /// Without room for a snapshot, the log keeps its entries.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        let size = self.state.lock().snapshot_bytes();
+        match force || self.snapshots.has_room_for(size).await {
+            true => Some(self.get_snapshot_builder().await),
+            false => None,
+        }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

@@ -21,6 +21,12 @@ pub trait TaskExecutor: Send + Sync {
     fn take_back(&self, _task: TaskId, _token: FencingToken) -> bool {
         false
     }
+    /// Lets paused attempts resume only if their priority is not below this one.
+    fn hold_parents(&self, _below: u8) {}
+    /// The attempts that wait for their children.
+    fn paused(&self) -> Vec<FencingToken> {
+        Vec::new()
+    }
     /// The content of a bundle that a runner uses.
     fn bundle(&self, _blob: BlobRef) -> Option<Bytes> {
         None
@@ -68,6 +74,14 @@ impl TaskExecutor for Pool {
     /// Takes back an attempt that waits for a runner; it causes no message. Returns false if the attempt has begun.
     fn take_back(&self, task: TaskId, token: FencingToken) -> bool {
         self.inner.update(|roster, now| roster.take_back(now, task, token))
+    }
+
+    fn hold_parents(&self, below: u8) {
+        self.inner.update(|roster, _| roster.hold_parents(below));
+    }
+
+    fn paused(&self) -> Vec<FencingToken> {
+        self.inner.lock().paused()
     }
 
     fn bundle(&self, blob: BlobRef) -> Option<Bytes> {

@@ -116,6 +116,10 @@ pub(super) struct Slot {
 }
 
 impl Job {
+    pub(super) fn slots(&self) -> usize {
+        self.assignment.spec.needs.as_ref().map_or(1, |needs| needs.slots.max(1) as usize)
+    }
+
     /// True if this is the attempt of `task` with `token`.
     pub(super) fn is(&self, task: TaskId, token: FencingToken) -> bool {
         self.assignment.spec.id == task && self.assignment.token == token

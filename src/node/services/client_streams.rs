@@ -35,7 +35,7 @@ pub struct ClientStreams {
     config: Arc<Config>,
     allow_pickle: bool,
     driver: DriverHandle,
-    lifecycle: Arc<Lifecycle>,
+    pub(super) lifecycle: Arc<Lifecycle>,
     /// Permits for submissions on their way to the task loop, in KiB.
     intake: Arc<Semaphore>,
     pub(crate) callers: Arc<Callers>,
@@ -78,7 +78,7 @@ impl ClientStreams {
     /// Returns an error if this node takes no new work. Its own tasks need their children to finish, and reach no other
     /// node.
     pub(super) fn refuse_when_stopping(&self) -> Result<(), Status> {
-        match self.lifecycle.stopping.load(Ordering::Acquire) && !access::is_own_task() {
+        match self.lifecycle.stopping.initialized() && !access::is_own_task() {
             true => Err(Status::unavailable(self.stopping())),
             false => Ok(()),
         }

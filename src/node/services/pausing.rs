@@ -5,6 +5,7 @@ use crate::driver::{DriverHandle, Request};
 use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
+use hustings_core::client::check_name;
 use hustings_core::config::did_you_mean;
 use hustings_core::feature::Feature;
 use hustings_core::state::command::Command;
@@ -20,6 +21,7 @@ pub(super) async fn change(
     request: pb::PauseFunctionRequest,
 ) -> Result<(), Status> {
     let pb::PauseFunctionRequest { function_name: name, paused } = request;
+    check_name(&name).map_err(|error| Status::invalid_argument(error.to_string()))?;
     await_feature(state, Feature::Pausing).await;
     let (is_known, live) = {
         let state = state.lock();

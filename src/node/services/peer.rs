@@ -1,6 +1,7 @@
 //! Serves `peer.proto`: checks the envelope and passes the message on.
 
 use super::{Answers, Reply, unavailable, until_broken};
+use crate::conditions::Leaving;
 use crate::driver::leadership::LeaderTracker;
 use crate::driver::{self, DriverHandle, upstream};
 use crate::log::names;
@@ -48,6 +49,7 @@ pub struct Peer {
     pub authority: Option<Arc<Authority>>,
     pub admission: Arc<AdmissionCalls>,
     pub(crate) seats: Arc<Seats>,
+    pub(crate) leaving: Arc<Leaving>,
     pub driver: DriverHandle,
     pub leader: Arc<LeaderTracker>,
     pub dialler: Dialler,
@@ -258,6 +260,7 @@ impl PeerService for Peer {
 
     async fn leave(&self, request: Request<pb::LeaveRequest>) -> Reply<pb::LeaveResponse> {
         let node = self.envelopes.check_sender(request.get_ref().envelope.as_ref())?;
+        self.leaving.add(node);
         self.seats.history.push(Record::new(RecordKind::PeerStopping).subject(node));
         Ok(Response::new(pb::LeaveResponse {}))
     }
@@ -362,6 +365,7 @@ impl Peer {
             founders: me.addresses,
             met: me.met.iter().map(known).collect(),
             score: me.score,
+            formula: me.formula.as_str().to_owned(),
             list: me.list.iter().map(Member::to_proto).collect(),
             lacks_log: me.lacks_log,
         })

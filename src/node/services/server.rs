@@ -25,6 +25,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
+use tonic_health::ServingStatus;
 use tower_layer::layer_fn;
 
 /// HTTP/2 window of one stream in bytes.
@@ -91,6 +92,7 @@ pub(crate) fn serve_all(
 async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, entrance: Entrance) {
     let count = Arc::downgrade(&services.client.streams.callers.connections);
     let count = move || count.upgrade().unwrap_or_default();
+    let lifecycle = services.client.streams.lifecycle.clone();
     let bytes = services.client.config.limits.message_bytes as usize;
     let peer_bytes = crate::net::peer_message_bytes(&services.client.config.limits);
     let peer = PeerServiceServer::from_arc(services.peer)
@@ -129,6 +131,16 @@ async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, e
         .serve_with_incoming(incoming.map_ok(move |socket| {
             socket.counted(count()).watched(Progress::default(), Some(SILENCE))
         }));
+    let report_stop = async {
+        lifecycle.stopping.wait().await;
+        reporter.set_service_status("", ServingStatus::NotServing).await;
+        reporter.set_not_serving::<ClientServiceServer<Client>>().await;
+        reporter.set_not_serving::<PeerServiceServer<Peer>>().await;
+        std::future::pending().await
+    };
     // The server ends only with the node; it retries after accept errors.
-    let _ = server.await;
+    tokio::select! { biased;
+        _ = server => {}
+        () = report_stop => {}
+    }
 }

@@ -74,7 +74,7 @@ impl StatusService {
             role: pb::Role::Worker as i32,
             leader_ready: leads,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            draining: seen.draining || self.lifecycle.stopping.load(Ordering::Acquire),
+            draining: seen.draining || self.lifecycle.stopping.initialized(),
             uptime_ms: self.clock.now().since(START).as_millis() as u64,
             allow_pickle: self.functions.allows_pickle(),
             allow_faults: self.faults.is_allowed,

@@ -183,7 +183,7 @@ impl Stopped {
             let problem = "its node never belonged to a cluster; there is nothing to go on with";
             return Err(refuse(disk, problem));
         };
-        check_joint(disk, log, snapshot)?;
+        check_joint(disk, log, snapshot.and_then(|meta| meta.last_log_id))?;
         let told = log.entries.iter().rev().find_map(|entry| match &entry.payload {
             EntryPayload::Membership(membership) => Some(membership),
             _ => None,

@@ -115,6 +115,10 @@ impl Journal {
         self.note(Change::Elected(vote))
     }
 
+    pub(crate) fn is_writing(&self) -> bool {
+        self.health.oldest_operation().is_some()
+    }
+
     /// How long the last small transaction took on tokio's clock; `None` if there was none since the last call.
     pub(crate) fn take_write_time(&self) -> Option<Duration> {
         lock(&self.last_write).take()

@@ -203,6 +203,11 @@ impl LogStore {
         lock(&self.inner).is_saving_vote
     }
 
+    /// True while an operation of the disk has not returned.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.journal.as_ref().is_some_and(Journal::is_writing)
+    }
+
     /// See [`Journal::take_write_time`].
     pub(crate) fn take_write_time(&self) -> Option<Duration> {
         self.journal.as_ref()?.take_write_time()

@@ -54,10 +54,10 @@ pub use space::Space;
 
 use crate::platform::lock;
 use crate::storage::log_store::LogStore;
-use crate::storage::raft_types::{LogId, SnapshotMeta, position};
+use crate::storage::raft_types::{LogId, position};
 use crate::storage::snapshots::Snapshots;
 use disk::{Disk, Open, Pace, UNFINISHED};
-use engine::{Engine, LOG};
+use engine::{Change, Engine, LOG};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::ClusterId;
 use identity::{FORMAT, IDENTITY};
@@ -132,9 +132,12 @@ impl Storage {
             format5::convert(disk.as_ref(), &identity)?;
         }
         let spill = Spill::new(disk.scratch());
-        let (engine, recovered) = Engine::open(disk.as_ref(), identity.store, &health, &spill)?;
+        let (mut engine, mut recovered) =
+            Engine::open(disk.as_ref(), identity.store, &health, &spill)?;
         let snapshot = snapshot_store::newest(disk.as_ref(), identity.store)?;
-        check_joint(disk.as_ref(), &recovered, snapshot.as_ref().map(|(meta, _)| meta))?;
+        let covered = snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
+        check_joint(disk.as_ref(), &recovered, covered)?;
+        drop_superseded_log(&mut engine, &mut recovered, covered)?;
         let started_before = identity.incarnation;
         identity.incarnation += 1;
         // From here on, a converted directory has the present format.
@@ -347,8 +350,7 @@ fn settle(disk: &dyn Disk) -> Result<Identity> {
 
 /// Checks that log and snapshot fit together: the snapshot must cover purged entries, and committed entries must be in
 /// one of the two.
-fn check_joint(disk: &dyn Disk, log: &Recovered, snapshot: Option<&SnapshotMeta>) -> Result<()> {
-    let covered = snapshot.and_then(|meta| meta.last_log_id);
+fn check_joint(disk: &dyn Disk, log: &Recovered, covered: Option<LogId>) -> Result<()> {
     let shown = |id: &LogId| format!("entry {}", position(Some(id)).1);
     if let Some(purged) = log.purged.as_ref().filter(|purged| Some(**purged) > covered) {
         return Err(Error::CorruptLog {
@@ -364,6 +366,21 @@ fn check_joint(disk: &dyn Disk, log: &Recovered, snapshot: Option<&SnapshotMeta>
             place: shown(committed),
             problem: "it was committed, and it is missing".into(),
         });
+    }
+    Ok(())
+}
+
+/// Completes the installation of a snapshot that ends at `covered`, if a crash has come before the purge. openraft does
+/// that too, but not for a log that is shorter and ends in a later term.
+fn drop_superseded_log(
+    engine: &mut Engine,
+    log: &mut Recovered,
+    covered: Option<LogId>,
+) -> Result<()> {
+    let (Some(covered), Some(last)) = (covered, log.entries.last()) else { return Ok(()) };
+    if last.log_id.index() < covered.index() {
+        engine.commit([&Change::Purge(covered)])?;
+        (log.entries, log.purged) = (Vec::new(), Some(covered));
     }
     Ok(())
 }

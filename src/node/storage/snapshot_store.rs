@@ -9,6 +9,7 @@ use super::Owner;
 use super::disk::{Disk, DiskFile, Open, Pace, UNFINISHED};
 use super::health::Health;
 use super::raft_messages::{FromProto, ToProto};
+use super::space::spare_bytes;
 use crate::platform::lock;
 use crate::storage::raft_types::{SnapshotMeta, position};
 use hustings_core::error::{Error, Result};
@@ -113,6 +114,8 @@ impl Drop for Unnamed {
 pub struct Draft {
     file: SnapshotFile,
     hasher: Box<Xxh3>,
+    /// The disk whose free space is watched, if a node uses it.
+    disk: Option<Arc<dyn Disk>>,
     health: Arc<Health>,
     path: String,
 }
@@ -124,9 +127,14 @@ impl std::fmt::Debug for Draft {
 }
 
 impl Write for Draft {
-    /// Appends the whole piece.
+    /// Appends the whole piece. Lack of room ends the snapshot and not the node, as long as the log can be written.
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
         self.health.check()?;
+        // Half, since the size that was checked before the start is an estimate.
+        let needed = piece.len() as u64 + spare_bytes(self.file.size) / 2;
+        if self.disk.as_ref().and_then(|disk| disk.free_space()).is_some_and(|free| free < needed) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let written = self.file.file.write(self.file.size, piece);
         written.inspect_err(|error| fail(&self.health, &self.path, error))?;
         self.hasher.update(piece);
@@ -148,7 +156,7 @@ impl Draft {
         path: String,
     ) -> Self {
         let file = SnapshotFile { file, size: 0, checksum: 0, unnamed };
-        Draft { file, hasher: Box::default(), health, path }
+        Draft { file, hasher: Box::default(), disk: None, health, path }
     }
 
     /// Completes the snapshot after the last piece.
@@ -186,7 +194,16 @@ impl SnapshotStore {
         let file = owner.disk.open(&name, Open::Fresh);
         let file = file.inspect_err(|error| fail(&self.health, &path, error))?;
         let unnamed = Some(Arc::new(Unnamed { name: Mutex::new(Some(name)), shelf: self.clone() }));
-        Ok(Draft::new(file, unnamed, self.health.clone(), path))
+        let disk = Some(owner.disk.clone());
+        Ok(Draft { disk, ..Draft::new(file, unnamed, self.health.clone(), path) })
+    }
+
+    /// False if the disk is known to lack the room for `size` more bytes.
+    pub(crate) async fn has_room_for(&self, size: u64) -> bool {
+        let measure = |shelf: &SnapshotStore| Ok(shelf.owner()?.disk.free_space());
+        // A simulated disk has no size.
+        let free = if self.pace == Pace::Blocking { self.run(measure).await } else { Ok(None) };
+        free.ok().flatten().is_none_or(|free| free >= size + spare_bytes(size))
     }
 
     /// Gives a finished snapshot its final name, durably, and removes older ones.

@@ -51,6 +51,10 @@ impl Held {
 }
 
 impl SnapshotData {
+    pub(crate) fn empty() -> Self {
+        SnapshotData::Memory(Held::received(Bytes::new()).into())
+    }
+
     /// In bytes.
     pub fn size(&self) -> u64 {
         match self {
@@ -162,6 +166,14 @@ impl Snapshots {
         match &*self.lock() {
             Some((_, SnapshotData::File(file, _))) => file.size(),
             _ => 0,
+        }
+    }
+
+    /// False if the data directory lacks the room for `size` more bytes.
+    pub(crate) async fn has_room_for(&self, size: u64) -> bool {
+        match &self.shelf {
+            Some(shelf) => shelf.has_room_for(size).await,
+            None => true,
         }
     }
 

@@ -12,6 +12,11 @@ const RECOUNT_SHARE: u64 = 32;
 /// The capacity follows changes of more than 1/8, so that the limits do not change all the time.
 const CHANGE_SHARE: u64 = 8;
 
+/// The free space that writing a file of `size` bytes must leave to the log. A small snapshot frees more than it takes.
+pub(super) fn spare_bytes(size: u64) -> u64 {
+    size.min(RESERVE_BYTES)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
     /// Bytes that can still be written.

@@ -1,12 +1,13 @@
 //! Decodes values of the codec `"safe"`. Memory use is limited by the size of the input, whatever it contains. The
 //! input cannot name anything to import, except numpy's dtypes and Arrow's own types.
 
+use super::super::buffers::{new_bytearray, new_bytes};
 use super::{MAX_DEPTH, kind};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{
-    IntoPyDict, PyByteArray, PyBytes, PyComplex, PyDict, PyFloat, PyFrozenSet, PyInt, PyList,
-    PySet, PyString, PyTuple,
+    IntoPyDict, PyBytes, PyComplex, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PySet, PyString,
+    PyTuple,
 };
 use rmp::{Marker, decode as msgpack};
 
@@ -80,7 +81,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
             }
             Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => {
                 let length = msgpack::read_bin_len(rest).map_err(ends)?;
-                PyBytes::new(py, self.take(length as usize)?).into_any()
+                new_bytes(py, self.take(length as usize)?)?
             }
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 PyList::new(py, self.items(depth)?)?.into_any()
@@ -146,7 +147,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
                 let class = py.import("decimal")?.getattr("Decimal")?;
                 class.call1((text,)).map_err(|_| bad("a Decimal"))?
             }
-            kind::BYTEARRAY => PyByteArray::new(py, self.take_rest()).into_any(),
+            kind::BYTEARRAY => new_bytearray(py, self.take_rest())?,
             kind::NDARRAY | kind::NUMPY_SCALAR => self.numbers(of, depth)?,
             kind::ARROW_TABLE | kind::ARROW_BATCH => self.columns(of)?,
             kind::TYPED => {
@@ -191,7 +192,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
         how.set_item("dtype", dtype)?;
         how.set_item("order", if columns_first.is_truthy()? { "F" } else { "C" })?;
         // The array owns these bytes, so they are copied once and can be changed.
-        how.set_item("buffer", PyByteArray::new(self.body.py(), self.take_rest()))?;
+        how.set_item("buffer", new_bytearray(self.body.py(), self.take_rest())?)?;
         let array = numpy.getattr("ndarray")?.call((), Some(&how))?;
         // For an array without dimensions, this gives the number itself.
         if of == kind::NDARRAY { Ok(array) } else { array.get_item(PyTuple::empty(self.body.py())) }
@@ -203,8 +204,10 @@ impl<'py, 'a> Decoder<'py, 'a> {
         self.take(gap.into())?;
         let content = self.take_rest();
         let (body, start) = match self.body.cast::<PyBytes>() {
-            Ok(body) => (body.clone(), content.as_ptr().addr() - body.as_bytes().as_ptr().addr()),
-            Err(_) => (PyBytes::new(self.body.py(), content), 0),
+            Ok(body) => {
+                (self.body.clone(), content.as_ptr().addr() - body.as_bytes().as_ptr().addr())
+            }
+            Err(_) => (new_bytes(self.body.py(), content)?, 0),
         };
         let arguments = (body, start, content.len(), of == kind::ARROW_TABLE);
         self.body.py().import("hustings._serialization.arrow")?.call_method1("loads", arguments)

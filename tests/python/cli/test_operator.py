@@ -156,6 +156,11 @@ def test_cancelling_by_function_leaves_the_cleanups_to_run(cluster, tmp_path, ki
     wait_until("all cleanups", lambda: len(list(tmp_path.iterdir())) == 5)
 
 
+def test_a_name_that_no_function_can_have_is_not_paused(cluster):
+    with pytest.raises(hs.ConfigError, match="1 to 1024 bytes"):
+        cluster.pause_function("x" * 10_000_000)
+
+
 def test_a_refused_task_does_not_stop_a_cancellation_of_others(cluster):
     waiting = cluster.options(delay=3600).submit(SQUARE, 1)
     refused = cluster.submit("no.such.function")

@@ -3,6 +3,8 @@ and with room it comes back."""
 
 from __future__ import annotations
 
+import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -73,3 +75,28 @@ def test_a_full_disk_ends_one_node_and_room_brings_it_back(small_disk: Path) -> 
         eventually(lambda: client.snapshot().quorum.startswith("3 of 3"), 60)
         assert client.submit("fault_tasks.echo", "back").result(60) == "back"
         assert client.metrics()["succeeded"] == 20 + done + 2
+
+
+@pytest.mark.slow
+def test_a_snapshot_without_room_is_left_out_until_there_is_room(small_disk: Path) -> None:
+    def leave_free(mib: int) -> None:
+        size = shutil.disk_usage(small_disk).used + (mib << 20)
+        subprocess.run(["mount", "-o", f"remount,size={size}", str(small_disk)], check=True)
+
+    leave_free(8_000)
+    spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
+    with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
+        later = client.options(delay="1d")
+        futures = [later.submit("fault_tasks.echo", os.urandom(25_000).hex()) for _ in range(3_600)]
+        client.flush(120)
+        leave_free(40)
+        for future in futures[900:]:
+            future.cancel()
+        snapshots = set(small_disk.glob("state-*"))
+        # The node looks for space to free every five seconds.
+        with pytest.raises(subprocess.TimeoutExpired):
+            group["n1"]._process.wait(12)
+        assert set(small_disk.glob("state-*")) == snapshots
+        leave_free(8_000)
+        eventually(lambda: set(small_disk.glob("state-*")).isdisjoint(snapshots), 60)
+        client.cancel_all(name="fault_tasks.echo")

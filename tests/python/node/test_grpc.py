@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import time
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import grpc
@@ -32,6 +34,28 @@ def test_the_standard_health_service_answers(address: str) -> None:
     with grpc.insecure_channel(address) as channel:
         answer = health_grpc.HealthStub(channel).Check(health.HealthCheckRequest(), timeout=10)
     assert answer.status == health.HealthCheckResponse.SERVING
+
+
+@pytest.mark.filterwarnings("ignore::hustings.HustingsWarning")
+def test_a_node_that_waits_for_its_last_task_is_not_serving(tmp_path) -> None:
+    def work(begun, end):
+        begun.touch()
+        while not end.exists():
+            time.sleep(0.01)
+
+    begun, end = tmp_path / "begun", tmp_path / "end"
+    with (
+        hs.Node("leaving", slots=1, config=hs.Config.ci(), allow_pickle=True) as node,
+        hs.Cluster.connect(node.address, allow_pickle=True) as cluster,
+    ):
+        cluster.submit(work, begun, end)
+        eventually(begun.exists)
+        with grpc.insecure_channel(node.address) as channel, ThreadPoolExecutor() as pool:
+            changes = health_grpc.HealthStub(channel).Watch(health.HealthCheckRequest(), timeout=30)
+            assert next(changes).status == health.HealthCheckResponse.SERVING
+            pool.submit(node.stop, 30)
+            assert next(changes).status == health.HealthCheckResponse.NOT_SERVING
+            end.touch()
 
 
 def test_reflection_tells_of_every_service(address: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -164,3 +165,34 @@ def test_a_cluster_of_a_module_is_the_one_that_runs_the_task(tmp_path: Path) -> 
     done = subprocess.run(command, capture_output=True, text=True, timeout=110)
     assert done.stdout == "fine\n", done.stderr
     assert sorted(noted.read_text()) == ["a", "b"]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:node .a. founds a cluster of its own")
+def test_parents_that_resume_leave_their_node_to_a_wide_task(tmp_path: Path) -> None:
+    def search(end: Path) -> None:
+        while not end.exists():
+            with (end.parent / "thinking").open("a") as file:
+                file.write(".")
+            time.sleep(0.3)
+            hs.current_cluster().options(labels={"for": "children"}).submit(abs, 1).result()
+
+    def train(end: Path) -> int:
+        time.sleep(0.2)
+        before = (end.parent / "thinking").stat().st_size
+        time.sleep(1)
+        return (end.parent / "thinking").stat().st_size - before
+
+    end, labels = tmp_path / "end", {"for": "parents"}
+    with (
+        hs.Node("a", slots=4, labels=labels, allow_pickle=True) as node,
+        hs.Node("b", join=[node.address], slots=2, labels={"for": "children"}, allow_pickle=True),
+        hs.Cluster.connect(node.address, allow_pickle=True) as cluster,
+    ):
+        searches = [cluster.options(labels=labels).submit(search, end) for _ in range(6)]
+        try:
+            eventually(lambda: all(x.why().kind in ("running", "waiting") for x in searches), 60)
+            assert cluster.options(resources={"cpu": 4}).submit(train, end).result(40) == 0
+        finally:
+            end.touch()
+        hs.gather(*searches, timeout=60)

@@ -2,16 +2,20 @@
 //! task.
 
 use super::Scratch;
+use super::workload::{entry, log_id, open};
 use crate::cluster::{Cluster, PATIENCE, for_condition, options, registered, request};
 use crate::places::free_place;
 use futures::FutureExt;
 use hustings_core::error::Error;
+use hustings_core::state::ClusterState;
 use hustings_core::state::command::FunctionSource;
 use hustings_node::client::{Client, Phase};
 use hustings_node::storage::Storage;
 use hustings_node::storage::disk::{Disk, UNFINISHED};
+use hustings_node::storage::raft_types::SnapshotMeta;
 use hustings_node::{Entry, Node, NodeOptions};
 use hustings_sim::disk::{Fault, SimulatedDisk};
+use openraft::storage::{IOFlushed, RaftLogStorage};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -296,4 +300,21 @@ async fn closing_amid_a_snapshot_and_a_blob_leaves_no_unfinished_file_and_no_loc
     storage.close().await;
     assert_eq!(unfinished(), 0);
     Storage::open(disk).unwrap();
+}
+
+#[tokio::test]
+async fn a_short_log_of_a_later_term_is_dropped_if_a_crash_follows_the_snapshot_that_replaces_it() {
+    let disk = SimulatedDisk::default();
+    let (storage, mut stores) = open(&disk).unwrap();
+    let stale = (0..3).map(|index| entry(5, index, 1));
+    stores.log.append(stale, IOFlushed::noop()).await.unwrap();
+    let meta = SnapshotMeta { last_log_id: Some(log_id(4, 20)), ..SnapshotMeta::default() };
+    stores.snapshots.keep_state(meta, ClusterState::default()).await.unwrap();
+    storage.close().await;
+    for next in 21..23 {
+        let (storage, mut stores) = open(&disk).unwrap();
+        assert_eq!(stores.log.last().map(|id| id.index()), Some(next - 1));
+        stores.log.append([entry(6, next, 1)], IOFlushed::noop()).await.unwrap();
+        storage.close().await;
+    }
 }

@@ -7,6 +7,7 @@ use super::candidates::Candidates;
 use super::durations::Kind;
 use super::placement::Policy;
 use super::preference::Preference;
+use super::size_classes::SizeClass;
 use crate::MonotonicTime;
 use crate::config::Placement;
 use crate::ids::NodeId;
@@ -72,7 +73,7 @@ impl Scheduler {
             && unplaced.as_ref().is_none_or(|it| it.len() < MAX_FAILURES)
         {
             let order = (self.policy().order, &self.durations);
-            let Some((head, cost)) = self.pending.head(step.now, order) else { break };
+            let Some((head, mut cost)) = self.pending.head(step.now, order) else { break };
             if handled == self.slice {
                 self.has_more_to_place = true;
                 break;
@@ -83,11 +84,17 @@ impl Scheduler {
                 handled += 1;
                 continue;
             };
+            // The cost is that of the group, whose amounts differ.
+            cost.needs.clone_from(&live.spec.needs);
             // Ancestors that end lower the depth of all below them. Each finds that out when its turn comes.
             if self.set_aside(step.now, head, live)
                 || (cost.is_child
                     && self.pending.demote(head, live, step.state.depth_of(&live.spec), &cost))
             {
+                handled += 1;
+            } else if cost.size_class.as_ref().is_some_and(|class| class.is_outdated(&self.pools)) {
+                cost.size_class = SizeClass::of(&cost, &self.pools).map(Arc::new);
+                self.pending.push_again(head, live, live.spec.depth(), cost);
                 handled += 1;
             } else if let Some(node) =
                 self.place(step, (head, live), cost, unplaced.get_or_insert_default())

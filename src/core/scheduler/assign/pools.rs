@@ -245,6 +245,17 @@ impl Pools {
         self.by_offer.iter().filter(|(offer, _)| offer.meets(cost)).map(|(_, pool)| pool).collect()
     }
 
+    /// For each offer, how many such tasks an idle node holds at once.
+    pub(super) fn at_once_by_offer(&self, cost: &TaskCost) -> impl Iterator<Item = u64> {
+        self.by_offer.keys().map(|offer| {
+            let resources = cost.needs.iter().flat_map(|needs| &needs.resources);
+            let counts = resources
+                .filter_map(|(name, amount)| offer.resources.get(name)?.checked_div(*amount));
+            let by_slots = u64::from(offer.slots) / cost.slots() * cost.per_slot();
+            if offer.meets(cost) { counts.fold(by_slots, u64::min) } else { 0 }
+        })
+    }
+
     /// Positions of the registries that can run this code; `None`: all can.
     pub(super) fn who_runs(&self, code: &Code) -> Option<Vec<usize>> {
         if self.registries.len() <= REGISTRIES && self.registries.keys().all(|r| knows(r, code)) {

@@ -9,6 +9,8 @@
 //! made. So a task that passes and takes longer than expected lets no further one pass. The reservation also moves only
 //! while one of those runs. The task therefore waits for at most two attempts in a row.
 //!
+//! A parent that pauses has left its slot, and counts as a later task from then on; see `parents.rs`.
+//!
 //! A stream of higher priority may never leave room. So while such an attempt is in the way, nobody is kept out.
 
 use super::candidates::Candidates;
@@ -92,14 +94,17 @@ impl Reservation {
             self.earlier = forecast.attempts.iter().filter(ran).map(|it| it.task).collect();
             (self.node, self.renew_at) = (worker.member.id, None);
         }
+        self.lets_children_pass = false;
+        for parent in forecast.attempts.iter().filter(|attempt| attempt.is_paused) {
+            match parent.cost.needs.as_ref().is_some_and(|it| have_common_resource(it, &self.needs))
+            {
+                true => self.lets_children_pass = true,
+                false => _ = self.earlier.remove(&parent.task),
+            }
+        }
         self.in_time_us = forecast.ready_us(&self.needs, |it| self.earlier.contains(&it.task));
         self.in_use = forecast.in_use_after(self.in_time_us);
         self.ready_us = forecast.ready_us(&self.needs, |_| true);
-        let is_such_parent = |attempt: &Expected<'_>| {
-            let needs = attempt.cost.needs.as_ref();
-            attempt.is_paused && needs.is_some_and(|it| have_common_resource(it, &self.needs))
-        };
-        self.lets_children_pass = forecast.attempts.iter().any(is_such_parent);
         if self.in_time_us == 0 && self.renew_at.is_none() {
             let more = now.since(self.since) * (RENEWAL_GROWTH - 1);
             self.renew_at = Some(now.after(more.max(MIN_RENEWAL)));
@@ -116,6 +121,12 @@ impl Reservation {
             || (cost.is_child && self.lets_children_pass)
             || ends_us < self.in_time_us
             || self.in_use.has_spare(&worker.member, &self.needs, cost)
+    }
+
+    /// The urgency of the task, if no parent may resume.
+    pub(super) fn holds_parents(&self) -> Option<u8> {
+        let is_open = self.in_time_us > 0 || self.is_outranked || self.lets_children_pass;
+        (self.needs.slots > 1 && !is_open).then_some(self.urgency)
     }
 
     fn competes_with(&self, needs: &Needs) -> bool {
@@ -145,6 +156,10 @@ impl Reservations {
         self.by_node.values().flatten()
     }
 
+    pub(super) fn of(&self, node: NodeId) -> impl Iterator<Item = &Reservation> {
+        self.by_node.get(&node).into_iter().flatten()
+    }
+
     /// True if the reservations on the node let a task with this cost pass.
     pub(super) fn admit(
         &self,
@@ -152,8 +167,7 @@ impl Reservations {
         cost: &TaskCost,
         durations: &Durations,
     ) -> bool {
-        let mut here = self.by_node.get(&worker.member.id).into_iter().flatten();
-        here.all(|reservation| reservation.admits(worker, cost, durations))
+        self.of(worker.member.id).all(|reservation| reservation.admits(worker, cost, durations))
     }
 
     fn add(&mut self, reservation: Reservation) {

@@ -1,4 +1,5 @@
-//! Keeps a task away from the nodes on which it has failed, that are banned from its function, or whose code is gone.
+//! Keeps a task away from the nodes on which it has failed, that are banned from its function, whose code is gone, or
+//! that cannot hold its inputs.
 //!
 //! A node that fails at once is always free, so a retry must wait for the others while they are busy. They may be busy
 //! for ever, so that wait is bounded: the more often the node has failed in a row, the longer it is.
@@ -16,6 +17,7 @@ use crate::record::{Record, RecordKind};
 use crate::scheduler::{Scheduler, Step};
 use crate::state::active::ActiveTask;
 use crate::task::{FunctionRef, Report, Retry, TaskSpec};
+use crate::values::capacity::SMALL_INPUT_BYTES;
 use std::collections::BTreeMap;
 
 /// How long a retry waits for other nodes after one failure of its function on a node, and at most.
@@ -34,6 +36,7 @@ impl Scheduler {
     ) -> Vec<NodeId> {
         let has_failed = live.is_some_and(|live| live.failed_on().next().is_some());
         let mut avoided = self.refusing_nodes(spec, cost);
+        avoided.extend(self.too_small(spec, cost));
         if self.failing_nodes.is_empty() && !has_failed {
             return avoided;
         }
@@ -66,6 +69,20 @@ impl Scheduler {
             }
         }
         avoided
+    }
+
+    /// The nodes that lack the memory for the task's large values. None if all do, so that the task can fail.
+    pub(crate) fn too_small(
+        &self,
+        spec: &TaskSpec,
+        cost: &TaskCost,
+    ) -> impl Iterator<Item = NodeId> + use<'_> {
+        let bytes = if spec.blobs().next().is_some() { spec.blob_bytes() } else { 0 };
+        let holds = move |worker: &WorkerState| bytes <= worker.member.capacity.input_bytes();
+        let takes = |it: &WorkerState| it.could_run(cost) && it.member.slots > 0 && holds(it);
+        let has_other = bytes > SMALL_INPUT_BYTES && self.workers.values().any(takes);
+        let workers = has_other.then(|| self.workers.values()).into_iter().flatten();
+        workers.filter(move |worker| !holds(worker)).map(|worker| worker.member.id)
     }
 
     pub(crate) fn lift_bans(&mut self, step: &Step) {

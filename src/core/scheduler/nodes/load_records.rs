@@ -34,7 +34,7 @@ impl LoadRecords {
             return;
         }
         self.next = step.now.after(self.interval * (workers.len() / LOAD_RECORDED).max(1) as u32);
-        for worker in workers.values() {
+        for worker in workers.values().filter(|worker| worker.status.load.is_measured()) {
             let record = Record::new(RecordKind::Loaded)
                 .term(term)
                 .subject(worker.member.id)

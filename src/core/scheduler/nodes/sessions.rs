@@ -53,6 +53,7 @@ impl Scheduler {
         (worker.open, worker.is_silent) = (true, false);
         self.steals.forget_revocations(worker);
         self.reach.on_session_changed();
+        self.held_parents.on_session_opened(node);
         // An earlier leader may have assigned these.
         let started: BTreeSet<TaskId> = worker.status.started().collect();
         for (task, _) in worker.holds.iter().filter(|(task, _)| !started.contains(task)) {

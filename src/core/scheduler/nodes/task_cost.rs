@@ -2,7 +2,7 @@
 
 use crate::ids::NodeId;
 use crate::registry::Code;
-use crate::scheduler::assign::Kind;
+use crate::scheduler::assign::{Kind, SizeClass};
 use crate::scheduler::queue::{Account, SLOT, SlotTime};
 use crate::state::command::TaskSpec;
 use crate::state::needs::Needs;
@@ -15,6 +15,8 @@ pub struct TaskCost {
     pub kind: Kind,
     /// `None`: one slot.
     pub needs: Option<Arc<Needs>>,
+    /// Set while a task that needs resources is queued.
+    pub(crate) size_class: Option<Arc<SizeClass>>,
     /// The function that the node must know.
     pub code: Arc<Code>,
     /// The timeout as a power of two. Short tasks must not wait behind one that no node has time for.
@@ -45,6 +47,7 @@ impl TaskCost {
         TaskCost {
             kind,
             needs: spec.needs.clone(),
+            size_class: None,
             code,
             timeout_class,
             share: spec.share(),

@@ -81,6 +81,10 @@ impl WorkerState {
             && cost.needs.as_ref().is_none_or(|needs| needs.is_met_by(&self.member))
     }
 
+    pub(crate) fn has_waiting_parents(&self) -> bool {
+        self.holds.paused() > 0
+    }
+
     /// True if the node may get new work.
     pub(crate) fn eligible(&self) -> bool {
         self.answers() && !self.status.draining && self.member.slots > 0

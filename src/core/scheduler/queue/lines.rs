@@ -1,4 +1,5 @@
-//! The queue of tasks without a node. Tasks with the same kind and needs are a group: if one finds no node, none does.
+//! The queue of tasks without a node. Tasks with the same kind and similar needs are a group: if the first finds no
+//! node, the others wait.
 //! Within a group, the tasks of each client and priority form a line.
 //!
 //! `accounts.rs` says whose turn it is. Among the tasks of that client, those submitted by other tasks go first, the
@@ -8,7 +9,7 @@
 use super::accounts::Account;
 use super::order::{Contender, Order};
 use crate::ids::{FunctionHash, NodeId, TaskId};
-use crate::scheduler::assign::{Durations, Kind};
+use crate::scheduler::assign::{Durations, Kind, SizeClass};
 use crate::scheduler::nodes::TaskCost;
 use crate::shared_map::SharedMap;
 use crate::state::needs::Needs;
@@ -52,8 +53,10 @@ pub(crate) enum Parked {
 
 /// The key of a group: its tasks can run on the same nodes. They agree in whether they have large inputs, have a
 /// parent, and keep their order.
-pub(crate) type Like =
-    (Kind, Option<Arc<Needs>>, Knowing, u8, Option<Share>, Option<NodeId>, [bool; 3]);
+pub(crate) type Like = (Kind, Needing, Knowing, u8, Option<Share>, Option<NodeId>, [bool; 3]);
+
+/// The needs without their amounts, and the class of these.
+pub(crate) type Needing = (Option<Arc<Needs>>, Option<Arc<SizeClass>>);
 
 /// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
 /// not determine it.
@@ -63,9 +66,13 @@ pub(crate) fn like(cost: &TaskCost) -> Like {
     let code = &cost.code;
     let name = (cost.kind == Kind::default()).then(|| code.name.clone());
     let knowing = (code.hash != FunctionHash(0), code.pickled, name);
+    let mut needs = cost.needs.clone();
+    if let Some(needs) = needs.as_mut().filter(|_| cost.size_class.is_some()) {
+        Arc::make_mut(needs).resources.values_mut().for_each(|amount| *amount = 0);
+    }
     (
         cost.kind,
-        cost.needs.clone(),
+        (needs, cost.size_class.clone()),
         knowing,
         cost.timeout_class,
         cost.share,

@@ -158,10 +158,15 @@ impl PendingTasks {
         let rank = rank_of(live.spec.priority, depth.saturating_add(self.lead_of(&live.spec)));
         let is_ahead = head.spot.class() < rank >> TURN_BITS;
         if is_ahead {
-            self.drop_head(head);
-            self.push(live, (depth, head.spot.turn()), cost.clone());
+            self.push_again(head, live, depth, cost.clone());
         }
         is_ahead
+    }
+
+    /// Queues the task again with the same turn.
+    pub(crate) fn push_again(&mut self, head: Head, live: &ActiveTask, depth: u32, cost: TaskCost) {
+        self.drop_head(head);
+        self.push(live, (depth, head.spot.turn()), cost);
     }
 
     /// Lets the task go before others whenever it is queued from now on. Returns false if it did so already.

@@ -279,6 +279,7 @@ impl StealContext<'_> {
                     && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
                     && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)
                     && !self.refusals.has(task, thief)
+                    && live.spec.blob_bytes() <= thief.member.capacity.input_bytes()
                     && live.failed_on().all(|step| step.node != thief.member.id);
                 (!met || !able).then_some(StealRefusal::NeedsUnmet)
             }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::ids::{BlobId, BlobRef, ClusterId};
 use crate::task::Input;
+use crate::values::capacity::Capacity;
 use crate::values::external::Object;
 use crate::values::{Lease, Stamp, ValueCommand};
 
@@ -59,4 +60,27 @@ fn with_a_store_a_task_that_finds_no_idle_slot_waits_on_the_machine_of_its_input
         let nodes = [1, 2, 3, 4, 5].map(|id| bench.holder(id).map_or(0, |node| node.0));
         assert_eq!(nodes, expected, "store {store:?}");
     }
+}
+
+#[test]
+fn large_inputs_wait_for_a_node_that_holds_them_and_fail_on_any_if_none_does() {
+    let node = |memory| Member {
+        level: crate::feature::LATEST_LEVEL,
+        capacity: Capacity { memory, storage: 0 },
+        ..Member::default()
+    };
+    let mut bench = Bench::latest(options(), 1, &node(50 * MIB));
+    bench.submit(spec(1));
+    produce(&mut bench, 1, 60 * MIB);
+    bench.submit(consumer(2, 1));
+    assert_eq!(bench.holder(2), Some(LEADER));
+    bench.report(2, value());
+    bench.join_as(NodeId(2), node(60 * MIB));
+    (3..=6).for_each(|id| bench.submit(consumer(id, 1)));
+    let ask = ToLeader::AskForWork { free_slots: 1, cpu_available: 1.0 };
+    bench.hear(LEADER, ask);
+    let is_steal =
+        |it: &Effect| matches!(it, Effect::ToWorker { message: ToWorker::Revoke(_), .. });
+    assert!(bench.held(LEADER).is_empty() && !bench.effects.iter().any(is_steal));
+    assert_eq!(bench.holder(3), Some(NodeId(2)));
 }

@@ -100,3 +100,38 @@ fn a_leader_that_moves_reaches_others_and_a_move_outlives_a_new_session() {
     bench.tell(Event::JoinAsked { member: again });
     assert_eq!(bench.state().members()[&NodeId(1)].position, position, "it still stands there");
 }
+
+fn with_gpus(slots: u32, amount: u64) -> Member {
+    Member { slots, resources: gpus(amount), ..Member::default() }
+}
+
+fn needing_gpus(id: u128, amount: u64) -> TaskSpec {
+    needing(id, Needs { resources: gpus(amount), ..Needs::default() })
+}
+
+#[test]
+fn tasks_with_their_own_amounts_form_few_groups_and_take_exactly_what_they_need() {
+    let mut bench = Bench::new(0);
+    bench.join_as(NodeId(1), with_gpus(8, 1_000));
+    (1..=1_000).for_each(|id| bench.submit(needing_gpus(id, 1_001 - id as u64)));
+    assert_eq!(bench.leader().pending.queue().groups().count(), 6);
+    bench.report(1, value());
+    assert_eq!(bench.leader().workers()[&NodeId(1)].holds.taken().of("gpu"), 999_000);
+    assert_eq!([2, 3, 1_000].map(|id| bench.holder(id).is_some()), [true, false, false]);
+}
+
+#[test]
+fn no_task_waits_behind_a_larger_one_that_a_new_node_cannot_run() {
+    let limit = crate::task::Limit { key: "lab".into(), concurrent: 8, per_second: 0 };
+    for limit in [None, Some(Arc::new(limit))] {
+        let mut bench = Bench::latest(options(), 1, &with_gpus(1, 1));
+        for (id, amount) in [(1, 103), (2, 102), (3, 101)] {
+            bench.submit(TaskSpec { limit: limit.clone(), ..needing_gpus(id, amount) });
+        }
+        let latest = |member| Member { level: crate::feature::LATEST_LEVEL, ..member };
+        bench.join_as(NodeId(2), latest(with_gpus(1, 102)));
+        bench.join_as(NodeId(3), latest(with_gpus(1, 101)));
+        assert_eq!([1, 2, 3].map(|id| bench.holder(id)), [None, Some(NodeId(2)), Some(NodeId(3))]);
+        assert_eq!(bench.why(1).0, "infeasible");
+    }
+}

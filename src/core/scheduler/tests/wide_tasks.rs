@@ -209,3 +209,29 @@ fn every_policy_keeps_a_wide_task_at_the_leader() {
         assert_eq!(bench.placed([2]), [true], "{placement:?}");
     }
 }
+
+#[test]
+fn parents_that_have_paused_do_not_resume_until_the_wide_task_has_started() {
+    let mut bench = bench(1);
+    let tell = |bench: &mut Bench, running: &[u128], paused: &[u128]| {
+        let ids = |ids: &[u128]| ids.iter().copied().map(TaskId).collect();
+        let status =
+            NodeStatus { running: ids(running), paused: ids(paused), ..Default::default() };
+        bench.hear(LEADER, ToLeader::Status(Box::new(status)));
+        let holds = bench.effects.drain(..).filter_map(|effect| match effect {
+            Effect::ToWorker { message: ToWorker::HoldParents { below }, .. } => Some(below),
+            _ => None,
+        });
+        Vec::from_iter(holds)
+    };
+    (1..=2).for_each(|id| bench.submit(taking(id, 100)));
+    bench.submit(needing(spec(3), 4, 0));
+    assert_eq!(tell(&mut bench, &[1, 2], &[1]), [], "task 2 is in the way anyway");
+    assert_eq!(tell(&mut bench, &[1, 2], &[2]), [spec(3).priority + 1]);
+    let parent = Some(Parent { task: TaskId(2), depth: 1, ..Parent::default() }.into());
+    bench.submit(TaskSpec { parent, ..taking(4, 1) });
+    assert_eq!(bench.placed([3, 4]), [false, false]);
+    assert_eq!(tell(&mut bench, &[1, 2], &[1, 2]), []);
+    assert_eq!(bench.placed([3]), [true]);
+    assert_eq!(tell(&mut bench, &[1, 2, 3], &[1, 2]), [0]);
+}

@@ -78,7 +78,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
             score: worker.status.score,
             queued: worker.queued() as u32,
             running: worker.status.running.len() as u32,
-            load: Some(worker.status.load.to_proto()),
+            load: worker.status.load.is_measured().then(|| worker.status.load.to_proto()),
             draining: worker.status.draining,
             missing_copies: worker.status.values.missing,
             is_disk_full: worker.status.values.room.is_some_and(|room| room.is_full),

@@ -1,10 +1,11 @@
 //! Attempts that wait for tasks which they submitted. They give back their slot but keep their process. When they want
-//! to continue, they get a slot before new attempts start.
+//! to continue, they get a slot before new attempts start, unless the slot is a wide task's.
 
 use super::{PoolState, RunnerId, Timer};
 use crate::runner::Act;
-use crate::runner::slot::{KillReason, Slot};
+use crate::runner::slot::{Job, KillReason, Slot};
 use hustings_core::MonotonicTime;
+use hustings_core::ids::FencingToken;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -21,13 +22,15 @@ pub(super) struct Pauses {
     pub(super) most: usize,
     /// Attempts that want a slot again, in order.
     resuming: VecDeque<(RunnerId, u64, Resume)>,
+    /// Those with a priority below this one must wait.
+    held_below: u8,
     /// The lowest number of idle processes since the last trim; `None` if there are not too many.
     least_idle: Option<usize>,
 }
 
 impl Pauses {
     pub(super) fn new(most: usize) -> Self {
-        Pauses { count: 0, most, resuming: VecDeque::new(), least_idle: None }
+        Pauses { count: 0, most, resuming: VecDeque::new(), held_below: 0, least_idle: None }
     }
 }
 
@@ -77,16 +80,39 @@ impl PoolState {
         self.let_resume();
     }
 
+    pub(in crate::runner) fn hold_parents(&mut self, below: u8) {
+        self.pauses.held_below = below;
+        self.let_resume();
+    }
+
+    pub(in crate::runner) fn paused(&self) -> Vec<FencingToken> {
+        let attempts = self.runners.values().filter_map(|slot| slot.busy.as_ref());
+        attempts.filter(|busy| busy.paused).map(|busy| busy.job.assignment.token).collect()
+    }
+
+    /// The slots that wide attempts take besides the one for which `busy` counts each.
+    fn further_slots(&self) -> usize {
+        let attempts = self.runners.values().filter_map(|slot| slot.busy.as_ref());
+        let running = attempts.filter(|busy| !busy.paused).map(|busy| busy.job.slots() - 1);
+        running.chain(self.waiting.iter().map(Job::slots).filter(|slots| *slots > 1)).sum()
+    }
+
     /// Gives free slots to attempts that want to continue.
     pub(super) fn let_resume(&mut self) {
-        while let Some((id, seq, _)) = self.pauses.resuming.front() {
+        let mut held = 0;
+        while let Some((id, seq, _)) = self.pauses.resuming.get(held) {
+            let is_full = self.busy >= self.slots || self.busy + self.further_slots() >= self.slots;
             let busy = self.runners.get_mut(id).and_then(|slot| slot.busy.as_mut());
             // An attempt that has ended meanwhile needs no slot.
             let busy = busy.filter(|busy| busy.seq == *seq && busy.paused);
-            if busy.is_some() && self.busy >= self.slots {
-                return;
-            }
             if let Some(busy) = busy {
+                if is_full {
+                    return;
+                }
+                if busy.job.assignment.spec.priority < self.pauses.held_below {
+                    held += 1;
+                    continue;
+                }
                 busy.paused = false;
                 self.acts.push(busy.job.pause(false));
                 self.pauses.count -= 1;
@@ -94,7 +120,7 @@ impl PoolState {
                 self.threads.busy += usize::from(busy.job.in_thread);
             }
             self.acts
-                .extend(self.pauses.resuming.pop_front().map(|(.., resume)| Act::Resume(resume)));
+                .extend(self.pauses.resuming.remove(held).map(|(.., resume)| Act::Resume(resume)));
         }
     }
 
