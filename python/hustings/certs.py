@@ -54,7 +54,7 @@ def check_folder(value: object, field: str = "tls") -> str | None:
     if not isinstance(value, (str, os.PathLike)) or not os.fspath(value):
         files = f"ca.pem, {CERT}, key.pem"
         raise ConfigError(f"{field}={value!r}: give the path of a folder with {files}, or ca.key")
-    return str(os.fspath(value))
+    return os.path.expanduser(str(os.fspath(value)))
 
 
 def create_authority(folder: AnyPath) -> tuple[str, str]:

@@ -162,6 +162,11 @@ pub enum Effect {
         session: SessionId,
         tasks: Vec<TaskId>,
     },
+    /// While it is kept, the leader of `term` does not hand over for its score.
+    KeepLeading {
+        term: Term,
+        is_kept: bool,
+    },
 
     ToClient {
         session: SessionId,

@@ -63,6 +63,10 @@ impl Commit for Tampering {
     fn may_dispatch(&self) -> bool {
         self.commit.may_dispatch()
     }
+
+    fn keep_leading(&self, term: Term, is_kept: bool) {
+        self.commit.keep_leading(term, is_kept);
+    }
 }
 
 impl Tampering {

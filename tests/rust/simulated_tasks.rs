@@ -1,11 +1,14 @@
 //! Simulates clusters that run tasks, with faults. No accepted task may be lost or have two outcomes.
 
+use crate::simulated_faults::{at, reigns_after};
 use crate::simulation::{self, distinct, secs};
-use hustings_core::config::Placement;
+use hustings_core::config::{Config, Placement};
+use hustings_core::record::RecordKind;
 use hustings_sim::bugs::{Bug, TASK_BUGS};
 use hustings_sim::failures::FailureKind;
 use hustings_sim::scheduler::workload::Workload;
 use hustings_sim::scheduler::{self, SchedulerSpec};
+use hustings_sim::script::{Action, Who};
 use hustings_sim::work::Work;
 use hustings_sim::{Run, Spec, simulate};
 use strum::VariantArray;
@@ -34,6 +37,17 @@ fn a_calm_cluster_runs_every_task_once() {
     check(&run, "calm");
     eprintln!("{:?}, drained after {:?}", run.verdict, run.drained);
     assert!(run.verdict.submitted > 80, "{:?}", run.verdict);
+}
+
+#[test]
+fn handovers_that_come_sooner_than_a_lease_ends_do_not_leave_tasks_on_a_silent_node() {
+    let mut config = Config::profile("classic").unwrap();
+    config.limits.worker_lease = secs(10.0);
+    let work = Some(Work { per_s: 10.0, mean: secs(0.5), ..Work::default() });
+    let script = vec![at(8.0, Action::Isolate(Who::Named("w1".into())))];
+    let run = simulate(Spec { config, work, script, heal: false, ..calm(5, 1, 1, 30.0) }).unwrap();
+    assert!(run.rows.iter().any(|row| row.record.kind == RecordKind::MemberLost));
+    assert!(reigns_after(&run, 21.0).len() >= 2, "handovers go on: {:#?}", run.reigns);
 }
 
 /// Bytes of the messages about tasks while this many workers join and have almost nothing to do.

@@ -104,7 +104,7 @@ impl Elector {
         let recent = able.iter().map(|node| self.peers.handovers(*node).recent as usize);
         self.stabiliser.others_yielded = recent.sum();
         able.retain(|node| !self.transfer.is_muted(now, *node));
-        let able = |node| able.contains(&node);
+        let able = |node| able.contains(&node) && self.kept_term != Some(term);
         if let Some(to) = self.stabiliser.consider(now, &self.ranking, self.me, able) {
             match self.has_script {
                 true => self.push(ElectionEffect::PlanHandover),
@@ -112,6 +112,10 @@ impl Elector {
             }
         }
         Some((term, self.ranking.rows().to_vec()))
+    }
+
+    pub fn keep_leading(&mut self, term: Term, is_kept: bool) {
+        self.kept_term = is_kept.then_some(term);
     }
 
     /// From now on, a handover for the score lets a script's callbacks return first.

@@ -97,6 +97,8 @@ pub struct Elector {
     plain: bool,
     /// A script asks for leaderships.
     has_script: bool,
+    /// See [`Effect::KeepLeading`](crate::messages::Effect::KeepLeading).
+    kept_term: Option<Term>,
     /// Only for plain Raft.
     timer: ElectionTimer,
     ties: TieBreak,
@@ -152,6 +154,7 @@ impl Elector {
             me,
             plain: election.plain,
             has_script: false,
+            kept_term: None,
             timer: ElectionTimer::new(election, seed),
             ties: TieBreak::of(&config.score),
             heartbeat: Limit::HEARTBEAT.at_least(election.heartbeat),

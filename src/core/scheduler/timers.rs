@@ -45,6 +45,7 @@ timers! { |s, step|
     Values: due NO_TIME => s.check_values(step);
     /// A node has been silent for too long.
     Lease: due s.leases.next() => s.check_leases(step);
+    Handover: due NO_TIME => s.stay_for_silent_nodes(step);
     /// The `queue_timeout` or the `deadline` of a task.
     Deadline: due s.deadlines.next() => s.check_deadlines(step);
     /// A node has too little time left for a task that waits there.

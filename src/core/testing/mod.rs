@@ -272,8 +272,8 @@ impl TestCluster {
             Effect::TakeBack { task, token } => {
                 return self.handle(id, Event::TakenBack { task, token, has_begun: true });
             }
-            // Attempts here never pause.
-            Effect::HoldParents { .. } => return,
+            // Attempts here never pause, and the caller chooses the leader.
+            Effect::HoldParents { .. } | Effect::KeepLeading { .. } => return,
             Effect::Record(record) => Notice::Record { node: id, record },
         };
         self.notices.push_back(notice);

@@ -26,6 +26,9 @@ pub trait Commit: Send + Sync {
 
     /// True if this node has its quorum's lease right now. Only asked while it leads.
     fn may_dispatch(&self) -> bool;
+
+    /// Performs [`Effect::KeepLeading`](hustings_core::messages::Effect::KeepLeading).
+    fn keep_leading(&self, term: Term, is_kept: bool);
 }
 
 /// Proposes an entry, and tells the task loop when that has ended. Without a log, every proposal fails.
@@ -103,5 +106,9 @@ impl Commit for Committer {
 
     fn may_dispatch(&self) -> bool {
         self.consensus.may_dispatch()
+    }
+
+    fn keep_leading(&self, term: Term, is_kept: bool) {
+        self.consensus.keep_leading(term, is_kept);
     }
 }

@@ -390,6 +390,9 @@ impl TaskLoop {
                 }
             }
             Effect::KillRunner { task, token } => self.attempts.kill(task, token),
+            Effect::KeepLeading { term, is_kept } => {
+                self.host.commit.iter().for_each(|commit| commit.keep_leading(term, is_kept));
+            }
             Effect::HoldParents { below } => self.attempts.hold_parents(below),
             Effect::TakeBack { task, token } => {
                 let has_begun = !self.attempts.take_back(task, token);

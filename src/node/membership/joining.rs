@@ -137,6 +137,17 @@ impl Joiner {
         let known = known.chain([(self.view.me.id, self.view.me.address.clone())]);
         self.admission.founding.lock().resume(founders, known);
         if let Some(seat) = voters.get(&self.view.me.id) {
+            // The others would refuse each call of this voter, since it has another certificate.
+            let is_renamed = !seat.name.is_empty() && seat.name != self.view.me.name;
+            if is_renamed && voters.len() > 1 && self.admission.dialler.tls().is_some() {
+                let problem = format!(
+                    "with TLS a voter keeps its name, and this data directory is that of {0:?}; start it with \
+                     --name {0}",
+                    seat.name
+                );
+                self.view.give_way(Error::config("name", problem));
+                return false;
+            }
             self.view.set_voting(true);
             // A process at this node's earlier address may use the same id.
             if ![&self.view.me.address, ""].contains(&seat.address.as_str())

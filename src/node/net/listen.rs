@@ -81,13 +81,19 @@ pub(crate) fn resolve(listen: &str) -> Result<SocketAddr> {
     listen
         .to_socket_addrs()
         .map_err(|e| refuse(&e.to_string()))?
-        .next()
+        // `localhost` must be the default address, or two clusters could run at one port.
+        .min_by_key(|address| address.ip() == Ipv6Addr::LOCALHOST)
         .ok_or_else(|| refuse("it has no address"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn localhost_is_the_default_address() {
+        assert_eq!(resolve("localhost:7400").unwrap().to_string(), "127.0.0.1:7400");
+    }
 
     #[test]
     fn addresses_and_names_of_loopback_are_no_names_of_the_machine() {

@@ -337,6 +337,10 @@ impl Consensus {
         }
     }
 
+    pub(crate) fn keep_leading(&self, term: Term, is_kept: bool) {
+        self.elector().keep_leading(term, is_kept);
+    }
+
     pub(crate) fn set_stuck(&self, is_stuck: bool) {
         self.is_stuck.store(is_stuck, SeqCst);
     }

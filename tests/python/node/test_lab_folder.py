@@ -80,6 +80,12 @@ def test_voters_without_names_restart_from_their_data_directories(lab, tmp_path)
             group.kill(restarted)
             group.start(restarted)
             eventually(lambda: members() == names, 60)
+        moved = group["n3"]
+        moved.kill()
+        moved.command[-1] = str(moved.data_dir.rename(tmp_path / "moved"))
+        moved.launch()
+        assert moved.wait() != 0
+        assert any(f"--name {name}" in moved.last_words() for name in names), moved.last_words()
 
 
 OWN_NAME = """

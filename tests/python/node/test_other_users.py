@@ -331,6 +331,14 @@ def test_where_the_kernel_cannot_tell_the_start_fails_and_names_the_setting(tmp_
     assert all("cannot tell which user" in x and f"{SETTING}=any" in x for x in refusals)
 
 
+@needs_root
+def test_a_node_does_not_start_as_the_user_that_stands_for_all_others_of_a_namespace():
+    command = ["unshare", "--user", sys.executable, "-m", "hustings", "node", "--slots=0"]
+    command.append("--listen=127.0.0.1:0")
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert "cannot tell which user" in done.stderr
+
+
 def test_the_unit_of_systemd_lets_a_node_ask_the_kernel():
     folder = ROOT / "examples/deploy/systemd"
     lines = (folder / "hustings@.service").read_text().splitlines()

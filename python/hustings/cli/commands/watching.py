@@ -43,6 +43,7 @@ QUIET_S = 0.3
 """So long nothing new must come before what the nodes remember counts as told."""
 LOOK_S = 0.1
 NAME_COLUMNS = 12
+_HANDOVER_S = 0.5
 MAX_PROBLEMS = 6
 MAX_LONGEST, LONG_S = 8, 5.0
 """``status`` lists so many of the tasks that have run for so long."""
@@ -170,8 +171,8 @@ def define_status(parser: ArgumentParser) -> Run:
 
 def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int:
     """Prints the leader, the quorum, members, faults and tasks. Exit code 1 if nobody leads."""
-    status = cluster._client.status()
-    now = cluster.snapshot()
+    status = _settled_status(cluster)
+    now = Snapshot.from_status(status)
     faults = [str(fault) for fault in cluster.faults()]
     leader = now.leader
     problems, work = _find_problems(cluster, status, tls)
@@ -246,6 +247,17 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
     if status["limits"]:
         print("\n" + "\n".join(_limit_lines(status)))
     return 0 if leader is not None else 1
+
+
+def _settled_status(cluster: Cluster) -> dict[str, Any]:
+    """Return a status that is not from the middle of a handover, in which nodes seem gone."""
+    end = time.monotonic() + _HANDOVER_S
+    while True:
+        status: dict[str, Any] = cluster._client.status()
+        is_whole = status["leader_ready"] and all(x["alive"] for x in status["members"])
+        if is_whole or time.monotonic() > end:
+            return status
+        time.sleep(_HANDOVER_S / 10)
 
 
 def _find_problems(

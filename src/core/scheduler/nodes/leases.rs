@@ -1,6 +1,7 @@
 //! Decides when a node is given up: its lease has expired, its process is gone, or an operator removed it.
 
 use super::holdings::Held;
+use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::messages::{Effect, NodeStatus};
@@ -22,6 +23,8 @@ const PAUSE_SHARE: u32 = 10;
 pub(crate) struct Leases {
     order: BTreeSet<(MonotonicTime, NodeId)>,
     watched: BTreeSet<NodeId>,
+    /// A node that holds attempts, and may have to be given up.
+    awaited: Option<NodeId>,
 }
 
 impl Leases {
@@ -57,6 +60,23 @@ impl Scheduler {
                 self.leases.watch(node, due);
             } else {
                 self.on_silence(step, node);
+            }
+        }
+    }
+
+    /// The wait for a silent node begins anew with each leader, so frequent handovers would keep its tasks for ever.
+    pub(crate) fn stay_for_silent_nodes(&mut self, step: &mut Step) {
+        let (before, half) = (self.leases.awaited, self.config.limits.worker_lease / 2);
+        let is_awaited = |worker: &&WorkerState| {
+            let is_quiet = !worker.open || step.now.since(worker.heard) > half;
+            is_quiet && !worker.lost && worker.holds.len() > 0
+        };
+        let still = before.and_then(|node| self.workers.get(&node)).filter(is_awaited);
+        // All nodes are looked at only now and then.
+        if still.is_none() && (before.is_some() || self.load_records.next() <= step.now) {
+            self.leases.awaited = self.workers.values().find(is_awaited).map(|it| it.member.id);
+            if self.leases.awaited.is_some() != before.is_some() {
+                step.out.push(Effect::KeepLeading { term: self.term, is_kept: before.is_none() });
             }
         }
     }

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const TCP_SYN_SENT: u8 = 2;
+const NOBODY: u32 = 65_534;
 /// Size of `nlmsghdr`, and of a request: that header and `inet_diag_req_v2`.
 const HEADER: usize = 16;
 const REQUEST: u32 = 72;
@@ -38,7 +39,14 @@ pub(super) fn owner(addresses: Addresses) -> io::Result<Option<User>> {
         && answer[STATE] != TCP_SYN_SENT;
     // A socket that no process holds has no inode, and shows the uid of root.
     let is_held = word(INODE) != [0; 4];
-    Ok((is_same && is_held).then(|| User::with_uid(u32::from_ne_bytes(word(UID)))))
+    let uid = u32::from_ne_bytes(word(UID));
+    Ok((is_same && is_held && !stands_for_many(uid)).then(|| User::with_uid(uid)))
+}
+
+/// A user namespace shows all users that it does not map as `nobody`.
+fn stands_for_many(uid: u32) -> bool {
+    let maps_all = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
+    uid == NOBODY && !std::fs::read_to_string("/proc/self/uid_map").is_ok_and(maps_all)
 }
 
 fn request(Addresses { local, remote }: Addresses) -> Vec<u8> {
