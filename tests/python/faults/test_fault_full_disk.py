@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -86,17 +87,20 @@ def test_a_snapshot_without_room_is_left_out_until_there_is_room(small_disk: Pat
     leave_free(8_000)
     spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
-        later = client.options(delay="1d")
-        futures = [later.submit("fault_tasks.echo", os.urandom(25_000).hex()) for _ in range(3_600)]
+        for name, count in ("kept", 800), ("dropped", 2_000):
+            later = client.options(delay="1d", client=name)
+            for _ in range(count):
+                later.submit("fault_tasks.echo", os.urandom(25_000).hex())
         client.flush(120)
-        leave_free(40)
-        for future in futures[900:]:
-            future.cancel()
-        snapshots = set(small_disk.glob("state-*"))
-        # The node looks for space to free every five seconds.
-        with pytest.raises(subprocess.TimeoutExpired):
-            group["n1"]._process.wait(12)
-        assert set(small_disk.glob("state-*")) == snapshots
+        eventually(lambda: not list(small_disk.glob("state-*.new")), 60)
+        leave_free(35)
+        assert len(client.cancel_all(client="dropped")) == 2_000
+        # The node looks for space to free every five seconds. Another program takes what it frees.
+        for _ in range(24):
+            leave_free(35)
+            time.sleep(0.5)
+        assert group["n1"].alive, group["n1"].last_words()
+        assert shutil.disk_usage(small_disk).used > 120 << 20
         leave_free(8_000)
-        eventually(lambda: set(small_disk.glob("state-*")).isdisjoint(snapshots), 60)
-        client.cancel_all(name="fault_tasks.echo")
+        eventually(lambda: shutil.disk_usage(small_disk).used < 100 << 20, 60)
+        client.cancel_all(client="kept")

@@ -86,8 +86,7 @@ def test_a_worker_that_cannot_be_called_any_more_is_relayed(network):
 
 @pytest.mark.slow
 def test_a_frozen_worker_stays_a_problem_and_one_that_stops_is_none():
-    config = hs.Config.ci(limits=hs.Limits(worker_lease_s=0.5))
-    with hs.Cluster.local(3, isolated=True, voters=1, slots=1, config=config) as cluster:
+    with hs.Cluster.local(3, isolated=True, voters=1, slots=1) as cluster:
         cluster.freeze("n3")
         os.kill(cluster.nodes[1].pid, signal.SIGTERM)
         eventually(lambda: [x.name for x in cluster.members()] == ["n1"], 120)
