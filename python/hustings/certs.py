@@ -216,6 +216,11 @@ def enrol(token: str, out: AnyPath, name: str | None = None) -> Holder:
     secret, _, address = token.strip().partition("@")
     if not address:
         raise ConfigError("token: it lacks its address (TOKEN@HOST:PORT); take it as printed")
+    if (Path(out) / "ca.key").exists():
+        raise ConfigError(
+            f"{os.fspath(out)} holds the authority's key, which a certificate there would hide; "
+            "with this folder, a node needs no token. For a token, give another folder"
+        )
     _core.certs_enrol(address, secret, out, name or "")
     return read(out)
 

@@ -444,10 +444,9 @@ impl RaftTransport for Wire {
             .boxed()
     }
 
-    fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
-        let answers =
-            |(_, life): (_, Arc<Incarnation>)| test == LinkTest::Port || life.is_running();
-        let takes = self.world.test_link(self.me, to.node, test);
+    fn test_link(&self, to: &Target, _: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
+        let answers = |(_, life): (_, Arc<Incarnation>)| life.is_running();
+        let takes = self.world.test_link(self.me, to.node);
         let takes = takes.filter(|takes| *takes < ttl && self.receiver(to).is_ok_and(answers));
         let world = self.world.clone();
         async move {

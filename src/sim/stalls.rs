@@ -5,7 +5,7 @@ use crate::invariants::Fact;
 use crate::script::Director;
 use crate::sickness::is_well;
 use crate::world::{SimVoter, World};
-use hustings_core::election::stalls::{Failure, LinkTest};
+use hustings_core::election::stalls::Failure;
 use hustings_core::ids::NodeId;
 use hustings_core::proto::{self as pb, Message};
 use hustings_core::record::{Cause, Record};
@@ -54,10 +54,9 @@ impl World {
 
     /// The time that a test takes, or `None` if it fails. It draws no random number, since tests run all the time, and
     /// TCP repeats what is lost by chance.
-    pub(crate) fn test_link(&self, from: NodeId, to: NodeId, test: LinkTest) -> Option<Duration> {
+    pub(crate) fn test_link(&self, from: NodeId, to: NodeId) -> Option<Duration> {
         let (there, back) = (self.table.fault(from, to), self.table.fault(to, from));
-        let is_too_large =
-            test == LinkTest::LargeCall && self.is_obstructed(from, Failure::Entries);
+        let is_too_large = self.is_obstructed(from, Failure::Entries);
         let fails = there.cut || back.cut || self.is_obstructed(to, Failure::Calls) || is_too_large;
         (!fails).then(|| self.longest_trip(from, to) + there.delay + back.delay)
     }

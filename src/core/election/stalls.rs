@@ -2,7 +2,7 @@
 //!
 //! Small heartbeats on an open connection pass where nothing else does, so two things are watched besides them:
 //!
-//! - each follower opens a new connection to its leader once a second, as a client must;
+//! - each follower calls its leader once a second as a client must: on a new connection, and with full packets;
 //! - the leader compares the ends of the logs that the followers report with its own.
 //!
 //! A *stall* is a time in which one of these makes no progress. It is counted in checks, so that a pause of the process
@@ -19,8 +19,9 @@ use std::time::Duration;
 
 /// Interval of [`Elector::check_stalls`].
 pub const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// Checks between two tests of a leader's port that answers.
+/// Checks between two tests of a leader that answers, and of one that does not.
 const CHECKS_PER_TEST: u32 = 4;
+const CHECKS_PER_RETEST: u32 = 2;
 /// How long a voter ranks last after it gave way. The time doubles with each repetition, at most [`DOUBLINGS`] times.
 const PENALTY: Duration = Duration::from_secs(60);
 const DOUBLINGS: u32 = 6;
@@ -28,7 +29,7 @@ const DOUBLINGS: u32 = 6;
 /// What a stalled leader cannot do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It takes no calls, as behind a firewall.
+    /// It takes no calls, as behind a firewall or with a wrong MTU.
     Calls,
     /// Its entries do not arrive, as on a link that drops large packets.
     Entries,
@@ -37,11 +38,9 @@ pub enum Failure {
 /// A test of the link to a voter, on a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkTest {
-    /// The port accepts the connection.
-    Port,
-    /// The voter answers a small call.
+    /// A call and its answer each fill an ordinary packet.
     Call,
-    /// The voter answers a call of several packets.
+    /// They fill a jumbo frame, as entries may.
     LargeCall,
 }
 
@@ -106,8 +105,8 @@ pub(super) struct Stalls {
 /// A fault of a link that this voter knows of, for people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkProblem {
-    /// This follower hears this leader, but cannot call it.
-    LeaderTakesNoCalls(NodeId),
+    /// The follower hears the leader, but cannot call it. Both know that.
+    CallsFail { follower: NodeId, leader: NodeId },
     /// This voter polls this leader, but does not answer it.
     VoterTakesNoCalls(NodeId),
     /// This voter answers this leader's heartbeats, but gets no entries.
@@ -158,7 +157,7 @@ impl Elector {
         }
         if tests.running_trials.remove(&(node, test)) {
             let answering = match test {
-                LinkTest::Port | LinkTest::Call => &mut tests.report.answer_calls,
+                LinkTest::Call => &mut tests.report.answer_calls,
                 LinkTest::LargeCall => &mut tests.report.answer_large_calls,
             };
             match is_answered {
@@ -198,12 +197,20 @@ impl Elector {
     pub fn link_problems(&self, now: MonotonicTime) -> Vec<LinkProblem> {
         let lasts = |time: Duration, node: NodeId| time >= self.limit(self.stall, node);
         let calls_fail = |leader: &NodeId| lasts(self.stalls.tests.report.calls_fail_for, *leader);
-        let of_leader = self.view.leader.filter(calls_fail).map(LinkProblem::LeaderTakesNoCalls);
+        let of_leader = self.view.leader.filter(calls_fail);
+        let of_leader =
+            of_leader.map(|leader| LinkProblem::CallsFail { follower: self.me, leader });
+        let answering = self.answering(now);
         let of_followers = self.followers().filter_map(|(node, follower)| {
             if lasts(follower.only_polls_for, node) {
                 return Some(LinkProblem::VoterTakesNoCalls(node));
             }
-            lasts(follower.entries_fail_for, node).then_some(LinkProblem::VoterGetsNoEntries(node))
+            if lasts(follower.entries_fail_for, node) {
+                return Some(LinkProblem::VoterGetsNoEntries(node));
+            }
+            let cannot_call =
+                answering.contains(&node) && lasts(follower.report.calls_fail_for, node);
+            cannot_call.then_some(LinkProblem::CallsFail { follower: node, leader: self.me })
         });
         let penalty = self.stalls.penalty.filter(|it| now < it.ends);
         let own = penalty.map(|it| LinkProblem::GaveWay(it.failure, it.ends.since(now)));
@@ -247,17 +254,16 @@ impl Elector {
     }
 
     fn test_leader(&mut self, leader: NodeId) -> Option<(NodeId, LinkTest)> {
-        // A proxy accepts connections also if nothing is behind it, so a failed call needs a whole call to disprove it.
-        let test = if self.is_silent(leader) { LinkTest::Call } else { LinkTest::Port };
         let tests = &mut self.stalls.tests;
         tests.age += 1;
         if tests.is_unanswered {
             tests.report.calls_fail_for += CHECK_EVERY;
-        } else if tests.age < CHECKS_PER_TEST {
+        }
+        if tests.age < if tests.is_unanswered { CHECKS_PER_RETEST } else { CHECKS_PER_TEST } {
             return None;
         }
         (tests.age, tests.is_unanswered) = (0, true);
-        Some((leader, test))
+        Some((leader, LinkTest::Call))
     }
 
     fn trials(&mut self) -> Vec<(NodeId, LinkTest)> {

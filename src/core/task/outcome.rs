@@ -38,6 +38,14 @@ record! {
 }
 
 impl Failure {
+    pub fn out_of_memory(message: String) -> Self {
+        Failure {
+            type_name: "hustings.errors.TaskMemoryError".into(),
+            message,
+            ..Failure::default()
+        }
+    }
+
     /// True if a workflow is suspended until the retry of a step. This is the error of that step.
     pub(crate) fn is_of_step(&self) -> bool {
         self.retry == Retry::Suspended && !self.type_name.is_empty()

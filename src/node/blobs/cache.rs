@@ -79,6 +79,11 @@ impl Cache {
         InUse(self.inner.clone(), ids)
     }
 
+    /// False for a value that would keep its memory from the next result, since nothing else replaces it.
+    pub(super) fn has_room_for(&self, blob: BlobRef) -> bool {
+        blob.size <= lock(&self.inner).limit
+    }
+
     /// The bytes that would be in use with these distinct values.
     pub(super) fn used_bytes_with(&self, blobs: &[BlobRef]) -> u64 {
         let inner = lock(&self.inner);

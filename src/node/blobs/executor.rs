@@ -245,7 +245,7 @@ impl BlobExecutor {
         while !values.is_stopped() {
             match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
                 Ok(_) => {
-                    if values.peek(blob).is_none() {
+                    if values.peek(blob).is_none() && values.cache.has_room_for(blob) {
                         // The task that waits for this result prefers this machine.
                         values.cache.insert(blob, body);
                     }
@@ -298,8 +298,7 @@ fn lost(blob: BlobRef) -> Report {
 }
 
 fn out_of_memory(message: String) -> Report {
-    let type_name = "hustings.errors.TaskMemoryError".into();
-    Report::Failure(Failure { type_name, message, ..Failure::default() })
+    Report::Failure(Failure::out_of_memory(message))
 }
 
 impl TaskExecutor for BlobExecutor {

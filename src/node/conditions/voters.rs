@@ -5,7 +5,7 @@ use hustings_core::conditions::{Condition, Kind};
 use hustings_core::election::stalls::{Failure, LinkProblem};
 use hustings_core::ids::NodeId;
 
-const FIREWALL: &str = "look at its firewall";
+const FIREWALL: &str = "look at its firewall, and for a wrong MTU";
 const MTU: &str = "look for a link that drops large packets, such as one with a wrong MTU";
 
 /// The conditions that the voter `me` knows of.
@@ -15,7 +15,7 @@ pub(super) fn find(consensus: &Consensus, me: &str) -> Vec<Condition> {
     let address = |node| consensus.address_of(node).unwrap_or_default();
     let of_link = |problem| {
         let (subject, text) = match problem {
-            LinkProblem::LeaderTakesNoCalls(node) | LinkProblem::VoterTakesNoCalls(node) => {
+            LinkProblem::VoterTakesNoCalls(node) => {
                 let (name, address) = (name(node), address(node));
                 let text = format!(
                     "voter {name} reaches {me}, but calls to it at {address} fail; {FIREWALL}"
@@ -27,6 +27,14 @@ pub(super) fn find(consensus: &Consensus, me: &str) -> Vec<Condition> {
                 let text =
                     format!("voter {name} gets the heartbeats of {me}, but not its entries; {MTU}");
                 (name, text)
+            }
+            LinkProblem::CallsFail { follower, leader } => {
+                let (follower, leader) = (name(follower), name(leader));
+                let text = format!(
+                    "voter {follower} hears its leader {leader}, but its calls to {leader} fail; look for a firewall \
+                     or a wrong MTU between them"
+                );
+                (follower, text)
             }
             LinkProblem::GaveWay(failure, left) => {
                 let (why, remedy) = match failure {

@@ -145,7 +145,9 @@ impl Joiner {
                      --name {0}",
                     seat.name
                 );
-                self.view.give_way(Error::config("name", problem));
+                let error = Error::config("name", problem);
+                self.view.set_refusal(error.clone());
+                let _ = self.lifecycle.fatal.set(error);
                 return false;
             }
             self.view.set_voting(true);

@@ -39,8 +39,6 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const MAX_CHANNELS: usize = 256;
 /// Longest time without progress of a snapshot. After its last byte, the receiver has to install it.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
-/// Padding of a large test, which is more than one jumbo frame.
-static PADDING: [u8; 16 << 10] = [0; _];
 
 type Peer = PeerServiceClient<Channel>;
 
@@ -353,17 +351,21 @@ impl RaftTransport for GrpcRaftTransport {
     }
 
     fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
-        let padding = match test {
-            LinkTest::Port => return self.dial(to, ttl).map(|it| it == Dialled::Accepted).boxed(),
-            LinkTest::Call => Bytes::new(),
-            LinkTest::LargeCall => Bytes::from_static(&PADDING),
-        };
+        let padding = Bytes::from_static(match test {
+            LinkTest::Call => dialling::PADDING,
+            LinkTest::LargeCall => dialling::JUMBO_PADDING,
+        });
         let Ok(endpoint) = endpoint(to) else { return future::ready(false).boxed() };
         let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint).lazily();
         let mut client = self.client_on(channel);
         let request = proto::ProbeRequest { envelope: Some(self.envelope(to)), padding };
-        async move { matches!(tokio::time::timeout(ttl, client.probe(request)).await, Ok(Ok(_))) }
-            .boxed()
+        // An earlier release does not know the call.
+        let is_answer = |status: Status| status.code() == Code::Unimplemented;
+        async move {
+            let answer = tokio::time::timeout(ttl, client.probe(request)).await;
+            answer.is_ok_and(|answer| answer.map_or_else(is_answer, |_| true))
+        }
+        .boxed()
     }
 
     fn has_entries_moved(&self, to: &Target, since: Instant) -> bool {

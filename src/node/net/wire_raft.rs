@@ -166,7 +166,7 @@ pub(crate) fn heartbeat_reply(response: &proto::HeartbeatResponse) -> HeartbeatR
 
 pub fn probe_response(delays: OwnDelays) -> proto::ProbeResponse {
     let [disk_us, processor_us] = [delays.disk, delays.processor].map(|it| it.as_micros() as u64);
-    proto::ProbeResponse { disk_us, processor_us }
+    proto::ProbeResponse { disk_us, processor_us, ..Default::default() }
 }
 
 pub(crate) fn probe_answer(response: proto::ProbeResponse) -> OwnDelays {

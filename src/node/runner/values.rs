@@ -5,8 +5,9 @@ use super::frame::Frame;
 use super::subprocess::Runner;
 use crate::content::collector::{Collector, PIECE};
 use crate::content::region::{LEAST, OpenRegion, Region};
+use crate::platform::limits::has_address_space_for;
 use hustings_core::ids::BlobRef;
-use hustings_core::task::{Codec, Payload, Report, TaskSpec};
+use hustings_core::task::{Codec, Failure, Payload, Report, TaskSpec};
 
 /// The number of a run and its report, if it has ended; or how the runner broke its protocol.
 type Ending = Result<Option<(u64, Report)>, String>;
@@ -58,7 +59,14 @@ impl<'a> Handover<'a> {
             ));
         }
         let region = Region::open(place, blob);
-        self.runner.send_blocking(&Frame::Fetched { seq, is_whole: region.is_some() });
+        let is_refused = region.is_none() && !has_address_space_for(size);
+        // The runner sends no pieces then.
+        self.runner
+            .send_blocking(&Frame::Fetched { seq, is_whole: region.is_some() || is_refused });
+        if is_refused {
+            let message = format!("its node has no memory for a result of {} MiB", size >> 20);
+            return Ok(Some((seq, Report::Failure(Failure::out_of_memory(message)))));
+        }
         self.incoming = region.is_none().then(|| (seq, codec, blob, Collector::new(blob)));
         let value = region.map(|region| Payload::large(codec, region.content(), blob));
         Ok(value.map(|value| (seq, Report::Value(value))))

@@ -234,8 +234,12 @@ impl PeerService for Peer {
     }
 
     async fn probe(&self, request: Request<pb::ProbeRequest>) -> Reply<pb::ProbeResponse> {
-        let work = async { Ok(wire_raft::probe_response(self.consensus()?.on_probe())) };
-        self.serve(request.into_inner().envelope, work).await
+        let pb::ProbeRequest { envelope, padding } = request.into_inner();
+        let work = async {
+            let delays = wire_raft::probe_response(self.consensus()?.on_probe());
+            Ok(pb::ProbeResponse { padding, ..delays })
+        };
+        self.serve(envelope, work).await
     }
 
     async fn meet(&self, request: Request<pb::MeetRequest>) -> Reply<pb::MeetResponse> {
@@ -300,6 +304,10 @@ impl PeerService for Peer {
             requests,
             back,
         );
+        let mut padding = hello.padding;
+        let answers = answers.map(move |answer| {
+            Ok(pb::AssignTaskResponse { padding: std::mem::take(&mut padding), ..answer? })
+        });
         Ok(Response::new(Box::pin(self.injector.spoken(leader, answers))))
     }
 

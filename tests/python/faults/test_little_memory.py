@@ -89,3 +89,15 @@ def test_results_that_a_script_cannot_hold_are_errors_of_their_futures(tmp_path,
         command += [textwrap.dedent(script), *group.places]
         done = subprocess.run(command, capture_output=True, text=True, timeout=200)
     assert (done.returncode, done.stdout) == (0, "True 5\n"), done.stderr
+
+
+@pytest.mark.slow
+def test_a_large_result_leaves_no_memory_behind_on_its_worker(tmp_path):
+    spec = Spec(tmp_path, voters=1, workers=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
+    group = Group(spec)
+    group["n1"].command += ["--slots", "0"]
+    group["n2"].command[:0] = [program("prlimit", package="util-linux"), f"--as={900 * MIB}"]
+    with group, hs.Cluster.connect(*group.places, timeout=60) as cluster:
+        for byte in range(3):
+            made = cluster.submit("fault_tasks.filled", byte, 220 * MIB)
+            assert made.result(120)[-1] == byte

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import hustings as hs
-from harness import eventually
+from harness import eventually, run_command
 from hustings import certs
 from namespaces import Hosts, why_not
 from processes import free_ports
@@ -16,6 +16,7 @@ from skips import program
 
 PORT = 7400
 FIREWALL = f"input {{ type filter hook input priority 0; tcp dport {PORT} drop; }}"
+NARROW_IN = "input { type filter hook input priority 0; meta length > 1400 drop; }"
 NARROW = "output { type filter hook output priority 0; meta length > 1400 drop; }"
 
 
@@ -59,7 +60,7 @@ def problems(cluster):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("chain", [FIREWALL, NARROW], ids=["firewall", "narrow"])
+@pytest.mark.parametrize("chain", [FIREWALL, NARROW, NARROW_IN], ids=["firewall", "out", "in"])
 def test_the_leader_gives_way_and_status_names_it(network, chain):
     for i in range(4):
         network.start(i, slots=int(i == 3))
@@ -70,7 +71,33 @@ def test_the_leader_gives_way_and_status_names_it(network, chain):
         network.drop(first, chain)
         assert cluster.submit(len, bytes(5_000)).result(60) == 5_000
         assert cluster.wait_leader(60).name != first
-        eventually(lambda: {("link", first), ("gave_way", first)} & problems(cluster), 60)
+        eventually(lambda: ("link", first) in problems(cluster), 60)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("chain", [NARROW, NARROW_IN], ids=["out", "in"])
+def test_a_worker_that_loses_large_packets_keeps_no_tasks(network, chain):
+    for i in range(4):
+        network.start(i, slots=int(i in (0, 3)))
+    with network.connect() as cluster:
+        eventually(lambda: sum(x.alive for x in cluster.members()) == 4, 60)
+        network.drop("n3", chain)
+        futures = [cluster.submit(bytes.upper, bytes(20_000)) for _ in range(12)]
+        assert hs.gather(*futures, timeout=45) == [bytes(20_000)] * 12
+
+
+@pytest.mark.slow
+def test_a_voter_that_keeps_only_its_open_connections_is_not_called_dead(network):
+    for i in range(3):
+        network.start(i, slots=0)
+    with network.connect() as cluster:
+        eventually(lambda: sum(x.alive for x in cluster.members()) == 3, 60)
+        first = cluster.wait_leader(60).name
+        network.drop(first, FIREWALL.replace("drop", "tcp flags syn / syn,ack drop"))
+        eventually(lambda: cluster.wait_leader(60).name != first, 60)
+        options = ["--connect", ",".join(network.voters), "--tls", str(network.folder / "admin")]
+        said = eventually(lambda: "MTU" in (x := run_command("status", *options).stdout) and x, 60)
+        assert "start it again" not in " ".join(said.split())
 
 
 @pytest.mark.slow

@@ -52,6 +52,12 @@ def test_nodes_pages_and_admins_need_only_copies_of_the_folder(lab, tmp_path):
     assert sorted(path.name for path in lab.iterdir()) == ["ca.key", "ca.pem"]
 
 
+def test_a_token_puts_no_certificate_into_the_folder(lab):
+    token = certs.create_worker_token(ca=lab, at="127.0.0.1:1")
+    with pytest.raises(hs.ConfigError, match="needs no token"):
+        certs.enrol(token, lab)
+
+
 def test_a_folder_that_was_copied_badly_is_refused_with_the_remedy(lab):
     (lab / "ca.key").chmod(0o644)
     with pytest.raises(hs.TlsConfigError, match=r"chmod 600 .*ca\.key"):

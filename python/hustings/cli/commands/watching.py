@@ -251,11 +251,15 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
 
 def _settled_status(cluster: Cluster) -> dict[str, Any]:
     """Return a status that is not from the middle of a handover, in which nodes seem gone."""
-    end = time.monotonic() + _HANDOVER_S
+    began = time.monotonic()
     while True:
         status: dict[str, Any] = cluster._client.status()
-        is_whole = status["leader_ready"] and all(x["alive"] for x in status["members"])
-        if is_whole or time.monotonic() > end:
+        gone = [x for x in status["members"] if not x["alive"]]
+        is_whole = status["leader_ready"] and not gone
+        is_contradictory = (
+            sum(x["voter"] for x in gone) + status["voters_reachable"] > status["voters"]
+        )
+        if is_whole or time.monotonic() - began > _HANDOVER_S * (6 if is_contradictory else 1):
             return status
         time.sleep(_HANDOVER_S / 10)
 

@@ -76,7 +76,25 @@ pub(super) fn find(
         let parts = json!([who, verb, " cut off by a partition that was made on purpose."]);
         found.push(Problem { remedy: json!("heal"), ..Problem::new(Kind::CutOff, parts, "") });
     }
-    gone.retain(|it| failed_disk(it).is_none());
+    // A node whose link is named runs, so it would not help to start it.
+    let has_bad_link = |member: &Value| {
+        let mut conditions = list(&status["conditions"]).iter();
+        conditions.any(|it| it["kind"] == "link" && it["subject"] == member["name"])
+    };
+    gone.retain(|it| failed_disk(it).is_none() && !has_bad_link(it));
+    let answers_heartbeats = |member: &mut &Value| {
+        let is_refused = missing(member).is_some_and(|it| it.1);
+        member["voter"] == true && leader.is_some() && reachable == voters && !is_refused
+    };
+    let closed = Vec::from_iter(gone.extract_if(.., answers_heartbeats).map(name));
+    if !closed.is_empty() {
+        let parts = json!([
+            "All voters answer heartbeats, but the leader has no stream of tasks to ",
+            names(closed),
+            "; if this lasts, look for a firewall or a wrong MTU."
+        ]);
+        found.push(Problem { name: "link".into(), ..Problem::new(Kind::NodeGone, parts, "") });
+    }
     if !gone.is_empty() {
         let since = since_part(gone.iter().filter_map(|it| Some(missing(it)?.0)).reduce(f64::min));
         let (verb, them, logs) = if gone.len() == 1 {

@@ -51,15 +51,11 @@ impl Rules {
 /// The result of an attempt that took too much memory.
 pub(super) fn too_large(bytes: u64, limit: u64) -> Report {
     let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    Report::Failure(Failure {
-        type_name: "hustings.errors.TaskMemoryError".into(),
-        message: format!(
-            "the task's process had {:.0} MiB of memory, it may have {:.0}; give it less at once, or raise memory=",
-            mib(bytes),
-            mib(limit)
-        ),
-        ..Failure::default()
-    })
+    Report::Failure(Failure::out_of_memory(format!(
+        "the task's process had {:.0} MiB of memory, it may have {:.0}; give it less at once, or raise memory=",
+        mib(bytes),
+        mib(limit)
+    )))
 }
 
 impl PoolState {
