@@ -2,11 +2,10 @@
 
 use super::buffers::{Buffer, contiguous, memory};
 use super::client::Home;
-use bytes::Bytes;
 use hustings_core::proto::SharedPart as SharedPartSpec;
 use hustings_node::client::{SharedPart, Upload};
 use hustings_node::content::naming::name;
-use hustings_node::content::region::Region;
+use hustings_node::content::region::{self, Region};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PySet};
 use std::sync::Arc;
@@ -48,11 +47,11 @@ impl Part {
     }
 }
 
-fn copy_of(content: &[u8]) -> Upload {
+fn copy_of(content: &[u8]) -> std::io::Result<Upload> {
     let blob = name(content);
     let region = Region::make(blob, [content]);
-    let copy = |_| Bytes::copy_from_slice(content);
-    Upload { blob, content: region.map_or_else(copy, |region| region.content()) }
+    let content = region.map(|region| region.content()).or_else(|_| region::copy(content))?;
+    Ok(Upload { blob, content })
 }
 
 /// Makes a part that is uploaded only when the cluster refuses a task for lack of it.
@@ -62,7 +61,7 @@ pub(super) fn defer(
     has_files: bool,
 ) -> PyResult<Part> {
     let content = contiguous(buffer)?;
-    let upload = buffer.py().detach(|| copy_of(memory(&content)));
+    let upload = buffer.py().detach(|| copy_of(memory(&content)))?;
     let part = if has_files { SharedPart::of_files(upload) } else { SharedPart::local(upload) };
     Ok(Part { part, home: home.clone(), digest: 0 })
 }
@@ -93,7 +92,7 @@ pub(super) fn share(
     let part = match part.filter(|part| part.get().digest == digest) {
         Some(part) => part,
         None => {
-            let upload = py.detach(|| copy_of(memory(&buffer)));
+            let upload = py.detach(|| copy_of(memory(&buffer)))?;
             let Some(part) = home.backend.share(upload)? else { return Ok(None) };
             let part = Py::new(py, Part { part, home: home.clone(), digest })?;
             known.set_item(address, part.clone_ref(py))?;

@@ -116,6 +116,8 @@ def encode_pickle(
         reset()
     try:
         return dumps((args, kwargs), share, ValuePickler)
+    except MemoryError:
+        raise
     except Exception as error:
         if carried is not None and not _picklable(carried[1]):
             raise NotSerializableError(explain(*carried, error)) from error

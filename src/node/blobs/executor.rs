@@ -242,6 +242,7 @@ impl BlobExecutor {
             None => name_in_steps(&body).await,
         };
         let put = (Put::Upload(Purpose::Result(Some(task)), Lease::PATIENT), true);
+        let end = values.clock.now().after(FETCH_PATIENCE);
         while !values.is_stopped() {
             match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
                 Ok(_) => {
@@ -261,6 +262,9 @@ impl BlobExecutor {
                 }
                 Err(TransferError::Denied(Denial::Full(_) | Denial::Busy)) => {
                     self.free_slot((task, token), blob.size);
+                }
+                Err(TransferError::NoMemory(problem)) if values.clock.now() >= end => {
+                    return out_of_memory(format!("the leader cannot take the result: {problem}"));
                 }
                 Err(TransferError::StoreDown(cause)) => {
                     values.held_up.note(task, values.clock.now(), cause);

@@ -133,6 +133,14 @@ impl Draft {
     }
 }
 
+/// Like `Bytes::copy_from_slice`, but does not end the process if memory is short.
+pub fn copy(content: &[u8]) -> io::Result<Bytes> {
+    let mut copy = Vec::new();
+    reserve(&mut copy, content.len())?;
+    copy.extend_from_slice(content);
+    Ok(copy.into())
+}
+
 /// Makes room for a blob of `size` bytes, or fails without ending the process.
 pub(super) fn reserve(content: &mut Vec<u8>, size: usize) -> io::Result<()> {
     let is_large = size > LEAST && content.capacity() < size;

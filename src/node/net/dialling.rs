@@ -31,11 +31,6 @@ const SILENCE: Silence =
 /// Maximum size of an HTTP/2 frame in bytes. Each costs a system call at both ends, and delays what comes after it.
 pub(crate) const FRAME: u32 = 64 << 10;
 
-/// Padding for more than a jumbo frame. Small messages pass a link with a wrong MTU, and so prove nothing.
-pub(super) static JUMBO_PADDING: &[u8] = &[0; 16 << 10];
-/// Padding for more than an ordinary packet.
-pub(super) static PADDING: &[u8] = &[0; 2 << 10];
-
 /// Opens all outgoing connections of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Dialler {

@@ -2,6 +2,7 @@
 //! timeout. A snapshot has a channel of its own.
 
 use super::dialling::{self, Dialler};
+use super::padding;
 use super::progress::Progress;
 use super::wire_raft;
 use crate::net::incarnations::{Incarnation, Incarnations};
@@ -352,8 +353,8 @@ impl RaftTransport for GrpcRaftTransport {
 
     fn test_link(&self, to: &Target, test: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
         let padding = Bytes::from_static(match test {
-            LinkTest::Call => dialling::PADDING,
-            LinkTest::LargeCall => dialling::JUMBO_PADDING,
+            LinkTest::Call => padding::ORDINARY,
+            LinkTest::LargeCall => padding::JUMBO,
         });
         let Ok(endpoint) = endpoint(to) else { return future::ready(false).boxed() };
         let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint).lazily();

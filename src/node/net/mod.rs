@@ -22,6 +22,7 @@ pub(crate) mod incarnations;
 pub(crate) mod leader_changes;
 pub(crate) mod listen;
 pub mod local_socket;
+pub(crate) mod padding;
 mod paths;
 pub(crate) mod progress;
 pub mod raft_transport;

@@ -2,6 +2,7 @@
 //! the simulation implement it.
 
 use super::dialling::{self, Dialler};
+use super::padding::Padding;
 use crate::net::fault_injector::FaultInjector;
 use crate::platform::spawn;
 use crate::proto as pb;
@@ -116,9 +117,9 @@ impl WorkerTransport for GrpcWorkerTransport {
             let mut client = PeerServiceClient::new(channel)
                 .max_decoding_message_size(bytes)
                 .max_encoding_message_size(bytes);
-            let mut padding = Bytes::from_static(dialling::JUMBO_PADDING);
+            let mut padding = Padding::default();
             let said =
-                said.map(move |it| LeaderMessage { padding: std::mem::take(&mut padding), ..it });
+                said.map(move |it| LeaderMessage { padding: padding.of_next_message(), ..it });
             let opened = client.assign_task(injector.spoken(node, said)).await;
             let answers = opened.map_err(|status| end_of(&status))?.into_inner();
             // Otherwise a node that gets no assignments would go on reporting that it is well.

@@ -14,6 +14,7 @@ use crate::net::address::{relayed, relayed_node};
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::dialling::{self, Dialler};
 use crate::net::fault_injector::{FaultInjector, HELD};
+use crate::net::padding::Padding;
 use crate::net::raft_transport::Lane;
 use crate::net::worker_transport::GrpcLeaderTransport;
 use crate::net::{access, tunnel, wire, wire_raft};
@@ -304,9 +305,10 @@ impl PeerService for Peer {
             requests,
             back,
         );
-        let mut padding = hello.padding;
+        let mut padding = (!hello.padding.is_empty()).then(Padding::default);
         let answers = answers.map(move |answer| {
-            Ok(pb::AssignTaskResponse { padding: std::mem::take(&mut padding), ..answer? })
+            let padding = padding.as_mut().map(Padding::of_next_message).unwrap_or_default();
+            Ok(pb::AssignTaskResponse { padding, ..answer? })
         });
         Ok(Response::new(Box::pin(self.injector.spoken(leader, answers))))
     }

@@ -101,3 +101,28 @@ def test_a_large_result_leaves_no_memory_behind_on_its_worker(tmp_path):
         for byte in range(3):
             made = cluster.submit("fault_tasks.filled", byte, 220 * MIB)
             assert made.result(120)[-1] == byte
+
+
+SHORT_OF_MEMORY = """
+import resource, sys, numpy, psutil, hustings as hs
+
+with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as cluster:
+    values = numpy.ones(60 << 20, "u1"), bytes(60 << 20), "x" * (60 << 20)
+    assert cluster.submit(abs, -1).result(60) == 1
+    limit = psutil.Process().memory_info().vms + (40 << 20)
+    resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
+    for value in values:
+        for send in cluster.put, lambda value: cluster.submit(len, value).result(60):
+            try:
+                send(value)
+            except MemoryError:
+                print("refused")
+"""
+
+
+@pytest.mark.slow
+def test_an_argument_that_a_script_cannot_copy_raises_memory_error(tmp_path):
+    with Group(Spec(tmp_path, voters=1, slots=1, options=["--allow-pickle"])) as group:
+        command = [sys.executable, "-c", SHORT_OF_MEMORY, *group.places]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    assert (done.returncode, done.stdout) == (0, "refused\n" * 6), done.stderr

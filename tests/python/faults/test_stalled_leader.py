@@ -82,8 +82,9 @@ def test_a_worker_that_loses_large_packets_keeps_no_tasks(network, chain):
     with network.connect() as cluster:
         eventually(lambda: sum(x.alive for x in cluster.members()) == 4, 60)
         network.drop("n3", chain)
-        futures = [cluster.submit(bytes.upper, bytes(20_000)) for _ in range(12)]
-        assert hs.gather(*futures, timeout=45) == [bytes(20_000)] * 12
+        # Large values travel beside the session, whose own messages stay small.
+        futures = [cluster.submit(bytes.upper, bytes(300_000 + n)) for n in range(12)]
+        assert hs.gather(*futures, timeout=30) == [bytes(300_000 + n) for n in range(12)]
 
 
 @pytest.mark.slow
