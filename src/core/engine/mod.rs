@@ -174,6 +174,10 @@ impl Engine {
             // The scheduler checks its timers in `flush`.
             Event::TimerFired => worker.advance(now, out),
             Event::Measured { load, score } => {
+                // An idle node reports rarely, and has reported no load so far.
+                if worker.is_connected() && !self.measured.0.is_measured() && load.is_measured() {
+                    self.next_status = now;
+                }
                 self.measured = (load, score);
                 worker.set_cpu_available((load.cpu_available + load.tasks_cpu).min(1.0));
             }

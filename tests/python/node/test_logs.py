@@ -62,7 +62,8 @@ def test_nothing_is_said_unless_it_is_asked_for() -> None:
 
 @pytest.mark.slow
 def test_what_is_logged_can_be_narrowed() -> None:
-    asked = run(ELECT, HUSTINGS_LOG="off,events=debug")
+    measured = "    while not c.events.filter('scored'):\n        c.wait_leader()\n"
+    asked = run(ELECT + measured, HUSTINGS_LOG="off,events=debug")
     assert asked.returncode == 0
     assert "DEBUG   hustings.events: n1 scored" in asked.stderr
     assert " openraft" not in asked.stderr

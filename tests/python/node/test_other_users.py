@@ -118,7 +118,7 @@ def test_no_listener_of_any_way_to_start_nodes_serves_another_user(name):
 
         def treatments():
             tcp, unix = listeners(processes())
-            if len(tcp) < sum(expected.values()):
+            if len(tcp) < sum(expected.values()) or not unix:
                 return None
             if name == "hustings demo":  # it would kill a node, and then end
                 next(x for x in processes() if "demo" in x.cmdline()).send_signal(signal.SIGSTOP)

@@ -175,10 +175,11 @@ def test_parents_that_resume_leave_their_node_to_a_wide_task(tmp_path: Path) -> 
             with (end.parent / "thinking").open("a") as file:
                 file.write(".")
             time.sleep(0.3)
-            hs.current_cluster().options(labels={"for": "children"}).submit(abs, 1).result()
+            child = hs.current_cluster().options(labels={"for": "children"})
+            child.submit(time.sleep, 0.2).result()
 
     def train(end: Path) -> int:
-        time.sleep(0.2)
+        time.sleep(1)
         before = (end.parent / "thinking").stat().st_size
         time.sleep(1)
         return (end.parent / "thinking").stat().st_size - before

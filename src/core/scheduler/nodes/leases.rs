@@ -69,7 +69,7 @@ impl Scheduler {
         let (before, half) = (self.leases.awaited, self.config.limits.worker_lease / 2);
         let is_awaited = |worker: &&WorkerState| {
             let is_quiet = !worker.open || step.now.since(worker.heard) > half;
-            is_quiet && !worker.lost && worker.holds.len() > 0
+            is_quiet && !worker.lost && worker.holds.iter().next().is_some()
         };
         let still = before.and_then(|node| self.workers.get(&node)).filter(is_awaited);
         // All nodes are looked at only now and then.
