@@ -6,6 +6,7 @@ use hustings_core::config::{Config, Placement};
 use hustings_core::record::RecordKind;
 use hustings_sim::bugs::{Bug, TASK_BUGS};
 use hustings_sim::failures::FailureKind;
+use hustings_sim::loads::Loads;
 use hustings_sim::scheduler::workload::Workload;
 use hustings_sim::scheduler::{self, SchedulerSpec};
 use hustings_sim::script::{Action, Who};
@@ -43,11 +44,14 @@ fn a_calm_cluster_runs_every_task_once() {
 fn handovers_that_come_sooner_than_a_lease_ends_do_not_leave_tasks_on_a_silent_node() {
     let mut config = Config::profile("classic").unwrap();
     config.limits.worker_lease = secs(10.0);
-    let work = Some(Work { per_s: 10.0, mean: secs(0.5), ..Work::default() });
+    let work = Some(Work { per_s: 20.0, mean: secs(2.0), ..Work::default() });
     let script = vec![at(8.0, Action::Isolate(Who::Named("w1".into())))];
-    let run = simulate(Spec { config, work, script, heal: false, ..calm(5, 1, 1, 30.0) }).unwrap();
-    assert!(run.rows.iter().any(|row| row.record.kind == RecordKind::MemberLost));
-    assert!(reigns_after(&run, 21.0).len() >= 2, "handovers go on: {:#?}", run.reigns);
+    let loads = (1..=5).map(|seed| Loads::noise(0.6, 0.1, seed).unwrap()).collect();
+    let spec = Spec { config, work, script, loads, heal: false, ..calm(5, 1, 1, 45.0) };
+    let run = simulate(spec).unwrap();
+    let is_lost = run.rows.iter().any(|row| row.record.kind == RecordKind::MemberLost);
+    assert!(is_lost, "{:#?}", run.reigns);
+    assert!(reigns_after(&run, 33.0).len() >= 2, "handovers go on: {:#?}", run.reigns);
 }
 
 /// Bytes of the messages about tasks while this many workers join and have almost nothing to do.
