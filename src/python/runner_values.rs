@@ -93,11 +93,11 @@ pub(super) fn deliver(
     });
     let place = region.as_ref().map(|region| region.place()).unwrap_or_default();
     line.send(py, &Frame::Placed { seq, codec, blob, place: &place })?;
-    let is_whole = receive(py, line, |frame| match frame {
-        Frame::Fetched { is_whole, .. } => Some(is_whole),
+    let wants_pieces = receive(py, line, |frame| match frame {
+        Frame::Fetched { wants_pieces, .. } => Some(wants_pieces),
         _ => None,
     })?;
     let mut rest =
-        pieces.iter().filter(|_| !is_whole).flat_map(|piece| memory(piece).chunks(PIECE));
+        pieces.iter().filter(|_| wants_pieces).flat_map(|piece| memory(piece).chunks(PIECE));
     rest.try_for_each(|body| line.send(py, &Frame::Piece { body }))
 }

@@ -219,10 +219,10 @@ fn child() {
                 let (codec, blob) = (Codec::Json, region.blob());
                 send(Frame::Placed { seq, codec, blob, place: &place });
                 let body = frames.read_body().expect("an answer").expect("an answer");
-                if frame::decode(body) == Ok(Frame::Fetched { seq, is_whole: true }) {
+                if frame::decode(body) == Ok(Frame::Fetched { seq, wants_pieces: false }) {
                     continue;
                 }
-                assert_eq!(frame::decode(body), Ok(Frame::Fetched { seq, is_whole: false }));
+                assert_eq!(frame::decode(body), Ok(Frame::Fetched { seq, wants_pieces: true }));
                 send(Frame::Piece { body: content });
                 continue;
             }

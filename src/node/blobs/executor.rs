@@ -4,8 +4,7 @@
 use super::Values;
 use super::bodies::Bodies;
 use super::cache::InUse;
-use crate::content::naming::name_in_steps;
-use crate::net::value_transport::{Put, TransferError};
+use crate::net::value_transport::TransferError;
 use crate::platform::{lock, spawn};
 use crate::runner::executor::TaskExecutor;
 use bytes::Bytes;
@@ -13,8 +12,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hustings_core::ids::{BlobRef, FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Ended, Event, Progress};
 use hustings_core::state::command::{Failure, Function, Payload, Report};
-use hustings_core::values::Lease;
-use hustings_core::values::uploads::{Denial, Purpose};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,7 +19,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::AbortHandle;
 
 /// Pause before a transfer is tried again.
-const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// An attempt whose values cannot be fetched for this long is handed back, so that it does not hold its slot.
 const FETCH_PATIENCE: Duration = Duration::from_secs(10);
 /// Time between checks of an attempt that waits for memory.
@@ -220,8 +217,11 @@ impl BlobExecutor {
         let inline = self.values.config.limits.payload_bytes as usize;
         match &end.report {
             Report::Value(value) if value.body.len() > inline => {
-                let attempt = (end.task, end.token);
-                let upload = self.clone().upload(attempt, value.clone());
+                let (this, attempt, value) = (self.clone(), (end.task, end.token), value.clone());
+                let upload = async move {
+                    let on_wait = |size| this.free_slot(attempt, size);
+                    this.values.upload_result(attempt.0, value, on_wait).await
+                };
                 let next = move |this: &Self, report| this.tell(Ended { report, ..end });
                 self.spawn(attempt, Stage::Uploading, upload, next);
             }
@@ -232,48 +232,6 @@ impl BlobExecutor {
             }
             _ => self.tell(end),
         }
-    }
-
-    /// Uploads a result, however long there is no leader or no room, and returns the report.
-    async fn upload(self, (task, token): (TaskId, FencingToken), value: Payload) -> Report {
-        let (values, Payload { codec, body, blob, marks, reads }) = (&self.values, value);
-        let blob = match blob {
-            Some(blob) => blob,
-            None => name_in_steps(&body).await,
-        };
-        let put = (Put::Upload(Purpose::Result(Some(task)), Lease::PATIENT), true);
-        let end = values.clock.now().after(FETCH_PATIENCE);
-        while !values.is_stopped() {
-            match values.put(blob, put, std::future::ready(Ok(Some(body.clone())))).await {
-                Ok(_) => {
-                    if values.peek(blob).is_none() && values.cache.has_room_for(blob) {
-                        // The task that waits for this result prefers this machine.
-                        values.cache.insert(blob, body);
-                    }
-                    let (body, blob) = (Bytes::new(), Some(blob));
-                    return Report::Value(Payload { codec, body, blob, marks, reads });
-                }
-                Err(TransferError::Denied(Denial::TooLarge { limit, setting })) => {
-                    let text = format!(
-                        "the result is {} bytes, the limit is {limit} ({setting})",
-                        blob.size
-                    );
-                    return Report::Failure(Failure::final_error("PayloadTooLargeError", text));
-                }
-                Err(TransferError::Denied(Denial::Full(_) | Denial::Busy)) => {
-                    self.free_slot((task, token), blob.size);
-                }
-                Err(TransferError::NoMemory(problem)) if values.clock.now() >= end => {
-                    return out_of_memory(format!("the leader cannot take the result: {problem}"));
-                }
-                Err(TransferError::StoreDown(cause)) => {
-                    values.held_up.note(task, values.clock.now(), cause);
-                }
-                Err(_) => {}
-            }
-            values.clock.sleep(RETRY).await;
-        }
-        Report::Stopped
     }
 
     /// Lets other tasks use the slot of an attempt whose result waits for room.

@@ -13,16 +13,17 @@ mod bodies;
 mod cache;
 pub mod executor;
 mod fetching;
-#[cfg(test)]
-mod frozen_leader_tests;
 mod held_up;
 pub mod local;
 mod repair;
+mod results;
 mod store_hits;
 mod store_upkeep;
 mod store_uploads;
 pub(crate) mod uploading;
 mod voters;
+#[cfg(test)]
+mod worker_tests;
 
 use crate::clock::Clock;
 use crate::external::ExternalStore;

@@ -360,11 +360,9 @@ impl RaftTransport for GrpcRaftTransport {
         let channel = self.dialler.to_voter(&to.name).between_nodes(endpoint).lazily();
         let mut client = self.client_on(channel);
         let request = proto::ProbeRequest { envelope: Some(self.envelope(to)), padding };
-        // An earlier release does not know the call.
-        let is_answer = |status: Status| status.code() == Code::Unimplemented;
         async move {
             let answer = tokio::time::timeout(ttl, client.probe(request)).await;
-            answer.is_ok_and(|answer| answer.map_or_else(is_answer, |_| true))
+            answer.is_ok_and(|answer| answer.is_ok())
         }
         .boxed()
     }

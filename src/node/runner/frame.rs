@@ -131,8 +131,8 @@ pub enum Frame<'a> {
     Fetched {
         /// The number of the run.
         seq: u64,
-        /// False if the value must be sent.
-        is_whole: bool,
+        /// True if the value must be sent.
+        wants_pieces: bool,
     },
     /// The result of this run, which follows, has these marks, and was computed from these files and variables.
     Marked {

@@ -40,7 +40,7 @@ fn samples() -> Vec<Frame<'static>> {
             blob: BlobRef { id: BlobId([7; 32]), size: u64::MAX },
             place: "/proc/8/fd/5",
         },
-        Frame::Fetched { seq: 4, is_whole: false },
+        Frame::Fetched { seq: 4, wants_pieces: true },
         Frame::Marked { seq: 3, marks: Marks::TIMED_OUT, reads: b"a" },
         Frame::Waiting { seq: 3, next: 5 },
         Frame::Item { seq: 3, index: u64::MAX, body: b"[1]" },

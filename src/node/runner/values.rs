@@ -60,14 +60,13 @@ impl<'a> Handover<'a> {
         }
         let region = Region::open(place, blob);
         let is_refused = region.is_none() && !has_address_space_for(size);
-        // The runner sends no pieces then.
-        self.runner
-            .send_blocking(&Frame::Fetched { seq, is_whole: region.is_some() || is_refused });
+        let wants_pieces = region.is_none() && !is_refused;
+        self.runner.send_blocking(&Frame::Fetched { seq, wants_pieces });
         if is_refused {
             let message = format!("its node has no memory for a result of {} MiB", size >> 20);
             return Ok(Some((seq, Report::Failure(Failure::out_of_memory(message)))));
         }
-        self.incoming = region.is_none().then(|| (seq, codec, blob, Collector::new(blob)));
+        self.incoming = wants_pieces.then(|| (seq, codec, blob, Collector::new(blob)));
         let value = region.map(|region| Payload::large(codec, region.content(), blob));
         Ok(value.map(|value| (seq, Report::Value(value))))
     }
