@@ -82,4 +82,5 @@ windows: $(VENV)/.built $(CROSS)/rust/.done $(WINDOWS)/.python  ## 5 min: a whee
 	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel,dev)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
 	@# Python under Wine needs pipes as its standard streams.
-	true | $(WITH_LINUX_NODES) $(IN_WINE) wine $(WINDOWS)/python/python.exe $(GUEST_TESTS) 2>&1 | cat
+	@# Wine 8 names the process of a socket only once that process has written to it, and no Wine names one of Linux.
+	true | $(WITH_LINUX_NODES) $(IN_WINE) HUSTINGS_ALLOW_USERS=any wine $(WINDOWS)/python/python.exe $(GUEST_TESTS) 2>&1 | cat
