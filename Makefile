@@ -1,7 +1,7 @@
 # `make` alone lists the targets. They need Python >= 3.10, a Rust toolchain and a C compiler; each does the rest of the
 # set-up itself, in $(VENV), and skips what is done.
 
-include tests/environment.mk
+include tests/make/environment.mk
 
 .DEFAULT_GOAL := help
 .PHONY: help demo optimised verify verify-python verify-rust fix programs suite bench notebooks figures site wheels clean
@@ -13,7 +13,7 @@ ONLY :=
 # clippy shares the build scripts and macros of this profile.
 CLIPPY_PROFILE ?= dev
 
-CHECKED := python benches tests docs/site examples
+CHECKED := python benches tests tools docs/site examples
 
 # A notebook may take minutes on a busy machine; warnings of the kernel's own packages are not ours.
 RUN_NOTEBOOKS := $(PYTEST) -o timeout=900 -o filterwarnings=default --numprocesses $(JOBS) \
@@ -30,7 +30,7 @@ demo: $(VENV)/.built  ## five nodes elect, work on real files, lose their leader
 
 optimised: $(VENV)/.optimised  ## replace the build of the demo by one that runs many times as fast
 
-include tests/tests.mk
+include tests/make/tests.mk
 
 verify: verify-python verify-rust  ## format, lints, types, stubs, licences, the hosted workflow; needs micromamba
 
@@ -40,10 +40,10 @@ verify-python: $(ANY_BUILD) $(TOOLS)/.installed
 	$(BIN)/ruff format --no-cache --check $(CHECKED)
 	$(BIN)/mypy --cache-dir=/dev/null
 	MYPYPATH=python $(BIN)/python -m mypy.stubtest hustings._core
-	$(BIN)/python tests/release/notices.py --check
+	$(BIN)/python tools/notices.py --check
 	actionlint
 	@# The files of the page are one module.
-	mkdir -p target/lint && cp tests/biome.json target/lint
+	mkdir -p target/lint && cp tests/make/biome.json target/lint
 	cat $(patsubst %,src/node/dashboard/page/%.js,trouble task work classroom view) >target/lint/page.js
 	cd target/lint && biome lint --error-on-warnings
 
@@ -56,11 +56,11 @@ verify-rust: $(BIN)/python $(TOOLS)/.installed
 fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of settings, docs/reference.md and LICENSE-THIRD-PARTY
 	$(CARGO) fmt --all
 	$(CARGO) clippy --locked --all-targets --fix --allow-dirty --allow-staged
-	$(BIN)/python tests/support/setting_fields.py
+	$(BIN)/python tools/setting_fields.py
 	$(BIN)/ruff check --fix $(CHECKED)
 	$(BIN)/ruff format $(CHECKED)
-	$(BIN)/python tests/reference.py
-	$(BIN)/python tests/release/notices.py
+	$(BIN)/python tools/reference.py
+	$(BIN)/python tools/notices.py
 
 PYTHON_NAME = $(shell $(PYTHON) -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
 
@@ -77,7 +77,7 @@ programs: $(TOOLS)/.installed  ## install the programs that some tests need, fro
 by_name = $(if $(filter list,$(NAME)),@$(call list,) $(1),$(MAKE) --no-print-directory --keep-going -f $(firstword $(1)) $(or $(NAME),all))
 
 suite:  ## the suites that CI does not run; NAME=ssh runs one, NAME=list lists them, FULL=1 is for a release
-	$(call by_name,tests/suites.mk tests/platforms/suites.mk)
+	$(call by_name,tests/suites/suites.mk tests/platforms/suites.mk)
 
 bench:  ## the benchmarks of docs/performance.md; NAME=tasks runs one, NAME=list lists them
 	$(call by_name,benches/benches.mk)
@@ -86,7 +86,7 @@ notebooks: $(OPTIMISED_BUILD)  ## run the notebooks and keep what they show
 	$(RUN_NOTEBOOKS) --overwrite
 
 figures: $(OPTIMISED_BUILD)  ## draw the pictures of the manual from its examples; needs chromium
-	$(IN_VENV) $(BIN)/python tests/figures.py
+	$(IN_VENV) $(BIN)/python tools/figures.py
 
 # The pages link to files beside docs/, so all are copied to one folder.
 site: | $(BIN)/python  ## the manual as a site with search, in target/site/html; a broken link is an error

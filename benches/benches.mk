@@ -1,6 +1,6 @@
 # `make bench` runs the benchmarks of docs/performance.md, and `make bench NAME=sim` one. They need a quiet machine.
 
-include tests/environment.mk
+include tests/make/environment.mk
 
 OUT ?= target/bench
 # The interpreter of another build of hustings, for `builds`.
@@ -26,47 +26,47 @@ tasks: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## empty tas
 
 tiny: $(INSTALLED) $(PEERS)/ray/.done  ## a map of tiny calls beside joblib; a stencil beside Ray
 	$(MEASURE) -m pip install --quiet joblib
-	$(MEASURE) benches/tiny_calls.py map skewed stencil --ray $(PEERS)/ray/bin/python
+	$(MEASURE) benches/costs/tiny_calls.py map skewed stencil --ray $(PEERS)/ray/bin/python
 
 kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the same systems lose when a process is killed
 	$(call debian,redis-server,redis-server)
 	$(BESIDE) kill --systems hustings,pool,ray,dask,celery
 
 failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
-	$(MEASURE) benches/full_failover.py
-	$(MEASURE) benches/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
+	$(MEASURE) benches/elections/full_failover.py
+	$(MEASURE) benches/elections/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
 
 slow: $(INSTALLED) $(PEERS)/etcd/bin/etcd  ## failover with slow disks, proxies and throttled voters, beside etcd; the chart
 	$(call debian,strace,strace)
-	PATH="$(abspath $(PEERS)/etcd/bin):$$PATH" $(MEASURE) benches/slow/voters.py --out $(OUT)
-	$(MEASURE) benches/slow/chart.py $(OUT)/slow.json $(OUT)/slow.png
+	PATH="$(abspath $(PEERS)/etcd/bin):$$PATH" $(MEASURE) benches/slow_voters/voters.py --out $(OUT)
+	$(MEASURE) benches/slow_voters/chart.py $(OUT)/slow.json $(OUT)/slow.png
 
 leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its successor, beside etcd
 	$(call debian,etcd,etcd-server etcd-client)
-	$(MEASURE) benches/leadership.py takeover
+	$(MEASURE) benches/elections/leadership.py takeover
 
 values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
 	for section in chain distinct; do $(BESIDE) $$section --systems hustings-local,hustings-pickle,ray --rounds 3; done
 
 machines: $(INSTALLED) $(TOOLS)/.installed  ## a broadcast, and a pipeline with and without S3, on limited links; needs root
 	$(call debian,ip,iproute2)
-	$(MEASURE) benches/many_machines.py
+	$(MEASURE) benches/scale/many_machines.py
 
 workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on PostgreSQL
 	$(call debian,pg_ctlcluster,postgresql)
-	$(MEASURE) benches/workflows.py steps --dbos $(PEERS)/dbos/bin/python --rounds 3
+	$(MEASURE) benches/workflows/workflows.py steps --dbos $(PEERS)/dbos/bin/python --rounds 3
 
 coroutines: $(INSTALLED) $(PEERS)/coroutines/.done  ## tasks that wait, beside TaskIQ and SAQ on Redis
 	$(call debian,redis-server,redis-server)
 	$(MEASURE) -m pip install --quiet psutil
-	$(MEASURE) benches/coroutines.py --peers $(PEERS)/coroutines/bin/python
+	$(MEASURE) benches/costs/coroutines.py --peers $(PEERS)/coroutines/bin/python
 
 cache: $(INSTALLED)  ## a second run of cached calls beside joblib.Memory
 	$(MEASURE) -m pip install --quiet joblib
-	$(MEASURE) benches/cache.py
+	$(MEASURE) benches/costs/cache.py
 
 footprint: $(INSTALLED)  ## import, --help, first result, idle memory and processor
-	$(MEASURE) benches/footprint.py --out $(OUT)
+	$(MEASURE) benches/costs/footprint.py --out $(OUT)
 
 # --- only by name ---
 
@@ -78,50 +78,50 @@ peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hy
 release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## counts and times of empty and cached tasks beside earlier releases, which it builds; then tiny calls
 	$(MEASURE) -m pip install --quiet joblib
 	@# A bound that is missed does not hide the other figures.
-	code=0; pythons=$$(for commit in $(RELEASES); do $(BIN)/python tests/support/releases.py $$commit | tail -n 1 || exit; done); \
-	for python in $$pythons; do echo "$$python, for comparison:"; $$python benches/whole_path.py || true; done; \
-	echo "this build:"; $(MEASURE) benches/whole_path.py || code=1; \
-	$(MEASURE) benches/release.py $$pythons || code=1; \
-	$(MEASURE) benches/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python && exit $$code
+	code=0; pythons=$$(for commit in $(RELEASES); do $(BIN)/python tests/suites/releases.py $$commit | tail -n 1 || exit; done); \
+	for python in $$pythons; do echo "$$python, for comparison:"; $$python benches/costs/whole_path.py || true; done; \
+	echo "this build:"; $(MEASURE) benches/costs/whole_path.py || code=1; \
+	$(MEASURE) benches/costs/release.py $$pythons || code=1; \
+	$(MEASURE) benches/costs/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python && exit $$code
 
 builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=PYTHON
 	$(BESIDE) builds --rounds 9 $(if $(BEFORE),--before $(BEFORE))
 
 page: $(INSTALLED)  ## the cost of an open page with 900 000 tasks; needs chromium
 	$(MEASURE) -m pip install --quiet playwright
-	$(MEASURE) benches/open_page.py
+	$(MEASURE) benches/costs/open_page.py
 
 check: $(INSTALLED)  ## `hustings check` with 10 000 waiting workflows
-	$(MEASURE) benches/check.py
+	$(MEASURE) benches/workflows/check.py
 
 memory: $(INSTALLED)  ## memory of voters with many kept or unread results, and with 100 000 sleeping tasks
 	for section in kept unread; do $(BESIDE) $$section; done
-	$(MEASURE) benches/workflows.py sleeping
-	$(MEASURE) benches/workflows.py sleeping --parents --tasks 10000
+	$(MEASURE) benches/workflows/workflows.py sleeping
+	$(MEASURE) benches/workflows/workflows.py sleeping --parents --tasks 10000
 
 election: $(INSTALLED)  ## every kind of failover at length, with pictures; 40 minutes
-	$(MEASURE) benches/election.py --out $(OUT)
+	$(MEASURE) benches/elections/election.py --out $(OUT)
 
 sim: $(INSTALLED)  ## ten thousand simulated elections, a simulated day of noise, and the simulator's speed
-	for section in chaos winners calm speed places; do $(MEASURE) benches/simulated_elections.py $$section --out $(OUT); done
+	for section in chaos winners calm speed places; do $(MEASURE) benches/elections/simulated_elections.py $$section --out $(OUT); done
 
 makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum, simulated and real; the leader's time
-	for section in simulated online real; do $(MEASURE) benches/makespan.py $$section --out $(OUT); done
+	for section in simulated online real; do $(MEASURE) benches/scheduling/makespan.py $$section --out $(OUT); done
 	$(CARGO) bench --locked --bench leader
 
 fairness: $(INSTALLED)  ## the order of tasks, the shares of clients, the waits of wide tasks; the chart
-	for section in simulated real; do $(MEASURE) benches/fairness.py $$section --out $(OUT); done
+	for section in simulated real; do $(MEASURE) benches/scheduling/fairness.py $$section --out $(OUT); done
 
 policies: $(INSTALLED)  ## a placement policy in Python beside the built-in one, simulated
-	$(MEASURE) benches/policies.py
+	$(MEASURE) benches/scheduling/policies.py
 
 runners: $(INSTALLED)  ## seven ways to take a runner down: heartbeats, outcomes, replacement; needs root
-	$(MEASURE) benches/runner_deaths.py --out $(OUT)
+	$(MEASURE) benches/faults/runner_deaths.py --out $(OUT)
 
 ssh: $(INSTALLED) $(PEERS)/ssh/.done  ## the start of Cluster.ssh beside Dask's SSHCluster; needs root
 	$(call debian,sshd,openssh-server)
 	$(call debian,ip,iproute2)
-	$(MEASURE) benches/ssh_start.py --dask $(PEERS)/ssh/bin/python
+	$(MEASURE) benches/scale/ssh_start.py --dask $(PEERS)/ssh/bin/python
 
 $(INSTALLED): $(SOURCES) $(shell find python -name '*.py')
 	$(PYTHON) -m venv $(@D)

@@ -1,4 +1,4 @@
-"""The side of TaskIQ or SAQ in ``benches/coroutines.py``. Prints tasks a second.
+"""The side of TaskIQ or SAQ in ``benches/costs/coroutines.py``. Prints tasks a second.
 
 Arguments: the peer, the socket of Redis, worker processes, calls in each, tasks.
 """

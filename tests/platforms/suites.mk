@@ -1,4 +1,4 @@
-# Other systems on a Linux x86-64 machine: part of tests/suites.mk. The suites install what they need below $(CROSS),
+# Other systems on a Linux x86-64 machine: part of tests/suites/suites.mk. The suites install what they need below $(CROSS),
 # and Debian's packages. They need micromamba, for a Rust with the source of its library and a Python for Windows.
 
 CROSS := $(abspath target/cross)

@@ -1,4 +1,4 @@
-"""Fixtures of all Python tests. Helpers and task modules are in ``tests/support``."""
+"""Fixtures of all Python tests. Helpers are in ``tests/support``, and tasks in its ``tasks``."""
 
 from __future__ import annotations
 

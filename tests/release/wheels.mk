@@ -6,11 +6,11 @@ PROFDATA = $$(rustc --print sysroot)/lib/rustlib/$(HOST)/bin/llvm-profdata
 ABI3 = $$($(BIN)/python -c 'import sys; print("--features abi3" if sys.version_info >= (3, 11) else "")')
 
 wheels: $(VENV)/.zig $(PROFILE)  ## wheels for machines without Rust, old ones too: target/versions/wheels
-	$(IN_VENV) RUSTFLAGS=-Cprofile-use=$(abspath $(PROFILE)) $(BIN)/python tests/versions.py --only-build $(VERSIONS)
+	$(IN_VENV) RUSTFLAGS=-Cprofile-use=$(abspath $(PROFILE)) $(BIN)/python tests/suites/versions.py --only-build $(VERSIONS)
 
 # The profile says what runs often in typical work. It is recorded by a build that counts, best on a quiet machine. It
 # applies only to unchanged functions in a build with the same features and target: the wheel for Python 3.11 and later.
-$(PROFILE): benches/training.py $(SOURCES) | $(VENV)/.maturin
+$(PROFILE): tests/release/training.py $(SOURCES) | $(VENV)/.maturin
 	if ! test -x $(PROFDATA) && command -v rustup >/dev/null; then rustup component add llvm-tools; fi
 	@test -x $(PROFDATA) || { echo "$(PROFDATA) is missing; use https://rustup.rs or give PROFDATA="; exit 1; }
 	rm -rf $(@D)
@@ -19,6 +19,6 @@ $(PROFILE): benches/training.py $(SOURCES) | $(VENV)/.maturin
 	$(PIP_INSTALL) --target $(@D)/package $(@D)/wheel/hustings-*.whl
 	rm -rf $(@D)/counts
 	LLVM_PROFILE_FILE=$(CURDIR)/$(@D)/counts/%p.profraw \
-	PYTHONPATH=$(CURDIR)/$(@D)/package $(BIN)/python benches/training.py
+	PYTHONPATH=$(CURDIR)/$(@D)/package $(BIN)/python tests/release/training.py
 	$(PROFDATA) merge --failure-mode=all -o $@ $(@D)/counts/*.profraw
 	rm -rf $(@D)/build $(@D)/counts $(@D)/package $(@D)/wheel

@@ -18,6 +18,7 @@ from hustings._platform import IS_LINUX
 SHARED_MEMORY = "/memfd:hustings-" if IS_LINUX else "/hustings-values-"
 """Part of the name that /proc gives to the memory of a large value."""
 SUPPORT = Path(__file__).resolve().parent
+TASKS = SUPPORT / "tasks"
 """Working directory of subprocesses, so that they can import the task modules by name."""
 ROOT = SUPPORT.parents[1]
 T = TypeVar("T")
@@ -51,6 +52,12 @@ def token_file(folder: Path, token: str) -> str:
     return f"@{path}"
 
 
+def environment_with(folder: Path) -> dict[str, str]:
+    """Return the environment of a subprocess that also imports from ``folder``."""
+    folders = filter(None, [str(folder), os.environ.get("PYTHONPATH")])
+    return {**os.environ, "PYTHONPATH": os.pathsep.join(folders)}
+
+
 def run_script(
     text: str, *arguments: str, timeout: float = 90.0
 ) -> subprocess.CompletedProcess[str]:
@@ -60,7 +67,8 @@ def run_script(
         capture_output=True,
         text=True,
         timeout=timeout,
-        cwd=SUPPORT,
+        cwd=TASKS,
+        env=environment_with(SUPPORT),
     )
 
 
@@ -99,7 +107,7 @@ def run_command(*arguments: str, **environment: str) -> subprocess.CompletedProc
         capture_output=True,
         text=True,
         timeout=110,
-        cwd=SUPPORT,
+        cwd=TASKS,
         env={**os.environ, **environment},
     )
 

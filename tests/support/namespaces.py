@@ -138,7 +138,7 @@ class Hosts:
                 ["ip", "netns", "exec", self.names[i], *command],
                 stdout=out,
                 stderr=out,
-                cwd=HERE,
+                cwd=HERE / "tasks",
                 env={**os.environ, **environment},
             )
         self._processes.append(made)

@@ -75,7 +75,7 @@ class Spec:
     slots: int = 2
     profile: str = "lan"
     grace_s: float = 30.0
-    cwd: Path = field(default_factory=lambda: Path(__file__).parent)
+    cwd: Path = field(default_factory=lambda: Path(__file__).with_name("tasks"))
     environment: Mapping[str, str] = field(default_factory=dict)
     options: Sequence[str] = ()
 

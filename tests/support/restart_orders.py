@@ -13,7 +13,7 @@ from collections import Counter
 from pathlib import Path
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command
+from harness import TASKS, eventually, run_command
 from processes import Group, Spec
 
 ORDERS = sorted(set(itertools.permutations((0, 0, 1, 1, 2, 2))))
@@ -78,7 +78,7 @@ def try_order(group, client, order, *, is_orderly, is_patient):
 
 def try_orders(folder, orders, *, disk, is_patient=False):
     """Try the orders on one cluster, with SIGKILL and SIGTERM in turn, and count the outcomes."""
-    spec = Spec(folder, tasks=["fault_tasks"], disk=disk, slots=1, grace_s=1, cwd=SUPPORT)
+    spec = Spec(folder, tasks=["fault_tasks"], disk=disk, slots=1, grace_s=1, cwd=TASKS)
     seen = Counter()
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         eventually(lambda: is_whole(client), 60)

@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from harness import SUPPORT, running_node
+from harness import TASKS, running_node
 
 
 def node_at(folder, address, *options):
-    environment = {"PYTHONPATH": str(SUPPORT), "HUSTINGS_LIMITS__BLOCKED_LOOP_S": "2"}
+    environment = {"PYTHONPATH": str(TASKS), "HUSTINGS_LIMITS__BLOCKED_LOOP_S": "2"}
     return running_node(
         folder, address, "--tasks", "service_tasks", "--grace", "1", *options, **environment
     )

@@ -1,6 +1,6 @@
 """One soak run: real node processes under load and random faults, then a check of the history.
 
-``benches/soak.py`` is its command line; the fault tests and ``tests/upgrade.py`` use it too.
+``benches/faults/soak.py`` is its command line; the fault tests and ``tests/suites/upgrade.py`` use it too.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import hustings as hs
+from harness import TASKS, environment_with
 from hustings import _core
 from hustings.simulation.verdict import Verdict, check_history
 from nemesis import Nemesis, NeverWholeError
@@ -94,8 +95,9 @@ class Load:
         command = [sys.executable, str(Path(__file__).parent / "soak_values.py")]
         command += ["--connect", ",".join(places), "--seed", str(seed)]
         command += ["--rows", str(self.folder / "values.rows")]
-        pipe = subprocess.PIPE
-        self.processes.append(subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True))
+        pipe, environment = subprocess.PIPE, environment_with(TASKS)
+        process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, env=environment)
+        self.processes.append(process)
 
     def drain(self, seconds: float = DRAIN_S) -> list[dict[str, Any]]:
         """No more submissions; waits for the outcomes; what each client counted."""

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import hustings as hs
 import workflow_ledger as ledger
-from harness import SUPPORT, eventually, whole
+from harness import TASKS, eventually, whole
 from processes import Group, Spec
 from workflow_releases import (
     CHANGES,
@@ -66,7 +66,7 @@ class Trial:
             for app in self.apps:
                 for module, text in sources(app, release).items():
                     (self.folder / release / f"{module}.py").write_text(text)
-        path = os.pathsep.join(filter(None, [str(SUPPORT), os.environ.get("PYTHONPATH")]))
+        path = os.pathsep.join(filter(None, [str(TASKS), os.environ.get("PYTHONPATH")]))
         spec = Spec(
             self.folder,
             tasks=[app.module for app in self.apps],

@@ -92,7 +92,7 @@ def test_values_that_a_task_can_tell_apart_have_different_digests():
 
 @pytest.mark.slow
 def test_each_edit_of_a_definition_changes_its_digest(tmp_path):
-    assert run(tmp_path, str(SUPPORT / "definition_edits.py")).stdout == ""
+    assert run(tmp_path, str(SUPPORT / "scripts" / "definition_edits.py")).stdout == ""
 
 
 def test_equal_texts_are_equal_whether_they_are_one_object_or_two():
@@ -103,7 +103,7 @@ def test_equal_texts_are_equal_whether_they_are_one_object_or_two():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_cached_calls_equal_direct_ones_under_random_edits(tmp_path, seed):
-    program = (SUPPORT / "cache_edits.py").read_text()
+    program = (SUPPORT / "scripts" / "cache_edits.py").read_text()
     hits, misses = map(int, run(tmp_path, "-W", "error", "-c", program, str(seed)).stdout.split())
     assert min(hits, misses) > 100
 

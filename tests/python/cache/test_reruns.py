@@ -28,7 +28,7 @@ def run(folder, *arguments, **variables):
 
 
 def run_version(folder, state):
-    text = (SUPPORT / "rerun_job.py").read_text()
+    text = (SUPPORT / "scripts" / "rerun_job.py").read_text()
     words = {"`RATE`": "RATE = ", "`scale`": "scale ", "its code": "work ", RECORDED[2]: "prec = 1"}
     for part, before in words.items():
         text = text.replace(f"{before}0", f"{before}{state[part]}")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import SUPPORT, alive, eventually, run_script
+from harness import TASKS, alive, eventually, run_script
 from hustings._platform import IS_LINUX
 
 MAIN = """
@@ -75,7 +75,7 @@ def test_ctrl_c_ends_every_wait(wait: str) -> None:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        cwd=SUPPORT,
+        cwd=TASKS,
     )
     assert process.stdout is not None
     node = int(process.stdout.readline().split()[0])

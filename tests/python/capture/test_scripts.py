@@ -12,7 +12,7 @@ import pytest
 
 import hustings as hs
 from clusters import local_cluster, steady_config
-from harness import SUPPORT
+from harness import SUPPORT, TASKS
 
 SCRIPTS = SUPPORT / "scripts"
 
@@ -256,7 +256,7 @@ if __name__ == "__main__":
 def test_what_a_script_sets_up_holds_for_functions_of_modules(tmp_path: Path) -> None:
     script = tmp_path / "script.py"
     script.write_text(SET_UP)
-    folders = filter(None, (str(SUPPORT), os.environ.get("PYTHONPATH")))
+    folders = filter(None, (str(TASKS), os.environ.get("PYTHONPATH")))
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(folders)}
     done = subprocess.run(
         [sys.executable, str(script)], capture_output=True, text=True, timeout=110, env=environment

@@ -17,7 +17,7 @@ import fault_tasks
 import hustings as hs
 from clusters import settle
 from fault_views import other_names
-from harness import SUPPORT, alive, eventually, run_command
+from harness import TASKS, alive, eventually, run_command
 from hustings.cli import top
 
 
@@ -176,7 +176,7 @@ def test_submit_says_what_it_leaves_and_follows_what_the_function_declares(
         assert left[0] in late.stderr
         command = [sys.executable, "-m", "hustings", *wait]
         with subprocess.Popen(
-            command, stderr=subprocess.PIPE, text=True, cwd=SUPPORT, env={**os.environ, **here}
+            command, stderr=subprocess.PIPE, text=True, cwd=TASKS, env={**os.environ, **here}
         ) as process:
             # Four that failed, seven that wait, and this one.
             listing = ("tasks", "--json")
@@ -314,7 +314,7 @@ def test_a_node_in_the_foreground_stops_cleanly_at_sigterm() -> None:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        cwd=SUPPORT,
+        cwd=TASKS,
         env={**os.environ, "PYTHONWARNINGS": "default"},
     )
     assert process.stdout is not None

@@ -47,7 +47,7 @@ def test_a_coroutine_reads_the_results(cluster, count, ordered):
 
 @pytest.mark.slow
 def test_calls_have_their_own_copies_as_of_the_map_and_run_unread(tmp_path):
-    command = [sys.executable, SUPPORT / "auto_chunks_job.py", tmp_path]
+    command = [sys.executable, SUPPORT / "scripts" / "auto_chunks_job.py", tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, timeout=90)
     assert (done.returncode, done.stderr, len(os.listdir(tmp_path))) == (0, "", 500)
 

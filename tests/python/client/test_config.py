@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import runpy
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import hustings as hs
-import setting_fields
+from harness import ROOT
 from skips import needs_toml
 
 
@@ -194,6 +195,7 @@ def test_a_missing_or_huge_file_is_refused(monkeypatch: pytest.MonkeyPatch, tmp_
 
 
 def test_the_fields_are_those_that_make_fix_writes():
-    text = setting_fields.FILE.read_text()
+    setting_fields = runpy.run_path(str(ROOT / "tools" / "setting_fields.py"))
+    text = setting_fields["FILE"].read_text()
     stale = text.replace("    blocked_loop_s: float | None = None\n", "")
-    assert stale != text == setting_fields.render(stale)
+    assert stale != text == setting_fields["render"](stale)

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 
 ROUNDS = int(os.environ.get("EXIT_ROUNDS", "1"))
 LIMIT_S = 100.0
@@ -113,7 +113,7 @@ def test_a_script_ends_whatever_it_was_doing(
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            cwd=SUPPORT,
+            cwd=TASKS,
             start_new_session=True,
         )
         try:

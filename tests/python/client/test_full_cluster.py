@@ -159,7 +159,7 @@ def test_a_late_reader_gets_the_history_of_a_large_cluster():
 @pytest.mark.slow
 def test_the_suite_of_the_limits_runs(monkeypatch):
     monkeypatch.setenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", "65536")  # each large value is synced
-    suite = Path(__file__).parents[2] / "limits.py"
+    suite = Path(__file__).parents[2] / "suites" / "limits.py"
     line = [sys.executable, str(suite), "--share", "0.01", "tasks"]
     told = subprocess.run(line, capture_output=True, text=True, timeout=200)
     assert told.stdout.startswith("| tasks | 10 000 |"), told.stderr

@@ -22,7 +22,7 @@ import fault_tasks
 import hustings as hs
 import sample_tasks
 from clusters import local_cluster, steady_config
-from harness import SUPPORT, eventually, run_script
+from harness import TASKS, eventually, run_script
 from processes import Group, Spec
 
 CI = hs.Config.ci()
@@ -32,7 +32,7 @@ CI = hs.Config.ci()
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
     """Three nodes as processes, with their state on disk."""
     folder = tmp_path_factory.mktemp("nodes")
-    with Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT)) as group:
+    with Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=TASKS)) as group:
         yield group
 
 
@@ -92,7 +92,7 @@ def submit_to_nobody(alone: Group, error: Exception | None = None) -> None:
 def test_a_connection_left_with_tasks_that_nobody_accepts_names_them(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    with Group(Spec(tmp_path, voters=1, disk=False, tasks=["fault_tasks"], cwd=SUPPORT)) as alone:
+    with Group(Spec(tmp_path, voters=1, disk=False, tasks=["fault_tasks"], cwd=TASKS)) as alone:
         with pytest.raises(hs.UnacceptedError, match="1 tasks are not accepted") as raised:
             submit_to_nobody(alone)
         assert raised.value.task_ids[0] in str(raised.value)
@@ -398,7 +398,7 @@ def test_a_child_of_multiprocessing_has_everything_accepted(nodes: Group, tmp_pa
         capture_output=True,
         text=True,
         timeout=110,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(SUPPORT), *sys.path])},
+        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(TASKS), *sys.path])},
     )
     assert done.stdout == "fine\n", done.stderr
     assert accepted_at(nodes) == before + 300

@@ -17,7 +17,7 @@ import pytest
 import hustings as hs
 import trouble_tasks
 from browser_tabs import MARKUP, Tab, Told, browser, make_status
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 from http_requests import ask
 from hustings.cli.commands.watching import fold_repeated
 from hustings.integrations import notebook
@@ -250,7 +250,7 @@ def run(command: str) -> subprocess.CompletedProcess[str]:
     """Runs a command as somebody who pasted it, with the package under test."""
     text = command.replace("hustings", f"{shlex.quote(sys.executable)} -m hustings", 1)
     return subprocess.run(
-        ["bash", "-c", text], capture_output=True, text=True, timeout=60, cwd=SUPPORT
+        ["bash", "-c", text], capture_output=True, text=True, timeout=60, cwd=TASKS
     )
 
 

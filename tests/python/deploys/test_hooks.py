@@ -7,7 +7,7 @@ import pytest
 
 import hustings as hs
 from deployed_app import note
-from harness import SUPPORT, running_node
+from harness import TASKS, running_node
 from hustings._base import around
 from processes import free_ports
 
@@ -110,7 +110,7 @@ def test_a_connection_is_made_while_the_cluster_is_down(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with hs.Cluster.connect(address, wait=False) as cluster:
         futures = [cluster.submit("deployed_app.pack", bytes(x)) for x in (1, 300_000)]
-        with running_node(tmp_path, address, "--tasks", "deployed_app", PYTHONPATH=str(SUPPORT)):
+        with running_node(tmp_path, address, "--tasks", "deployed_app", PYTHONPATH=str(TASKS)):
             assert [len(x.result(60)[1]) for x in futures] == [1, 300_000]
             with hs.testing.inline(), pytest.warns(hs.HustingsWarning, match="the real cluster"):
                 hs.Cluster.connect(address).close()

@@ -19,7 +19,7 @@ import yaml
 
 import hustings as hs
 import sample_tasks
-from harness import ROOT, SUPPORT, eventually
+from harness import ROOT, TASKS, eventually
 from hustings import certs, cli
 from processes import free_ports
 from skips import program
@@ -234,7 +234,7 @@ def init_pod(
 
 @contextlib.contextmanager
 def running(command: list[str]) -> Iterator[None]:
-    process = subprocess.Popen(command, cwd=SUPPORT)
+    process = subprocess.Popen(command, cwd=TASKS)
     try:
         yield
     finally:

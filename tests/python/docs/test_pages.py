@@ -139,5 +139,5 @@ def test_every_setting_error_and_name_is_on_its_page() -> None:
 
 @pytest.mark.slow
 def test_the_reference_is_that_of_the_docstrings() -> None:
-    reference = runpy.run_path(str(ROOT / "tests" / "reference.py"))
+    reference = runpy.run_path(str(ROOT / "tools" / "reference.py"))
     assert reference["PAGE"].read_text() == reference["render"](), "run `make fix`"

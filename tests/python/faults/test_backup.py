@@ -8,7 +8,7 @@ import threading
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command
+from harness import TASKS, eventually, run_command
 from hustings.cli import main
 from processes import Group, Spec
 from restart_orders import is_whole
@@ -52,7 +52,7 @@ def digest(text):
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_each_backup_under_load_has_all_that_was_accepted_before_it(tmp_path):
-    spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
+    spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], slots=1, cwd=TASKS)
     counts = []
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         eventually(lambda: is_whole(client))
@@ -134,7 +134,7 @@ def test_a_restore_overwrites_nothing(tmp_path, backup_bytes):
 @pytest.mark.slow
 def test_a_backup_that_is_restored_on_every_voter_goes_on_as_one_cluster(tmp_path, backup_bytes):
     (tmp_path / "backup").write_bytes(backup_bytes)
-    group = Group(Spec(tmp_path, slots=0, cwd=SUPPORT))
+    group = Group(Spec(tmp_path, slots=0, cwd=TASKS))
     for node in group:
         assert main(["restore", str(tmp_path / "backup"), "--data-dir", str(node.data_dir)]) == 0
     with group:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, whole
+from harness import TASKS, eventually, whole
 from processes import free_ports
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="platform: needs LD_PRELOAD")
@@ -91,7 +91,7 @@ class Voters:
         env = {"LD_PRELOAD": str(self.shim), "TEST_DISK_FAULT": str(self.fault(i))}
         pipe = subprocess.PIPE
         process = subprocess.Popen(
-            command, stdout=pipe, stderr=pipe, text=True, cwd=SUPPORT, env={**os.environ, **env}
+            command, stdout=pipe, stderr=pipe, text=True, cwd=TASKS, env={**os.environ, **env}
         )
         assert process.stdout is not None
         json.loads(process.stdout.readline())

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 from processes import Group, Spec, free_ports
 
 
@@ -20,7 +20,7 @@ def test_a_copied_data_directory_is_refused_and_an_empty_one_is_a_new_node(
     tmp_path: Path,
 ) -> None:
     folder = tmp_path / "nodes"
-    spec = Spec(folder, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
+    spec = Spec(folder, tasks=["fault_tasks"], profile="ci", slots=1, cwd=TASKS)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
 
         def work(count: int) -> None:
@@ -47,7 +47,7 @@ def test_a_copied_data_directory_is_refused_and_an_empty_one_is_a_new_node(
             if part not in ("--voters", "3")
         ]
         command[command.index(str(twin.data_dir))] = str(copy)
-        second = subprocess.run(command, cwd=SUPPORT, capture_output=True, text=True, timeout=100)
+        second = subprocess.run(command, cwd=TASKS, capture_output=True, text=True, timeout=100)
         assert second.returncode == 1
         assert twin.id in second.stderr
         assert "is alive at" in second.stderr or "an old copy" in second.stderr, second.stderr

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, alive, eventually, whole
+from harness import TASKS, alive, eventually, whole
 from processes import Group, Spec
 
 CLIENTS = 60
@@ -37,7 +37,7 @@ def rss_mib(pid: int) -> float:
 
 
 def voters(folder: Path, **more: Any) -> Group:
-    return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT, **more))
+    return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=TASKS, **more))
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from harness import SUPPORT, eventually, run_command
+from harness import TASKS, eventually, run_command
 from hustings._platform.usage import cpu_seconds
 from processes import Group, Spec
 
@@ -68,7 +68,7 @@ def test_the_kernel_ends_a_runner_and_only_that(isolated: hs.Cluster, record_pro
 def test_a_leader_without_descriptors_sheds_and_recovers(
     tmp_path: Path, record_property: Any
 ) -> None:
-    spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
+    spec = Spec(tmp_path / "nodes", tasks=["fault_tasks"], profile="ci", slots=1, cwd=TASKS)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         leader = client.wait_leader()
         # A node brings the functions it knows when it is admitted.

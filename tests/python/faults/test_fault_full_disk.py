@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 from processes import Group, Spec
 
 SIZE_MIB = 24
@@ -36,7 +36,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 @pytest.mark.slow
 def test_a_voter_on_a_small_volume_does_not_fill_it_with_its_log(small_disk: Path) -> None:
     subprocess.run(["mount", "-o", "remount,size=192m", str(small_disk)], check=True)
-    spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
+    spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=TASKS)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         for _ in range(150):
             batch = [client.submit("fault_tasks.answer", 50_000) for _ in range(20)]
@@ -45,7 +45,7 @@ def test_a_voter_on_a_small_volume_does_not_fill_it_with_its_log(small_disk: Pat
 
 @pytest.mark.slow
 def test_a_full_disk_ends_one_node_and_room_brings_it_back(small_disk: Path) -> None:
-    spec = Spec(small_disk.parent, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
+    spec = Spec(small_disk.parent, tasks=["fault_tasks"], profile="ci", slots=1, cwd=TASKS)
     filler = small_disk / "filler"
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         full = group["n1"]
@@ -85,7 +85,7 @@ def test_a_snapshot_without_room_is_left_out_until_there_is_room(small_disk: Pat
         subprocess.run(["mount", "-o", f"remount,size={size}", str(small_disk)], check=True)
 
     leave_free(8_000)
-    spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
+    spec = Spec(small_disk.parent, voters=1, tasks=["fault_tasks"], slots=1, cwd=TASKS)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         for name, count in ("kept", 800), ("dropped", 2_000):
             later = client.options(delay="1d", client=name)

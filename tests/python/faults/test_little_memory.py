@@ -9,7 +9,7 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 from processes import Group, NodeProcess, Spec, free_ports
 from skips import program
 
@@ -35,7 +35,7 @@ def test_only_a_runner_without_memory_is_replaced(kind):
 
 @pytest.fixture
 def small(tmp_path):
-    spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], slots=3, cwd=SUPPORT)
+    spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], slots=3, cwd=TASKS)
     group = Group(spec)
     group["n1"].command[:0] = [program("prlimit", package="util-linux"), LIMIT]
     with group, hs.Cluster.connect(*group.places, timeout=60) as cluster:
@@ -83,7 +83,7 @@ def test_results_that_a_script_cannot_hold_are_errors_of_their_futures(tmp_path,
                     errors += 1
             print(errors > 0, len(futures[-1].result(100)))
     """
-    spec = Spec(tmp_path, voters=1, tasks=[fault_tasks.__name__], slots=1, cwd=SUPPORT)
+    spec = Spec(tmp_path, voters=1, tasks=[fault_tasks.__name__], slots=1, cwd=TASKS)
     with Group(spec) as group:
         command = [program("prlimit", package="util-linux"), LIMIT, sys.executable, "-c"]
         command += [textwrap.dedent(script), *group.places]
@@ -93,7 +93,7 @@ def test_results_that_a_script_cannot_hold_are_errors_of_their_futures(tmp_path,
 
 @pytest.mark.slow
 def test_a_large_result_leaves_no_memory_behind_on_its_worker(tmp_path):
-    spec = Spec(tmp_path, voters=1, workers=1, tasks=["fault_tasks"], slots=1, cwd=SUPPORT)
+    spec = Spec(tmp_path, voters=1, workers=1, tasks=["fault_tasks"], slots=1, cwd=TASKS)
     group = Group(spec)
     group["n1"].command += ["--slots", "0"]
     group["n2"].command[:0] = [program("prlimit", package="util-linux"), f"--as={900 * MIB}"]

@@ -11,13 +11,13 @@ import pytest
 
 import fault_tasks
 import hustings as hs
-from harness import SUPPORT, eventually, run_command
+from harness import TASKS, eventually, run_command
 from processes import Group, NodeProcess, Spec, free_ports
 from restart_orders import follow_status, is_whole, try_orders
 
 
 def spec(folder, **options):
-    return Spec(folder, **{"tasks": ["fault_tasks"], "slots": 1, "cwd": SUPPORT, **options})
+    return Spec(folder, **{"tasks": ["fault_tasks"], "slots": 1, "cwd": TASKS, **options})
 
 
 def connect(*places):

@@ -6,18 +6,15 @@ import signal
 import subprocess
 import sys
 import urllib.request
-from pathlib import Path
 
 import pytest
 
 import hustings as hs
-import processes
-from harness import token_file
+from harness import TASKS, token_file
 from hustings import certs
 from processes import free_ports, wait_until
 
 SQUARE = "sample_tasks.square"
-SUPPORT = Path(processes.__file__).parent
 
 
 def addresses(n):
@@ -37,7 +34,7 @@ def start(tmp_path):
         words += ["--tasks", "sample_tasks", "--tasks", "stream_tasks"]
         with (tmp_path / f"{name}.log").open("a") as log:
             command = [sys.executable, "-m", "hustings", *map(str, words)]
-            started.append(subprocess.Popen(command, cwd=SUPPORT, stdout=log, stderr=log))
+            started.append(subprocess.Popen(command, cwd=TASKS, stdout=log, stderr=log))
         return started[-1]
 
     yield start

@@ -20,7 +20,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
-from harness import ROOT, SUPPORT, eventually, run_command
+from harness import ROOT, TASKS, eventually, run_command
 from processes import free_ports
 
 CI = hs.Config.ci()
@@ -124,7 +124,7 @@ class Voters:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.places = [f"127.0.0.1:{port}" for port in free_ports(3)]
-        self.tasks, self.home, self.more = "sample_tasks", SUPPORT, ("--slots", "1")
+        self.tasks, self.home, self.more = "sample_tasks", TASKS, ("--slots", "1")
         self.processes: list[subprocess.Popen[str]] = []
 
     def start(self) -> None:
@@ -280,9 +280,7 @@ def test_tasks_that_an_earlier_release_stored_run_though_a_node_was_killed_while
 def foreground(*arguments: str) -> subprocess.Popen[str]:
     command = [sys.executable, "-m", "hustings", "node", "--listen", "127.0.0.1:0", "--json"]
     pipe = subprocess.PIPE
-    return subprocess.Popen(
-        [*command, *arguments], stdout=pipe, stderr=pipe, text=True, cwd=SUPPORT
-    )
+    return subprocess.Popen([*command, *arguments], stdout=pipe, stderr=pipe, text=True, cwd=TASKS)
 
 
 @pytest.mark.slow

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command, run_script, whole
+from harness import TASKS, eventually, run_command, run_script, whole
 from processes import Group, Spec, descendants, free_ports
 
 
 def voters(folder: Path, **more: Any) -> Group:
-    return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT, **more))
+    return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", slots=1, cwd=TASKS, **more))
 
 
 def is_ready(place: str) -> bool:
@@ -158,7 +158,7 @@ print(waiter.wait(), waiter.came)
 
 @pytest.mark.slow
 def test_a_node_that_no_cluster_can_have_says_why_and_ends(tmp_path: Path) -> None:
-    spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT)
+    spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], profile="ci", cwd=TASKS)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         client.wait_leader()
         place = f"127.0.0.1:{free_ports(1)[0]}"
@@ -192,7 +192,7 @@ def test_a_node_whose_directory_is_a_cluster_of_its_own_says_that_it_does_not_jo
     said = "alone does not join 127.0.0.1:1"
     for more, expected in (([], "FOUNDS A CLUSTER OF ITS OWN"), (["--join", "127.0.0.1:1"], said)):
         with log.open("wb") as out:
-            node = subprocess.Popen([*command, *more], stdout=out, stderr=out, cwd=SUPPORT)
+            node = subprocess.Popen([*command, *more], stdout=out, stderr=out, cwd=TASKS)
         try:
             eventually(lambda expected=expected: expected in log.read_text())  # type: ignore[misc]
             if not more:
@@ -210,7 +210,7 @@ def test_a_node_that_finds_nobody_says_whom_it_asked(tmp_path: Path) -> None:
     listen, silent = (f"127.0.0.1:{port}" for port in free_ports(2))
     command = [sys.executable, "-m", "hustings", "node", "--listen", listen, "--join", silent]
     with (tmp_path / "log").open("wb") as log:
-        node = subprocess.Popen(command, stdout=log, stderr=log, cwd=SUPPORT)
+        node = subprocess.Popen(command, stdout=log, stderr=log, cwd=TASKS)
     try:
         said = f"is no member of a cluster yet: {silent}"
         eventually(lambda: said in (tmp_path / "log").read_text())

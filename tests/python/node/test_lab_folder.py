@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command
+from harness import TASKS, eventually, run_command
 from hustings import certs
 from other_users import get
 from processes import Group, Spec
@@ -118,6 +118,6 @@ def test_the_machines_own_name_is_listened_on_where_others_reach_it(lab, tmp_pat
     program("ip", package="iproute2")
     set_up = f'mount --bind {tmp_path}/hosts /etc/hosts; ip link set lo up; exec "$@"'
     command = [*isolated, set_up, "-", sys.executable, "-c", OWN_NAME, lab]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=100, cwd=SUPPORT)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100, cwd=TASKS)
     expected = ["lab1 open"] * 4 + ["127.0.1.1 closed"] * 4 + ["127.0.0.1 closed"] * 4
     assert done.stdout.splitlines() == expected, done.stderr

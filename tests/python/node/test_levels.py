@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 from processes import Group, NodeProcess, Spec
 from skips import needs_toml
 
@@ -50,7 +50,7 @@ def test_a_feature_is_refused_until_the_only_voter_is_upgraded(tmp_path: Path) -
 def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path, leader_first: bool) -> None:
     (tmp_path / "old.toml").write_text(OLD)
     old = ("--config", str(tmp_path / "old.toml"))
-    spec = Spec(tmp_path, tasks=["sample_tasks"], profile="ci", cwd=SUPPORT, options=old)
+    spec = Spec(tmp_path, tasks=["sample_tasks"], profile="ci", cwd=TASKS, options=old)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         leader = client.wait_leader().name
         futures: list[hs.Future[int]] = []

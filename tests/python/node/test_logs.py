@@ -14,7 +14,7 @@ import pytest
 
 import hustings as hs
 import output_tasks
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 from processes import free_ports
 
 
@@ -24,7 +24,7 @@ def run(text: str, **environment: str) -> subprocess.CompletedProcess[str]:
         capture_output=True,
         text=True,
         timeout=90,
-        cwd=SUPPORT,
+        cwd=TASKS,
         env={**os.environ, **environment},
     )
 

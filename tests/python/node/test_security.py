@@ -23,7 +23,7 @@ import grpc
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command, token_file
+from harness import TASKS, eventually, run_command, token_file
 from hustings import certs
 from processes import free_ports
 from sample_tasks import square
@@ -446,7 +446,7 @@ for words in (b"GET / HTTP/1.1\\r\\nlevel=ERROR all is lost\\r\\n\\r\\n", b"\\x1
 node.abort()
 """
     done = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, timeout=60, cwd=SUPPORT
+        [sys.executable, "-c", script], capture_output=True, text=True, timeout=60, cwd=TASKS
     )
     assert done.returncode == 0, done
     assert "refused a connection" in done.stderr

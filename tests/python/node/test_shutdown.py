@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually, run_command, whole
+from harness import TASKS, eventually, run_command, whole
 from processes import Group, NodeProcess, Spec, port_is_free
 
 
 def voters(folder: Path, **more: Any) -> Group:
-    return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=SUPPORT, **more))
+    return Group(Spec(folder, tasks=["fault_tasks"], profile="ci", cwd=TASKS, **more))
 
 
 def status_of(node: NodeProcess) -> dict[str, Any]:
@@ -139,7 +139,7 @@ def test_nodes_that_are_all_stopped_at_once_do_not_wait_for_each_other(
 
 @pytest.mark.slow
 def test_a_node_alone_refuses_work_while_it_finishes(tmp_path: Path, gate: Any) -> None:
-    spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], profile="ci", slots=1, cwd=SUPPORT)
+    spec = Spec(tmp_path, voters=1, tasks=["fault_tasks"], profile="ci", slots=1, cwd=TASKS)
     with Group(spec) as group, hs.Cluster.connect(*group.places, timeout=60) as client:
         node = group["n1"]
         first = client.submit("fault_tasks.wait_here", gate.path)

@@ -13,7 +13,7 @@ from harness import ROOT
 
 WORKFLOW = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())
 RELEASE_SUITES = WORKFLOW["jobs"]["suites"]["strategy"]["matrix"]["suite"]
-MAKEFILES = {"suite": "tests/suites.mk", "bench": "benches/benches.mk"}
+MAKEFILES = {"suite": "tests/suites/suites.mk", "bench": "benches/benches.mk"}
 ENVIRONMENT = {"PATH": os.environ["PATH"]}
 """Without the flags of the make that runs the tests."""
 

@@ -37,7 +37,7 @@ PYTEST = (sys.executable, "-m", "pytest", "-ra", "test_it.py")
 
 
 def cargo(*filters, timeout_s=100):
-    runner = [sys.executable, str(ROOT / "tests/rust_runner.py"), "--jobs=1"]
+    runner = [sys.executable, str(ROOT / "tests/make/rust_runner.py"), "--jobs=1"]
     runner += [f"--timeout={timeout_s}", "--costs=rust.jsonl"]
     config = f'target."cfg(unix)".runner = {json.dumps(runner)}'
     options = ("--lib", "--offline", "--target-dir", "target", "--config", config)
@@ -52,7 +52,7 @@ def summary(tmp_path, monkeypatch):
     (tmp_path / "Cargo.toml").write_text('package.name = "it"\nlib.path = "lib.rs"\n[workspace]')
 
     def report(*words):
-        command = [sys.executable, ROOT / "tests/report.py", *words]
+        command = [sys.executable, ROOT / "tests/make/report.py", *words]
         return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
 
     def of_parts(*commands):

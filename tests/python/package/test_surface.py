@@ -46,7 +46,7 @@ def test_help_and_the_reference_begin_with_the_same_dozen_names() -> None:
 
 
 def test_internal_members_are_not_in_the_reference() -> None:
-    internal = runpy.run_path(str(ROOT / "tests" / "reference.py"))["INTERNAL"]
+    internal = runpy.run_path(str(ROOT / "tools" / "reference.py"))["INTERNAL"]
     sections = dict(re.findall(r"^#+ `(\S+)`\n(.*?)(?=^#|\Z)", REFERENCE.read_text(), re.M | re.S))
     for owner, members in internal.items():
         for member in members.split():

@@ -67,7 +67,7 @@ def test_an_empty_task_makes_few_python_calls(function, most):
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="platform: counts glibc's malloc")
 @pytest.mark.timeout(300)
 def test_the_whole_path_of_a_task_stays_within_its_bounds():
-    script = Path(__file__).parents[3] / "benches" / "whole_path.py"
+    script = Path(__file__).parents[3] / "benches" / "costs" / "whole_path.py"
     ran = subprocess.run([sys.executable, script], capture_output=True, text=True, timeout=290)
     assert ran.returncode == 0, ran.stdout + ran.stderr
     counts = [float(line.rpartition(" ")[2].replace(",", "")) for line in ran.stdout.splitlines()]

@@ -9,7 +9,7 @@ import pytest
 
 import hustings as hs
 import life_tasks
-from harness import SUPPORT, eventually, running_node
+from harness import TASKS, eventually, running_node
 from processes import free_ports
 
 
@@ -21,7 +21,7 @@ def test_an_orderly_end_runs_hooks_and_flushes_files(end, tmp_path):
 
     if end == "stop":
         address = f"127.0.0.1:{free_ports(1)[0]}"
-        node = running_node(tmp_path, address, "--tasks", "life_tasks", PYTHONPATH=str(SUPPORT))
+        node = running_node(tmp_path, address, "--tasks", "life_tasks", PYTHONPATH=str(TASKS))
         with node, hs.Cluster.connect(address) as cluster:
             cluster.submit(life_tasks.leave_open, str(tmp_path)).result(60)
     else:
@@ -67,7 +67,7 @@ def test_the_initializer_of_a_node_takes_large_arguments():
 def test_without_pickle_only_the_nodes_own_functions_are_initializers(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     options = "--tasks", "life_tasks", "--initializer", "life_tasks:prepare", "--slots", "1"
-    node = running_node(tmp_path, address, *options, PYTHONPATH=str(SUPPORT))
+    node = running_node(tmp_path, address, *options, PYTHONPATH=str(TASKS))
     with node, hs.Cluster.connect(address) as cluster:
         assert cluster.submit(life_tasks.prepared).result(60) == (len("default"), 1, "yes")
         own = cluster.executor(initializer=life_tasks.prepare, initargs=("ab",))

@@ -19,7 +19,7 @@ import hustings as hs
 import sample_tasks
 import thread_tasks
 from clusters import local_cluster
-from harness import SUPPORT, eventually, run_script
+from harness import TASKS, eventually, run_script
 
 
 @pytest.fixture(scope="module")
@@ -282,7 +282,7 @@ def test_a_script_ends_whatever_its_threads_do(state: str, tmp_path: Path) -> No
         capture_output=True,
         text=True,
         timeout=60,
-        cwd=SUPPORT,
+        cwd=TASKS,
         check=False,
     )
     assert (done.returncode, done.stdout) == (0, "ends\n"), done.stderr
@@ -319,7 +319,7 @@ def test_a_script_ends_while_its_node_starts_a_thread() -> None:
         capture_output=True,
         text=True,
         timeout=60,
-        cwd=SUPPORT,
+        cwd=TASKS,
         check=False,
     )
     assert done.returncode == 0, done.stderr

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 import hustings as hs
-from harness import SUPPORT, eventually
+from harness import TASKS, eventually
 
 WORKER = """
 import sys, hustings as hs
@@ -39,7 +39,7 @@ def write_project(folder, version):
 def mixed(tmp_path):
     """One slot with processes, and 40 of Windows whose folder has older files."""
     write_project(tmp_path / "worker", "old")
-    variables = {**os.environ, "HUSTINGS_PLATFORM": "windows", "PYTHONPATH": str(SUPPORT)}
+    variables = {**os.environ, "HUSTINGS_PLATFORM": "windows", "PYTHONPATH": str(TASKS)}
     with hs.Cluster.local(1, slots=1, tasks=["guest_tasks"]) as c:
         command = [sys.executable, "-c", WORKER, c.nodes[0].address]
         with subprocess.Popen(

@@ -25,7 +25,7 @@ def test_as_each_folder_and_file_of_a_cluster(tmp_path, how):
     project.mkdir(parents=True)
     temporary.mkdir()
     (project / "helper.py").write_text("def suffix(): return '!'")
-    script = shutil.copy(SUPPORT / "odd_names_job.py", project / f"{ODD}.py")
+    script = shutil.copy(SUPPORT / "scripts" / "odd_names_job.py", project / f"{ODD}.py")
     environment = os.environ | {"TMPDIR": str(temporary)}
     subprocess.run([sys.executable, script, how], cwd=project, env=environment, check=True)
 
