@@ -16,9 +16,9 @@ from hustings._runner.journal.calls import of_step
 from hustings._serialization.caching.contents import Code, content_digest, content_digests
 from hustings._serialization.state.values import Summary
 
-RELEASED = json.loads((ROOT / "tests/compat/digests-0262f728.json").read_text())
-STABLE = json.loads((ROOT / "tests/compat/digests-level-14.json").read_text())
-OF_GLOBALS = json.loads((ROOT / "tests/compat/digests-of-globals.json").read_text())
+RELEASED = json.loads((ROOT / "tests/stored/digests-0262f728.json").read_text())
+STABLE = json.loads((ROOT / "tests/stored/digests-level-14.json").read_text())
+OF_GLOBALS = json.loads((ROOT / "tests/stored/digests-of-globals.json").read_text())
 ALL = [*STANDARD, *LIBRARIES, *LAMBDAS]
 
 

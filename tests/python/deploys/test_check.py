@@ -84,7 +84,7 @@ def test_pickles_are_read_only_on_request_and_a_damaged_file_is_refused(app, tmp
 
 
 def test_a_file_of_the_first_format_is_read(app):
-    report = check(ROOT / "tests/compat/journals_1.gz")
+    report = check(ROOT / "tests/stored/journals_1.gz")
     assert (report.replayed, report.findings) == (2, [])
 
 

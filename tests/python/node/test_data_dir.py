@@ -248,11 +248,11 @@ def kill_while_it_converts(voters: Voters, made: str) -> bool:
 
 
 @pytest.mark.matrix
-@pytest.mark.parametrize("saved", ["format5-log", "format5-snapshot"])
+@pytest.mark.parametrize("saved", ["format5", "format5-snapshot"])
 def test_tasks_that_an_earlier_release_stored_run_though_a_node_was_killed_while_it_converted_them(
     voters: Voters, saved: str
 ) -> None:
-    archive = ROOT / "tests" / "data" / f"{saved}.tgz"
+    archive = ROOT / "tests" / "stored" / f"data-{saved}-c06f5a2.tgz"
     shutil.unpack_archive(archive, voters.folder, filter="data")
     stored, folders = voters.folder / "data", [voters.folder / f"n{i + 1}" for i in range(3)]
     for name, folder in zip("abc", folders, strict=True):

@@ -19,10 +19,10 @@ import hustings as hs
 from harness import ROOT
 from hustings._base.moved import MOVED
 
-COMPAT = ROOT / "tests" / "compat"
+STORED = ROOT / "tests" / "stored"
 RELEASED = {
     module: names.split()
-    for module, names in json.loads((COMPAT / "modules-c6d17e6.json").read_text()).items()
+    for module, names in json.loads((STORED / "modules-c6d17e6.json").read_text()).items()
 }
 """The modules of that commit, each with the names that it defines at its top level."""
 
@@ -138,7 +138,7 @@ def test_new_pickles_name_only_what_the_previous_release_has(tmp_path, imports_s
     (tmp_path / "sitecustomize.py").write_text(AUDIT)
     path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
     env = {**os.environ, "PYTHONPATH": path, "HUSTINGS_IMPORT_SCRIPT": imports_script}
-    command = [sys.executable, str(COMPAT / "pickled_calls.py")]
+    command = [sys.executable, str(STORED / "pickled_calls.py")]
     run = subprocess.run(command, env=env, capture_output=True, text=True, timeout=110)
     assert run.returncode == 0, run.stdout + run.stderr
     named = {tuple(line.split()) for line in (tmp_path / "names").read_text().splitlines()}

@@ -1,10 +1,11 @@
 """Data directories with every kind of unfinished work: written by one release, finished by another.
 
     python - write FIXTURE.tgz [--snapshot] < stored_state.py
-    python stored_state.py open FIXTURE.tgz [--ports A,B,C,D]
+    python stored_state.py open FIXTURE.tgz [--ports A,B,C,D] [--dead VOTER]
 
 Run ``write`` with the release that stores, from stdin, so that the stored code has no file paths.
-``open`` runs with any later release and exits with 1 if anything is lost or wrong.
+``open`` runs with any later release and exits with 1 if anything is lost or wrong. It does not
+start the voter ``--dead``, which is b or c.
 
 All tasks wait for a node with the label zone=later, so a fixture never expires. Functions sent by
 value are bytecode of the Python version that wrote them (see expected.json), and are skipped on any
@@ -27,6 +28,7 @@ PORTS = (
     sys.argv[sys.argv.index("--ports") + 1] if "--ports" in sys.argv else "17410,17411,17412,17413"
 )
 *ADDRESSES, WORKER = (f"127.0.0.1:{port}" for port in PORTS.split(","))
+DEAD = sys.argv[sys.argv.index("--dead") + 1] if "--dead" in sys.argv else None
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 APP = """
 import os, pathlib, time
@@ -78,6 +80,8 @@ def nodes(era, env=()):
 
     try:
         for name, address in zip("abc", ADDRESSES, strict=True):
+            if name == DEAD:
+                continue
             start(
                 "--name",
                 name,
@@ -198,6 +202,10 @@ def finish(fixture):
                 wrong.append(f"{value!r} came as {got!r:.120}")
         if [schedule.run_now().result(60) for schedule in cluster.schedules()] != [5]:
             wrong.append("the schedule")
+        if cluster.options(client="new").submit("add", 1, 2).result(60) != 3:
+            wrong.append("a new task")
+        if (level := cluster._client.status()["feature_level"]) < 19:
+            wrong.append(f"the feature level {level}")
     print(f"{len(wanted)} tasks and a schedule stored: {len(wrong)} lost or wrong", *wrong[:3])
     return bool(wrong)
 

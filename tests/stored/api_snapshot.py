@@ -4,6 +4,10 @@ knobs, the wire.
     python api_snapshot.py CHECKOUT > snapshot.json     what this installation offers
     python api_snapshot.py CHECKOUT --against OLD.json  what OLD offered and this one does not; then
                                                         it exits with 1
+
+The comparison allows what the first column of the table "Removed" in CHECKOUT/CHANGELOG.md names:
+``hs.Class``, ``hs.Class.method(parameter=)``, ``hustings command --flag``, ``group.setting`` or
+``Message#number``. A name includes its members.
 """
 
 import contextlib
@@ -189,10 +193,11 @@ def clients_see(wire):
 
 
 def missing(old, new):
-    """What a program written against `old` would miss in `new`."""
+    """Yield the name of all that a program for `old` would miss in `new`, and what became of it."""
     for path, was in old["python"].items():
+        short = path.replace("hustings.", "hs.", 1)
         if path not in new["python"]:
-            yield f"python {path} is gone"
+            yield short, "is gone"
         elif was is not None and new["python"][path] is not None:
             now = {p.split(":")[1]: p.split(":") for p in new["python"][path]}
             flexible = any(p[0] == "VAR_KEYWORD" for p in now.values())
@@ -201,37 +206,45 @@ def missing(old, new):
                 if kind.startswith("VAR_") or name in ("self", "cls"):
                     continue
                 if name not in now and not flexible:
-                    yield f"python {path}({name}) is gone"
+                    yield f"{short}({name}=)", "is gone"
                 elif (
                     name in now
                     and kind == "POSITIONAL_OR_KEYWORD"
                     and now[name][0] == "KEYWORD_ONLY"
                 ):
-                    yield f"python {path}({name}) can no longer be given by position"
+                    yield f"{short}({name}=)", "can no longer be given by position"
             known = {p.split(":")[1] for p in was}
             for name, (kind, _, need) in now.items():
                 if name not in known and need == "required" and not kind.startswith("VAR_"):
-                    yield f"python {path}({name}) is new and required"
+                    yield f"{short}({name}=)", "is new and required"
     for command, flags in old["commands"].items():
         if command not in new["commands"]:
-            yield f"command '{command}' is gone"
+            yield command, "is gone"
             continue
-        now = {s for f in new["commands"][command] for s in f.split("|")}
-        yield from (
-            f"'{command} {s}' is gone"
-            for f in flags
-            for s in f.split("|")
-            if s not in now and not s.startswith("<")
-        )
-    yield from (f"knob {k} is gone" for k in old["knobs"] if k not in new["knobs"])
+        now = new["commands"][command]
+        yield from ((f"{command} {flag}", "is gone") for flag in flags if flag not in now)
+    yield from ((k, "is gone") for k in old["knobs"] if k not in new["knobs"])
     reached = clients_see(old["wire"])
     for key, was in old["wire"].items():
-        if key.split("#")[0].split("/")[0].removeprefix("hustings.v1.") not in reached:
+        short = key.removeprefix("hustings.v1.")
+        if short.split("#")[0].split("/")[0] not in reached:
             continue
         if new["wire"].get(key) is None:
-            yield f"wire {key} ({was}) is gone"
+            yield short, f"({was}) is gone"
         elif new["wire"][key] != was:
-            yield f"wire {key} was '{was}', is '{new['wire'][key]}'"
+            yield short, f"was '{was}', is '{new['wire'][key]}'"
+
+
+def unannounced(gone, changelog):
+    """Describe those of `gone` that the changelog does not name as removed."""
+    tables = re.findall(r"^\| Removed \|.*\n((?:\|.*\n)+)", changelog, re.M)
+    cells = [row.split("|")[1] for table in tables for row in table.splitlines()]
+    removed = re.findall(r"`([^`]+)`", " ".join(cells))
+    return [
+        f"{name} {fate}"
+        for name, fate in gone
+        if not any(re.match(rf"{re.escape(x)}($|[.(# ])", name) for x in removed)
+    ]
 
 
 if __name__ == "__main__":
@@ -248,7 +261,8 @@ if __name__ == "__main__":
         "wire": wire(checkout),
     }
     if old:
-        gone = list(missing(old, offered))
+        changelog = pathlib.Path(checkout, "CHANGELOG.md").read_text()
+        gone = unannounced(missing(old, offered), changelog)
         print("\n".join(gone[:40]))
         print(f"{len(gone)} things that a released program could use are gone or changed")
         sys.exit(bool(gone))

@@ -63,7 +63,7 @@ def write(fixture):
         time.sleep(3)
         hs.testing.save_journals(cluster, "journals.gz")
     events = (
-        hs.Simulation(nodes=5, seed=1, failures=hs.RandomFailures(mtbf_s=10, mttr_s=2))
+        hs.Simulation(nodes=5, seed=1, failures=hs.RandomFailures(mtbf_s=10, mttr_s=2, seed=0))
         .run(seconds=30)
         .events
     )
