@@ -58,7 +58,6 @@ workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on Po
 
 coroutines: $(INSTALLED) $(PEERS)/coroutines/.done  ## tasks that wait, beside TaskIQ and SAQ on Redis
 	$(call debian,redis-server,redis-server)
-	$(MEASURE) -m pip install --quiet psutil
 	$(MEASURE) benches/costs/coroutines.py --peers $(PEERS)/coroutines/bin/python
 
 cache: $(INSTALLED)  ## a second run of cached calls beside joblib.Memory

@@ -12,8 +12,6 @@ import hustings as hs
 ROOT = Path(__file__).parent.parent
 PAGE = ROOT / "docs" / "reference.md"
 MARK = "<!-- `make fix` generates the rest of this page from the docstrings. -->"
-ALIASES = {"Outcome", "Reign", "Steadiness"}
-"""docs/compatibility.md lists them."""
 INTERNAL = {
     "hs.certs": "check_folder",
     "hs.FailedTask": "blob_bytes codec payload",
@@ -114,7 +112,7 @@ def is_public(name, member, parent):
 def render():
     package = griffe.load("hustings", search_paths=[ROOT / "python"], allow_inspection=False)
     paragraphs = [PAGE.read_text().partition(MARK)[0] + MARK]
-    names = set(hs.__all__) - {*hs.errors.__all__, "errors", *ALIASES}
+    names = set(hs.__all__) - {*hs.errors.__all__, "errors"}
     # `task` and `Task` have the same anchor, which leads to the first of them.
     for name in sorted(names, key=lambda name: (name.lower(), name.swapcase())):
         if not name.startswith("_"):

@@ -73,7 +73,7 @@ class Rig:
             NODES,
             name="bench",
             isolated=True,
-            loads=loads,
+            idle=loads,
             config=self.config,
             data_dir=self._folder.name if self._folder else None,
         )

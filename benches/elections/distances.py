@@ -1,7 +1,7 @@
 """How long a cluster is without a leader when its nodes are far apart, for real; beside etcd.
 
-    python benches/elections/distances.py                        1, 30, 80 and 200 ms: about 15 minutes
-    python benches/elections/distances.py --etcd PATH            also etcd, set as its manual advises
+    python distances.py                        1, 30, 80 and 200 ms: about 15 minutes
+    python distances.py --etcd PATH            also etcd, set as its manual advises
 
 Three hosts (network namespaces) whose cables take time, TLS on every connection, data on disk. For
 each round trip: so many seconds in which nothing happens but a few tasks, then leaders are killed.

@@ -1,10 +1,10 @@
-"""Thousands of imagined elections: promises, winners, calm against quickness, speed.
+"""Thousands of simulated elections: promises, winners, calm against quickness, speed.
 
-    python benches/elections/simulated_elections.py chaos     # everything fails: promises and healing
-    python benches/elections/simulated_elections.py winners   # only leaders die: does the best survivor win?
-    python benches/elections/simulated_elections.py calm      # a virtual day of noise, three policies
-    python benches/elections/simulated_elections.py speed     # virtual seconds per second
-    python benches/elections/simulated_elections.py places    # an hour in a rack, a region, on continents
+    python simulated_elections.py chaos     # everything fails: promises and healing
+    python simulated_elections.py winners   # only leaders die: does the best survivor win?
+    python simulated_elections.py calm      # a virtual day of noise, three policies
+    python simulated_elections.py speed     # virtual seconds per second
+    python simulated_elections.py places    # an hour in a rack, a region, on continents
 
 Each prints a table and writes ``<section>.json`` (and, for ``calm``, a picture) into ``--out``.
 """
@@ -53,7 +53,7 @@ def chaos(options: argparse.Namespace) -> dict[str, Any]:
         while changes < options.elections / 3:
             simulation = hs.Simulation(
                 nodes,
-                loads=hs.loads.wandering(seed=seed),
+                idle=hs.loads.wandering(seed=seed),
                 reads_per_s=5,
                 failures=hs.RandomFailures(
                     8,
@@ -112,7 +112,7 @@ def winners(options: argparse.Namespace) -> dict[str, Any]:
                 random.Random(seed).shuffle(levels)
                 outcome = hs.Simulation(
                     nodes,
-                    loads=[hs.loads.constant(level) for level in levels],
+                    idle=[hs.loads.constant(level) for level in levels],
                     config=config,
                     script=script,
                     seed=seed,
@@ -185,7 +185,7 @@ def calm(options: argparse.Namespace) -> dict[str, Any]:
             for seed, hours in enumerate(_pieces(label, options), start=1):
                 run = hs.Simulation(
                     5,
-                    loads=walking(0.6, kind, seed),
+                    idle=walking(0.6, kind, seed),
                     config=make(**SLOW),
                     writes_per_s=0,
                     seed=seed,
@@ -236,7 +236,7 @@ def _reaction(make: Any, seed: int) -> float | None:
     loads = [recording(0.9, 0.05), *(recording(0.75, 0.75) for _ in range(4))]
     run = hs.Simulation(
         5,
-        loads=loads,
+        idle=loads,
         config=make(**SLOW),
         writes_per_s=0,
         seed=seed,

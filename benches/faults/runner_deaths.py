@@ -188,7 +188,7 @@ def run(rounds: int, folder: Path) -> dict[str, Any]:
     labels: list[dict[str, str] | None] = [HERE, None, None]
     loads = [0.1, 0.6, 0.6]
     with (
-        hs.Cluster.local(3, isolated=True, slots=1, labels=labels, loads=loads) as cluster,
+        hs.Cluster.local(3, isolated=True, slots=1, labels=labels, idle=loads) as cluster,
         Wire() as wire,
         memory_group() as group,
     ):

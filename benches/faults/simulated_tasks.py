@@ -1,7 +1,7 @@
 """Virtual hours of tasks under every fault: what is lost, what comes out twice, how fast.
 
-    python benches/faults/simulated_tasks.py storm --hours 1000   # every kind of fault, disks included
-    python benches/faults/simulated_tasks.py speed                # virtual seconds per second of one core
+    python simulated_tasks.py storm --hours 1000   # every kind of fault, disks included
+    python simulated_tasks.py speed                # virtual seconds per second of one core
 
 ``storm`` runs in all cores, prints a line a minute, and stops after ``--minutes``. Each section
 writes ``tasks_<section>.json`` into ``--out``.
@@ -58,7 +58,7 @@ def second_opinion(options: argparse.Namespace, spare: bool, seed: int) -> tuple
     run = world(options, spare, seed).run(seconds=min(options.seconds, SECOND_OPINION_S))
     whole = run.tasks is not None and run.tasks.drained_s is not None
     native = _core.check_history(run.task_rows, whole)
-    # In an imagined history `cancelled` is a wish, to the other checker the word that it is done.
+    # In a simulated history `cancelled` is a wish, to the other checker the word that it is done.
     apart = check_history(row for row in run.task_rows if row["kind"] != "cancelled")
     nothing = {flaw: [] for flaw in FLAWS}
     same = {flaw: list(native[flaw]) for flaw in FLAWS} == nothing and apart.ok
@@ -120,7 +120,7 @@ def speed(options: argparse.Namespace) -> dict[str, Any]:
     cases: dict[str, dict[str, Any]] = {
         "elections": {"tasks_per_s": 0.0, "disk": True},
         "tasks": {"tasks_per_s": options.tasks, "disk": True},
-        "tasks on disks": {"tasks_per_s": options.tasks, "disk": "imagined"},
+        "tasks on disks": {"tasks_per_s": options.tasks, "disk": "simulated"},
     }
     for label, case in cases.items():
         ratios = []

@@ -1,4 +1,4 @@
-"""Checks that voters do not grow with use: ``python benches/faults/soak_growth.py [--only elections]``.
+"""Checks that voters do not grow with use: ``python soak_growth.py [--only elections]``.
 
 Three voters with data directories serve 1, 3 and 10 times a count of clients, workers, closures or
 elections, each kind on a cluster of its own. Each time their memory, descriptors, threads and disk

@@ -1,5 +1,5 @@
-"""The side of DBOS in ``benches/workflows/workflows.py``. For each line with a number of workflows and of
-their steps, it prints the seconds that they take."""
+"""The side of DBOS in ``benches/workflows/workflows.py``. For each line with a number of
+workflows and of their steps, it prints the seconds that they take."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ def voter_memory(system: Any) -> dict[str, Any]:
     Runner processes are not included."""
     from rig import rss_mib
 
-    from hustings.cli.usage import peak_rss_mib
+    from hustings._platform.usage import peak_rss_mib
 
     time.sleep(SETTLE_S)
     now = [round(rss_mib(node.pid)) for node in system.group.voters]

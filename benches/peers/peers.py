@@ -71,8 +71,8 @@ from peer_rounds import chain, distinct, failover_ms, print_rounds, summarize  #
 from peer_system import System, free_port  # noqa: E402
 from peer_systems import SYSTEMS, missing, version  # noqa: E402
 
+from hustings._platform.usage import cpu_seconds  # noqa: E402
 from hustings.cli.plain_copy import plain_copy  # noqa: E402
-from hustings.cli.usage import cpu_seconds  # noqa: E402
 from processes import descendants  # noqa: E402
 
 TASKS = 1_500

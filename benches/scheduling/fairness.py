@@ -1,7 +1,7 @@
 """Measures the order of tasks, the shares of clients and the waits of wide tasks.
 
-python benches/scheduling/fairness.py simulated    # also draws the picture of docs/scheduling.md
-python benches/scheduling/fairness.py real         # a small job behind 100 000 tasks, on four real slots
+python fairness.py simulated    # also draws the picture of docs/scheduling.md
+python fairness.py real         # a small job behind 100 000 tasks, on four real slots
 """
 
 from __future__ import annotations

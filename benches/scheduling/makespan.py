@@ -1,15 +1,10 @@
 """How near assignment and stealing come to the optimum: makespan over its lower bound, per policy.
 
-    python benches/scheduling/makespan.py simulated     # 64 imagined workers, every policy and workload
-    python benches/scheduling/makespan.py online        # tasks that come one by one, beside one ideal queue
-    python benches/scheduling/makespan.py real          # five real nodes, tasks that sleep
+    python makespan.py simulated     # 64 workers, every policy and workload
+    python makespan.py online        # tasks that come one by one, beside one ideal queue
+    python makespan.py real          # five real nodes, tasks that sleep
 
 Every policy stands with and without stealing, beside ``classic`` (a random node, every 5 s one task
-import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).parents[1] / "common"))
-
 from a random victim at most 2 away). Each section writes ``makespan_<section>.json`` into ``--out``
 and prints a table.
 """
@@ -19,9 +14,13 @@ from __future__ import annotations
 import argparse
 import math
 import statistics
+import sys
 import time
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "common"))
 
 import sleeping
 from bench_run import require_optimised, run_sweep

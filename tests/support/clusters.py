@@ -38,7 +38,7 @@ def reachable(view: hs.Snapshot) -> int:
 
 
 def _ready_leader(cluster: hs.Cluster, size: int) -> hs.Leader | None:
-    cluster.snapshot(timeout=30)  # returns when the feature level of a new cluster has risen
+    cluster.snapshot(timeout=30)  # fails early if no node answers
     running, seen = _running(cluster), views(cluster)
     leading = [view for view in seen.values() if view.role == "leader"]
     if not size <= len(seen) == len(running) or len(leading) != 1:
@@ -62,7 +62,7 @@ def settle(cluster: hs.Cluster, size: int = 1) -> hs.Leader:
     """Wait until the cluster is ready, and return its leader.
 
     It is ready when one node leads, all running nodes follow it in one term and have sent it their
-    functions, the feature level has risen, and the client has the election in its history.
+    functions, and the client has the election in its history.
 
     Args:
         cluster: A local cluster or a client.

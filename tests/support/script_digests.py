@@ -1,4 +1,4 @@
-"""Prints the digests of a script's globals, as `tests/compat/digests-of-globals.json` has them.
+"""Prints the digests of a script's globals, as `tests/stored/digests-of-globals.json` has them.
 
 No definition has code that the standard library generates, which differs between patch releases.
 """

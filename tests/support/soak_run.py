@@ -1,6 +1,6 @@
 """One soak run: real node processes under load and random faults, then a check of the history.
 
-``benches/faults/soak.py`` is its command line; the fault tests and ``tests/suites/upgrade.py`` use it too.
+``benches/faults/soak.py`` is its command line; fault tests and the suite ``upgrade`` use it too.
 """
 
 from __future__ import annotations
