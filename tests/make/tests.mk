@@ -89,7 +89,7 @@ VERSION_TESTS := $(patsubst %,tests/python/%.py,cache/test_data_files cache/test
 	$(addprefix runner/test_,interpreter journal programs_of_users registry runner) \
 	$(addprefix workflows/test_,compared_calls finally_blocks new_fields rules))
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
-	matplotlib pandas polars psutil pyarrow scikit-learn sentry-sdk tqdm uvloop
+	matplotlib pandas polars pyarrow scikit-learn sentry-sdk uvloop
 
 .PRECIOUS: target/python/%/bin/pytest
 target/python/%/bin/pytest: tests/make/tests.mk

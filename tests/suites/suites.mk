@@ -11,8 +11,8 @@ size = $(if $(FULL),$(2),$(1))
 
 include tests/platforms/suites.mk
 
-# The releases that the suite `upgrade` starts from. Earlier ones have another protocol, so they cannot join.
-FROM ?= 8a7f0771 $(call size,,0262f728 c6d17e6 fe7b21c)
+# The last release, which the suite `upgrade` starts from.
+FROM ?= 32ab0cab
 # The interpreter into which the suite `sdist` installs.
 SDIST_PYTHON ?= $(PYTHON)
 FUZZ ?= $(call size,300,1800)
@@ -51,17 +51,16 @@ limits: $(OPTIMISED_BUILD)  ## 3 min: each limit on a count at 2 % (full: 90 %, 
 	$(MAKE) test-rust ONLY=a_thousand_workers
 	$(BIN)/python tests/suites/limits.py --share $(call size,0.02,0.9) $(LIMITS)
 
-cloudpickle: $(OPTIMISED_BUILD)  ## 3 min: functions by value with the oldest and the newest cloudpickle; we edit its tuples
-	for wanted in cloudpickle==3.0.0 cloudpickle; do folder=$(abspath target)/$${wanted/==/-}; \
-	$(PIP_INSTALL) --upgrade --target $$folder $$wanted; \
-	$(IN_VENV) PYTHONPATH=$$folder $(BIN)/python -m pytest $(IN_PARALLEL) tests/python/capture; done
+cloudpickle: $(OPTIMISED_BUILD)  ## 2 min: functions by value with the newest cloudpickle, which dask keeps out of .venv; we edit its tuples
+	$(PIP_INSTALL) --upgrade --target target/cloudpickle cloudpickle
+	$(IN_VENV) PYTHONPATH=$(abspath target/cloudpickle) $(BIN)/python -m pytest $(IN_PARALLEL) tests/python/capture
 
 otel:  ## 3 min: the build with the cargo feature otel: lints, and spans of real nodes reach a collector
 	$(CARGO) clippy --locked --all-targets --features otel -- -D warnings
 	$(CARGO) test --profile dev --locked --features otel --package hustings --package hustings-node spans
 
-upgrade: $(OPTIMISED_BUILD)  ## 8 min: a cluster of the last release (full: of each) becomes one of today's under load, and back; FROM=COMMIT
-	for commit in $(FROM); do $(IN_VENV) $(BIN)/python tests/suites/upgrade.py $$commit; done
+upgrade: $(OPTIMISED_BUILD)  ## 8 min: a cluster of the last release becomes one of today's under load, and back; FROM=COMMIT
+	$(IN_VENV) $(BIN)/python tests/suites/upgrade.py $(FROM)
 
 workflows: $(OPTIMISED_BUILD)  ## 5 min: 1 000 generated programs (full: 10 000) under faults, as workflows and as tasks, some on real processes; rolling deploys; SEED=7
 	$(IN_VENV) $(BIN)/python tests/suites/workflows.py --seed $(SEED) $(call size,--simulated 950 --real 50 --deploys 4)

@@ -1,8 +1,8 @@
-"""A cluster of an earlier release becomes one of today's, node by node and under load, goes back
+"""A cluster of the last release becomes one of today's, node by node and under load, goes back
 again while its feature level is held, and rises for good. Is anything lost?
 
-    python tests/suites/upgrade.py c6d17e6          builds that commit first
-    python tests/suites/upgrade.py --old PYTHON     takes an interpreter that has the earlier release
+    python tests/suites/upgrade.py 32ab0cab         builds that commit first
+    python tests/suites/upgrade.py --old PYTHON     takes an interpreter that has the last release
 
 Three voters with disks, two workers, and a client of each release that submits all the time and
 writes down what it is told; tasks write down each of their starts. Counts the outcomes, and ends
@@ -112,7 +112,7 @@ def send_pickles(client: str, node: str, folder: Path) -> Iterator[str]:
     group = Group(Spec(folder=folder, voters=1, options=["--allow-pickle", "--allow-threads"]))
     group.nodes[0].command[0] = node
     with group:
-        command = [client, str(ROOT / "tests" / "compat" / "pickled_calls.py"), *group.places]
+        command = [client, str(ROOT / "tests" / "stored" / "pickled_calls.py"), *group.places]
         for imports_script in ("0", "1"):
             environment = {**os.environ, "HUSTINGS_IMPORT_SCRIPT": imports_script}
             code = subprocess.run(command, env=environment, timeout=600).returncode
@@ -139,10 +139,10 @@ def run(old: str, new: str, folder: Path, rate: float, tasks: int) -> list[str]:
     with group, hs.Cluster.connect(*group.places, timeout=60) as watch:
         nemesis = Nemesis(group, 0, watch)
         nemesis.await_whole()
-        before = level(watch)
         load = Load(group.places, rows, rate, 0, (old, new))
         try:
             work(watch, tasks)
+            before = level(watch)
             for step in (
                 Step("to the new release, level held", new, before),
                 Step("back to the old one", old),
@@ -178,7 +178,7 @@ def judge(rows: Path, clients: Sequence[Mapping[str, int]]) -> Iterator[str]:
 def main() -> int:
     """Runs what the command line says; 1 if anything was lost or doubled."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("commit", nargs="?", help="the earlier release, which is built")
+    parser.add_argument("commit", nargs="?", help="the last release, which is built")
     parser.add_argument(
         "--old", type=interpreter, metavar="PYTHON", help="an interpreter that has it already"
     )
