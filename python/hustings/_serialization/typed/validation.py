@@ -1,37 +1,21 @@
-"""Checks and converts values with pydantic."""
+"""Checks and converts values with pydantic. Its import is slow, so it waits for the first use."""
 
 from __future__ import annotations
 
-import functools
 import json
 from typing import Any
 
 from .sent import misfit
 
-_LEAST_VERSION = (2, 11)
-
-
-@functools.cache
-def _pydantic() -> Any:
-    try:
-        import pydantic
-    except ImportError:
-        found = "none"
-    else:
-        found = pydantic.VERSION
-        if tuple(map(int, found.split(".")[:2])) >= _LEAST_VERSION:
-            return pydantic
-    raise misfit(
-        f"typed values without pickle need pydantic 2.11 or later; this process has {found}"
-    )
-
 
 def as_data(value: Any) -> Any:
     """Return a URL, a path or the like as plain data; ``None`` if pydantic cannot."""
+    import pydantic
+
     if hasattr(value, "get_secret_value"):
         return value.get_secret_value()
     try:
-        return _pydantic().TypeAdapter(Any).dump_python(value, mode="json", fallback=str)
+        return pydantic.TypeAdapter(Any).dump_python(value, mode="json", fallback=str)
     except ValueError:
         return None
 
@@ -40,7 +24,9 @@ class Validator:
     """Validates values of one annotation. It takes all if pydantic does not understand that."""
 
     def __init__(self, hint: Any) -> None:
-        pydantic, self._validate = _pydantic(), None
+        import pydantic
+
+        self._validate, self._error = None, pydantic.ValidationError
         try:
             # A class that has a configuration of its own takes none, but a tuple of it does.
             adapter = pydantic.TypeAdapter(tuple[hint], config={"arbitrary_types_allowed": True})
@@ -57,7 +43,7 @@ class Validator:
             return value
         try:
             return self._validate((value,), by_alias=False, by_name=True)[0]
-        except _pydantic().ValidationError as error:
+        except self._error as error:
             errors = error.errors(include_input=False)
         if not isinstance(value, dict) and all(x["type"].endswith("_future") for x in errors):
             return value  # the time has passed while its task waited
@@ -72,7 +58,7 @@ class Validator:
             return self.validate(value, path)
         try:
             return value if self._validate is None else self._validate_json(text, by_name=True)[0]
-        except _pydantic().ValidationError as error:
+        except self._error as error:
             raise _refusal(error.errors(include_input=False)[0], path) from None
 
     def refuse_imports(self, path: str) -> None:
