@@ -2,20 +2,11 @@
 
 from __future__ import annotations
 
-import codecs
+import json
 import os
 from pathlib import Path
 
 from ..errors import ConfigError
-
-_MARKS = (
-    # The mark of UTF-32 begins with that of UTF-16.
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-)
 
 
 def read_text(path: str | os.PathLike[str], limit: int) -> str:
@@ -38,17 +29,17 @@ def read_text(path: str | os.PathLike[str], limit: int) -> str:
 
 def decode_text(data: bytes, name: str) -> str:
     """The same for bytes that are there already; ``name`` says in errors where they came from."""
-    encoding = next((encoding for mark, encoding in _MARKS if data.startswith(mark)), None)
-    if encoding is None:
-        # Without a mark UTF-16 shows itself by the zeros beside its ASCII letters.
-        zeros = data[:2].find(0)
-        encoding = {0: "utf-16-be", 1: "utf-16-le"}.get(zeros, "utf-8")
+    return decode_verbatim(data, name).replace("\r\n", "\n").replace("\r", "\n")
+
+
+def decode_verbatim(data: bytes, name: str) -> str:
+    """Like :func:`decode_text`, but line ends stay as they are, as the cells of a CSV file need."""
     try:
-        text = data.decode(encoding)
+        # It goes by the byte-order mark, or else by the zeros beside the first ASCII letter.
+        return data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        found = data[error.start : error.start + 1].hex()
+        line = error.object.count(b"\n", 0, error.start) + 1
+        found, encoding = error.object[error.start], error.encoding.upper()
         raise ConfigError(
-            f"{name}, line {line}: byte {found} is not {encoding.upper()}; save the file as UTF-8"
+            f"{name}, line {line}: byte {found:02x} is not {encoding}; save the file as UTF-8"
         ) from None
-    return text.replace("\r\n", "\n").replace("\r", "\n")

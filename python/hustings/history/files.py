@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import csv
 import io
 import json
@@ -12,6 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from .._base.json_text import TooDeepError, parse_json
+from .._base.text_file import decode_verbatim
 from ..errors import ConfigError
 from .cells import SAVED_TYPES, Row, for_csv
 from .tables import arrow_table, optional_module
@@ -54,20 +54,13 @@ def read_table(path: Path) -> list[Row]:
             return list(parquet.ParquetFile(io.BytesIO(data)).read(use_threads=False).to_pylist())
         if data.startswith(b"PK\x03\x04"):
             raise ValueError("it is a workbook or an archive; save it as CSV")
-        text = _decode(data)
+        text = decode_verbatim(data, str(path))
         is_json = text.lstrip().startswith("{") or "json" in path.suffix
         return _json_lines(text) if is_json else _csv(text)
+    except ConfigError:
+        raise
     except (ValueError, csv.Error) as error:
         raise ConfigError(f"{path}: {error}") from None
-
-
-def _decode(data: bytes) -> str:
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        raise ValueError('its encoding is not UTF-8; save it as "CSV UTF-8"') from None
 
 
 def _json_lines(text: str) -> list[Row]:

@@ -124,6 +124,22 @@ def test_apostrophes_within_text_stay_in_a_file_of_an_earlier_release(simulated,
     assert list(hs.EventLog.load(path)) == list(events)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+def test_another_unicode_encoding_keeps_the_line_ends_within_cells(simulated, tmp_path, encoding):
+    events = hs.EventLog([{**simulated[0], "detail": "é\r\nb\rc"}])
+    events.save(path := tmp_path / "x.csv")
+    path.write_bytes(path.read_bytes().decode("utf-8-sig").encode(encoding))
+    assert list(hs.EventLog.load(path)) == list(events)
+
+
+@pytest.mark.parametrize("mark", [b"", b"\xef\xbb\xbf"])
+def test_a_byte_of_another_encoding_is_named(tmp_path, mark):
+    (path := tmp_path / "x.csv").write_bytes(mark + b"at_us,detail\n1,caf\xe9\n")
+    with pytest.raises(hs.ConfigError) as raised:
+        hs.EventLog.load(path)
+    assert str(raised.value) == f"{path}, line 2: byte e9 is not UTF-8; save the file as UTF-8"
+
+
 @pytest.mark.parametrize("suffix", ["csv", "jsonl", "parquet"])
 def test_a_file_may_have_any_name(simulated, tmp_path, suffix):
     simulated.save(path := tmp_path / f"{LONGEST[: -len(suffix) - 1]}.{suffix}")
