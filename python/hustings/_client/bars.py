@@ -1,11 +1,10 @@
-"""Progress bars: tqdm's, rich's, or plain lines."""
+"""The progress bar of ``progress=True``."""
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Iterable
-from typing import Any, cast
+from typing import Any
 
 from .._core import Future
 
@@ -55,7 +54,9 @@ class CallsBar:
 
     def __enter__(self) -> None:
         if self._is_on:
-            self._bar = start_bar(self._expected(), True)
+            from tqdm.auto import tqdm  # slow, and most scripts show no bar
+
+            self._bar = tqdm(total=self._expected())
             self._draw()
             threading.Thread(target=self._redraw, name="hustings-bar", daemon=True).start()
 
@@ -84,81 +85,5 @@ class CallsBar:
             if now != (self._shown, self._bar.total) and not self._closed.is_set():
                 self._bar.total = now[1]
                 self._bar.update(now[0] - self._shown)
-                self._bar.refresh()
+                self._bar.refresh()  # tqdm leaves out updates that follow each other quickly
                 self._shown = now[0]
-
-
-class Bar:
-    """A display of progress. This one shows nothing; tqdm's bars have the same members."""
-
-    total: int | None = None
-
-    def refresh(self) -> None:
-        """Shows the present count; tqdm leaves out updates that follow each other quickly."""
-
-    def update(self, n: int = 1) -> None:
-        """Counts ``n`` more."""
-
-    def close(self) -> None:
-        """Leaves what is shown as it is."""
-
-
-class _LineBar(Bar):
-    """Without a library: one line, rewritten on a terminal, a line every tenth elsewhere."""
-
-    def __init__(self, total: int | None, name: str) -> None:
-        self.total, self._name, self._done, self._shown = total, name, 0, -1
-        self._live = sys.stderr.isatty()
-
-    def update(self, n: int = 1) -> None:
-        """Counts ``n`` more."""
-        self._done += n
-        if not self.total:
-            return
-        step = self._done * (100 if self._live else 10) // self.total
-        if step != self._shown:
-            self._shown = step
-            end = "\r" if self._live else "\n"
-            percent = 100 * self._done // self.total
-            text = f"{self._name}{self._done}/{self.total} ({percent} %)"
-            print(text, end=end, file=sys.stderr, flush=True)
-
-    def close(self) -> None:
-        """Ends the line."""
-        if self._live and self._done:
-            print(file=sys.stderr)
-
-
-class _RichBar(Bar):
-    def __init__(self, progress: Any, total: int | None, name: str) -> None:
-        self._progress, self.total = progress, total
-        self._progress.start()
-        self._job = progress.add_task(name or "tasks", total=total)
-
-    def update(self, n: int = 1) -> None:
-        """Counts ``n`` more."""
-        self._progress.update(self._job, advance=n, total=self.total)
-
-    def close(self) -> None:
-        """Gives the terminal back."""
-        self._progress.stop()
-
-
-def start_bar(total: int | None, progress: bool, name: str = "") -> Bar:
-    """A bar for ``total`` steps; without ``progress`` one that shows nothing."""
-    if not progress:
-        return Bar()
-    try:
-        from tqdm.auto import tqdm  # type: ignore[import-untyped,unused-ignore]
-    except ImportError:
-        return _start_rich(total, name)
-    return cast("Bar", tqdm(total=total, desc=name or None))
-
-
-def _start_rich(total: int | None, name: str) -> Bar:
-    try:
-        from rich.console import Console  # type: ignore[import-not-found,unused-ignore]
-        from rich.progress import Progress  # type: ignore[import-not-found,unused-ignore]
-    except ImportError:
-        return _LineBar(total, f"{name} " if name else "")
-    return _RichBar(Progress(console=Console(stderr=True)), total, name)

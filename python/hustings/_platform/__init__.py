@@ -9,8 +9,8 @@ from .. import _core
 IS_LINUX = _core.SYSTEM == "linux"
 HAS_PROCESSES = _core.SYSTEM != "windows"
 """Whether nodes and runners can have processes of their own."""
-NEEDED_PACKAGES = ("cloudpickle",) if IS_LINUX else ("cloudpickle", "psutil")
-"""The dependencies of a node with runners."""
+NEEDED_PACKAGES = ("cloudpickle", "tqdm") if IS_LINUX else ("cloudpickle", "tqdm", "psutil")
+"""The dependencies that SSH hosts get. On Linux, nodes and runners do not import psutil."""
 OS_FOLDERS = ("/proc/", "/sys/", "/usr/lib/", "/usr/share/")
 """They hold no data of users."""
 LOCAL_ONLY = "HUSTINGS_LOCAL_ONLY"

@@ -18,6 +18,7 @@ def own_memory() -> int:
         import psutil
 
         return int(psutil.Process().memory_info().rss)
+    # Importing psutil would slow down the start of each runner.
     try:
         file = _open("/proc/self/statm", os.O_RDONLY)
     except OSError:

@@ -45,6 +45,7 @@ def resume(process: int) -> None:
 def start_time(process: int) -> int | None:
     """Return a number that tells a process from a later one with its id; ``None`` if it is gone."""
     if IS_LINUX:
+        # Records on disk have these ticks since the boot. psutil's time changes with the clock.
         with contextlib.suppress(OSError, ValueError, IndexError):
             text = Path(f"/proc/{process}/stat").read_text(encoding="ascii", errors="replace")
             return int(text.rpartition(")")[2].split()[19])

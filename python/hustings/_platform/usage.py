@@ -1,4 +1,4 @@
-"""Measures processes and the machine for benchmarks: by Linux's own files, elsewhere by psutil."""
+"""Measures processes and the machine for benchmarks."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ import platform
 import time
 from pathlib import Path
 
+import psutil
+
 from . import IS_LINUX
 
-if not IS_LINUX:
-    import psutil
+_BUSY = ("user", "nice", "system", "irq", "softirq", "steal")
+"""Neither idle nor waiting for a disk; what the host took away counts as used."""
 
 
 def cpu_seconds(pid: int) -> float:
@@ -24,7 +26,7 @@ def cpu_seconds(pid: int) -> float:
         with contextlib.suppress(psutil.Error):
             return float(sum(psutil.Process(pid).cpu_times()[:2]))
         return 0.0
-    # The clock that clock_getcpuclockid(3) gives, to the nanosecond: /proc counts ticks of 10 ms.
+    # The clock that clock_getcpuclockid(3) gives, to the nanosecond: psutil has ticks of 10 ms.
     with contextlib.suppress(OSError):
         return time.clock_gettime(~pid << 3 | 2)
     return 0.0
@@ -48,23 +50,16 @@ def peak_rss_mib(pid: int) -> float:
     return 0.0
 
 
-def children(pid: int) -> list[int]:
-    """The processes that a process started and that are there still.
+def children(pid: int, *, recursive: bool = False) -> list[int]:
+    """The processes that a process started and that are there still; with ``recursive`` also
+    those that they started.
 
     >>> all(child > 0 for child in children(os.getpid()))
     True
     """
-    found: list[int] = []
-    if not IS_LINUX:
-        with contextlib.suppress(psutil.Error):
-            found = [child.pid for child in psutil.Process(pid).children()]
-        return found
-    with contextlib.suppress(OSError):
-        for thread in os.listdir(f"/proc/{pid}/task"):
-            with contextlib.suppress(OSError):
-                told = Path(f"/proc/{pid}/task/{thread}/children").read_text()
-                found += [int(child) for child in told.split()]
-    return found
+    with contextlib.suppress(psutil.Error):
+        return [child.pid for child in psutil.Process(pid).children(recursive)]
+    return []
 
 
 class MachineTime:
@@ -79,15 +74,8 @@ class MachineTime:
 
     @staticmethod
     def _used() -> float:
-        if not IS_LINUX:
-            times = psutil.cpu_times()
-            return float(times.user + times.nice + times.system)
-        with contextlib.suppress(OSError, ValueError):
-            line = Path("/proc/stat").read_text().split("\n", 1)[0]
-            fields = [int(x) for x in line.split()[1:9]]
-            # Neither idle nor waiting for a disk; what the host took away counts as used.
-            return (sum(fields) - fields[3] - fields[4]) / os.sysconf("SC_CLK_TCK")
-        return 0.0
+        times = psutil.cpu_times()._asdict()
+        return float(sum(times.get(kind, 0) for kind in _BUSY))
 
     def busy_cores(self, wall_s: float) -> float:
         """Cores in use on average over ``wall_s`` seconds, by anybody."""
@@ -100,19 +88,17 @@ def describe_machine() -> dict[str, str | int | float]:
     >>> describe_machine()["cores"] >= 1
     True
     """
-    model, memory = platform.processor() or "unknown", 0.0
+    model = platform.processor() or "unknown"
     with contextlib.suppress(OSError):
         for line in Path("/proc/cpuinfo").read_text().splitlines():
             if line.startswith("model name"):
                 model = line.partition(":")[2].strip()
                 break
-    with contextlib.suppress(OSError, ValueError):
-        memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
     usable = len(os.sched_getaffinity(0)) if IS_LINUX else os.cpu_count()
     return {
         "processor": model,
         "cores": usable or 1,
-        "memory_gib": round(memory, 1),
+        "memory_gib": round(psutil.virtual_memory().total / (1 << 30), 1),
         "system": f"{platform.system()} {platform.release()}",
         "python": platform.python_version(),
     }
