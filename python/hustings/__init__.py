@@ -77,7 +77,6 @@ if TYPE_CHECKING:
         Failover as Failover,
         Handover as Handover,
         LeadershipPeriod as LeadershipPeriod,
-        Reign as Reign,
     )
     from .history.events import EventLog as EventLog, ScoreHistory as ScoreHistory, Steal as Steal
     from .history.faults import Fault as Fault
@@ -89,11 +88,7 @@ if TYPE_CHECKING:
         Snapshot as Snapshot,
         StealCounts as StealCounts,
     )
-    from .history.summary import (
-        LeadershipStats as LeadershipStats,
-        Steadiness as Steadiness,
-        Summary as Summary,
-    )
+    from .history.summary import LeadershipStats as LeadershipStats, Summary as Summary
     from .history.tasks import (
         Explanation as Explanation,
         FailedGroup as FailedGroup,
@@ -111,7 +106,6 @@ if TYPE_CHECKING:
         LeaderChange as LeaderChange,
         Message as Message,
         NodeState as NodeState,
-        Outcome as Outcome,
         Run as Run,
         SimulatedTask as SimulatedTask,
         SimulatedWorker as SimulatedWorker,
@@ -161,46 +155,13 @@ _NAMES = {
     "tasks": "Task task workflow",
 }
 _HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}
-# Aliases from earlier releases.
-_HOMES |= {"Outcome": "simulation", "Reign": "history.elections", "Steadiness": "history.summary"}
 _MODULES = ("certs", "errors", "loads", "scenes", "testing", "viz")
-# Modules that were attributes of this package before they moved; see `_base.moved`.
-_MOVED_ATTRIBUTES = (
-    "changes",
-    "codec",
-    "controls",
-    "digest",
-    "exceptions",
-    "failures",
-    "faults",
-    "imports",
-    "leadership",
-    "live",
-    "live_page",
-    "local",
-    "logs",
-    "main_guard",
-    "members",
-    "names",
-    "parts",
-    "pickling",
-    "registry",
-    "runners",
-    "schedules",
-    "scoring",
-    "script",
-    "signals",
-    "stream",
-    "submission",
-    "text_file",
-    "tracing",
-)
 
 
 def __getattr__(name: str) -> Any:
     from importlib import import_module
 
-    if name in _MODULES or name in _MOVED_ATTRIBUTES:
+    if name in _MODULES:
         return import_module(f".{name}", __name__)
     if name == "__all__":
         return ["Future", "__version__", *_HOMES, *_MODULES, *__getattr__("errors").__all__]
@@ -218,20 +179,26 @@ def __dir__() -> list[str]:
     return list({*__getattr__("__all__"), *(name for name in globals() if name.startswith("__"))})
 
 
-class _OldPaths:
-    """The last import finder. It finds modules that have moved by their old paths."""
+class _Finder:
+    """The last import finder. It finds the modules of this package that have no file in it."""
 
     @staticmethod
     def find_spec(name: str, _path: Any = None, _target: Any = None) -> Any:
         """Part of the import protocol."""
         if not name.startswith("hustings."):
             return None
-        from ._base.moved import find
+        if name == "hustings.v1":
+            import os
+            from importlib.machinery import PathFinder
 
-        return find(name)
+            # protoc writes its stubs to hustings/v1/, and this package hides that folder.
+            return PathFinder.find_spec(name, [os.path.join(x, "hustings") for x in sys.path])
+        from ._base.stored_names import find_module
+
+        return find_module(name)
 
 
-sys.meta_path.append(_OldPaths)
+sys.meta_path.append(_Finder)
 
 
 def _decode(codec: str, body: bytes) -> Any:

@@ -31,8 +31,6 @@ OPTIMISED: bool
 SYSTEM: str
 """``"linux"``, ``"macos"`` or ``"windows"``: whose implementations are used."""
 MAX_BUNDLE_DATA: int
-FEATURE_LEVELS: dict[str, int]
-"""The level of each feature that the Python package asks for."""
 MAX_ACTION_BYTES: int
 """The largest body of a request from the page's buttons."""
 
@@ -645,11 +643,10 @@ class Client:
         buffer: Any,
         known: dict[int, SharedPart],
         seen: set[tuple[int, int]] | None = None,
-    ) -> SharedPart | None:
+    ) -> SharedPart:
         """Brings a buffer of arguments to the cluster, for calls that name it. ``known``: parts by
         the address of their memory; those in ``seen``, with address and size, are taken to be as
-        they were. ``None``: it must travel with the arguments, as some node is of an older release.
-        """
+        they were."""
     def function(
         self, name: str, reference: str | None = None, pickled: bytes | None = None
     ) -> bytes:

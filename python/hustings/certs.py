@@ -93,7 +93,7 @@ def issue(
         name: A node's name in the cluster; for others, a word for people.
         ca: The authority's folder.
         out: Where ca.pem, cert.pem and key.pem go.
-        hosts: A node's addresses, without ports. Only earlier releases check them.
+        hosts: A node's addresses, without ports. Only other gRPC clients check them.
         days: How long it lasts.
 
     Example:

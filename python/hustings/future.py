@@ -11,7 +11,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from ._base.durations import Duration
 from ._client import interrupts, std_waiting
-from ._client.bars import Bar as Bar, CallsBar, start_bar as start_bar
+from ._client.bars import CallsBar
 from ._client.map_results import (
     MAX_CHUNK as MAX_CHUNK,
     Results as Results,
@@ -134,7 +134,7 @@ def as_completed(
     Args:
         fs: Futures of hustings, of any cluster.
         timeout: Seconds for all of them, from this call.
-        progress: Shows a bar: tqdm's or rich's if installed, else plain lines on stderr.
+        progress: Shows a bar, by tqdm.
 
     Raises:
         WaitTimeoutError: Raised during iteration if the timeout expires.

@@ -305,7 +305,7 @@ def _shifted(
 
 
 def resolve(loads: LoadsArgument | None, names: Sequence[str]) -> list[dict[str, Any] | None]:
-    """One mapping (or ``None``: measure) per node, from whatever ``loads=`` was given."""
+    """One mapping (or ``None``: measure) per node, from whatever ``idle=`` was given."""
     loads = plain(loads)
     if loads is None:
         return [None] * len(names)
@@ -315,26 +315,19 @@ def resolve(loads: LoadsArgument | None, names: Sequence[str]) -> list[dict[str,
         unknown = sorted(set(loads) - set(names))
         if unknown:
             raise ConfigError(
-                f"loads: no node is called {unknown[0]!r}; the nodes are {', '.join(names)}"
+                f"idle: no node is called {unknown[0]!r}; the nodes are {', '.join(names)}"
             )
         picked = [loads.get(name) for name in names]
     elif isinstance(loads, Sequence) and not isinstance(loads, (str, bytes)):
         if len(loads) != len(names):
             raise ConfigError(
-                f"loads: {len(loads)} entries for {len(names)} nodes; give one per node"
+                f"idle: {len(loads)} entries for {len(names)} nodes; give one per node"
             )
         picked = list(loads)
     else:
-        raise ConfigError(f"loads={loads!r}: give a source from hustings.loads, or one per node")
-    sources = [None if x is None else source_of(f"loads[{i}]", x) for i, x in enumerate(picked)]
+        raise ConfigError(f"idle={loads!r}: give a source from hustings.loads, or one per node")
+    sources = [None if x is None else source_of(f"idle[{i}]", x) for i, x in enumerate(picked)]
     return [None if source is None else source.for_node(i) for i, source in enumerate(sources)]
-
-
-def choose_load(other_name: str, idle: Any, other: Any) -> Any:
-    """Return what was given as ``idle=`` or under its other name. Raises ``ConfigError``."""
-    if idle is not None and other is not None:
-        raise ConfigError(f"idle and {other_name} are two names of one argument; give only one")
-    return other if idle is None else idle
 
 
 def source_of(name: str, value: LoadSource | float) -> LoadSource:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from ..errors import ConfigError, did_you_mean
-from .pinning import pin_module
+from .stored_names import pin_module
 
 KINDS = ("kill", "freeze", "partition")
 """Failure kinds of both live and simulated clusters."""
@@ -96,9 +96,6 @@ def _kinds(value: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(kinds))
 
 
-IMAGINED_KINDS = SIMULATED_KINDS
-"""Alias from earlier releases."""
-
-__all__ = ["DISK_KINDS", "IMAGINED_KINDS", "KINDS", "SIMULATED_KINDS", "RandomFailures"]
+__all__ = ["DISK_KINDS", "KINDS", "SIMULATED_KINDS", "RandomFailures"]
 
 pin_module(__name__, "hustings._local.failures")

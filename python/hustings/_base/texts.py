@@ -15,7 +15,7 @@ _ADDRESSES = ("listen", "advertise", "join", "addresses", "metrics", "http", "ad
 
 
 class TextExpectedError(ConfigError, TypeError):
-    """A number where text belongs. Earlier releases raised either of its bases."""
+    """A number where text belongs. Programs catch either of its bases."""
 
 
 def check_texts(function: Callable[..., Any], arguments: Mapping[str, Any], but: str = "") -> None:

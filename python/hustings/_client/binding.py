@@ -75,9 +75,7 @@ class Shipping(Protocol):
     def part_at(self, client: _core.Client) -> list[_core.SharedPart] | None:
         """Return the parts of the bundle for the next task."""
 
-    def describer_at(
-        self, client: _core.Client
-    ) -> Callable[[PortableFunction], PortableFunction] | None:
+    def describer(self) -> Callable[[PortableFunction], PortableFunction] | None:
         """Return what adds the script's packages to a function, if anything does."""
 
     def send_again(self) -> None:
@@ -359,7 +357,7 @@ def _function_hashes(
     if isinstance(call, NamedCall):
         return None, None
     client, shipping = cluster._client, cluster._shipping
-    describe = None if shipping is None else shipping.describer_at(client)
+    describe = None if shipping is None else shipping.describer()
     if expected is not None and (shipping is None or describe is not None):
         describe = functools.partial(_with_state, describe or copy.copy, expected)
     if snapshot is not None:

@@ -129,7 +129,7 @@ class ChunkFeeder:
             if future.state == "succeeded":
                 results, seconds, *of_copies = future.result()
                 count = len(results)
-                if of_copies:  # nodes of earlier releases measure none
+                if of_copies:  # only a function with state is copied
                     self._on_copies(count, seconds, *of_copies)
                 self._calls = self._calls * _DECAY + count
                 self._seconds = self._seconds * _DECAY + seconds

@@ -23,18 +23,14 @@ Frozen = tuple[Any, ...] | bytes
 class TimedChunk:
     """Runs calls until a time is over."""
 
-    times_copies = False
-    """False in chunks of earlier releases, whose scripts expect a result of two parts."""
-
     def __init__(self, function: Callable[..., Any], pickled: Frozen | None) -> None:
         """``pickled``: the function, if it has a state of which each call needs a copy."""
         self.function, self.pickled = function, pickled
-        self.times_copies = pickled is not None
 
     def __call__(
         self, calls: list[Frozen], first: tuple[str, int], limit_s: float, *_: object
     ) -> Any:
-        """Return the results of at least one call, and their seconds; with ``times_copies`` also
+        """Return the results of at least one call, and their seconds; with ``pickled`` also
         the seconds of the function's copies, and the processor time of all. ``first`` has the id
         of the map and the index of the first call."""
         results: list[Frozen] = []
@@ -58,7 +54,7 @@ class TimedChunk:
             vars(error)[INDEX_IN_CHUNK] = len(results)
             raise
         seconds = time.perf_counter() - began
-        if self.times_copies:
+        if self.pickled is not None:
             return results, seconds, copying_s, time.thread_time() - processor_began
         return results, seconds
 

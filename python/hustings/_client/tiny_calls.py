@@ -91,11 +91,9 @@ class CopyCost:
 
 
 def count_slots(client: _core.Client) -> int:
-    """Return the cluster's slots, at least 1; 0 unless all nodes are known to run such chunks."""
+    """Return the cluster's slots, at least 1; 0 if no node answers, as in an inline cluster."""
     with suppress(HustingsError):
-        status = client.status(None, 1.0)
-        if status["feature_level"] >= _core.FEATURE_LEVELS["TimedChunks"]:
-            return max(1, sum(int(member["slots"]) for member in status["members"]))
+        return max(1, sum(int(member["slots"]) for member in client.status(None, 1.0)["members"]))
     return 0
 
 

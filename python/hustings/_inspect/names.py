@@ -13,7 +13,7 @@ from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 from .._platform.references import name_in_os
 from .modules import is_installed as is_installed, is_installed_path as is_installed_path
 

@@ -318,8 +318,6 @@ def halt(node: str, grace: float) -> bool:
 def stop(node: str, grace: float) -> bool:
     """Like :func:`halt`, but remove its data."""
     folder, has_run = _folder(node), halt(node, grace)
-    if (folder / "node.log").exists():  # an earlier release has started it
-        os.renames(folder / "node.log", _run_folder(node) / "earlier.log")
     shutil.rmtree(folder, ignore_errors=True)
     return has_run
 

@@ -47,6 +47,6 @@ def make_node(options: Mapping[str, Any], name: str, **own: Any) -> Node:
         resources=options["resources"],
         config=Config(profile=options["profile"])._with(_SETTINGS | options["settings"]),
         allow_pickle=True,
-        load=loads.measured(own_process=True),
+        idle=loads.measured(own_process=True),
         **own,
     )

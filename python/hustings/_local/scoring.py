@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 from .. import _core
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 from ..errors import ConfigError, HustingsWarning, WaitTimeoutError
 
 LIVE_TIMEOUT_S = 2.0

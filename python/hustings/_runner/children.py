@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 _limited_steps: set[str] = set()
 _lock = threading.Lock()
-_upgraded: Client | None = None
-"""The last client whose cluster had the feature level of stable digests."""
 
 
 def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) -> dict[str, Any]:
@@ -67,19 +65,17 @@ def describe_parent(
 
 def digest_version(client: Client) -> int:
     """Return the version of the digests that identify the running task's children. It is an earlier
-    one if the task has such children, or if the cluster has such nodes."""
-    global _upgraded
+    one if its stored journal has such children."""
     if (attempt := running.find()) is None:
         return WITH_GLOBALS
     children = attempt.ensure_children()
     if children.digests is None:
-        is_known = _upgraded is client and attempt.number == 1 and not attempt.is_replay
+        is_first = attempt.number == 1 and not attempt.is_replay
         asking = uuid.UUID(attempt.task_id).bytes, attempt.fencing_token
-        standing, _, found = ("live", [], STABLE) if is_known else client.journal(*asking)
+        standing, _, found = ("live", [], STABLE) if is_first else client.journal(*asking)
         if standing == "replaced":  # it would not find the children of the attempt that counts
             raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
         children.digests = found
-        _upgraded = client if found == STABLE else _upgraded
     return children.digests
 
 

@@ -24,7 +24,7 @@ class _Inherited:
         """Return the bundle."""
         return self._parts
 
-    def describer_at(self, client: _core.Client) -> None:
+    def describer(self) -> None:
         """This node's packages are not those of the script."""
 
     def send_again(self) -> None:

@@ -14,7 +14,7 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from .. import _core
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 from .._base.tracebacks import with_source
 from .._inspect.names import CLOUDPICKLE, REGISTRY, SCALARS, here
 from .._platform import HAS_PROCESSES

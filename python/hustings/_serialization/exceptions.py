@@ -14,7 +14,7 @@ from types import GetSetDescriptorType, MemberDescriptorType
 from typing import Any
 
 from .. import _core
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 from ..errors import RemoteTaskError
 
 MAX_TEXT = 1000

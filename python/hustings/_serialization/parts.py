@@ -8,7 +8,6 @@ the object that owns them, and looked at again at each submit, as they may have 
 from __future__ import annotations
 
 import contextlib
-import functools
 import pickle
 import threading
 import weakref
@@ -16,7 +15,7 @@ from collections.abc import Sequence
 from typing import Any, ClassVar, Generic, TypeVar
 
 from .. import _core
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 from ..errors import CodecRefusedError
 from . import codec
 from .portable import load
@@ -27,10 +26,6 @@ LEAST_BYTES = 1 << 20
 """Smaller buffers travel with the arguments."""
 MAX_PARTS = 16_384
 """Buffers of one call that travel apart; further ones go with the arguments."""
-FEW_PARTS = 256
-"""The most that a cluster below feature level 3 takes."""
-
-
 MAX_REMEMBERED_BYTES = 1 << 30
 """Bytes of recent buffers that stay cached in the cluster, not counting those of ``put``."""
 
@@ -80,12 +75,8 @@ def bring(client: _core.Client, body: bytes, more: Sequence[_core.SharedPart] = 
     """Upload the buffers that were set aside. Return ``body`` with their parts and ``more``."""
     if not here.buffers and not more:
         return body
-    buffers = take()
-    level = _core.FEATURE_LEVELS["ManyParts"]
-    is_taken = len(buffers) <= FEW_PARTS or client.status()["feature_level"] >= level
-    parts = _share_all(client, buffers) if is_taken else None
-    payload = Payload(pickle.dumps(_Whole(body, buffers), 5) if parts is None else body)
-    payload.parts = [*(parts or ()), *more]
+    payload = Payload(body)
+    payload.parts = [*(_share(client, buffer) for buffer in take()), *more]
     return payload
 
 
@@ -104,24 +95,12 @@ class Piece:
         """Returns the piece with this content."""
         return cls._known.setdefault(_core.fingerprint(body), cls(body))
 
-    def part_at(self, client: _core.Client) -> _core.SharedPart | None:
-        """Uploads it if necessary. Returns ``None`` if the cluster takes no shared parts."""
+    def part_at(self, client: _core.Client) -> _core.SharedPart:
+        """Uploads it if necessary."""
         if self._part is None or self._part[0]() is not client:
             part = client.share(memoryview(self.body), {})
-            if part is None:
-                return None
             self._part, self.body = (weakref.ref(client), part), part.view()
         return self._part[1]
-
-
-class _Whole:
-    """Arguments with their buffers in one pickle, which nodes of any release can read."""
-
-    def __init__(self, body: bytes, buffers: list[pickle.PickleBuffer]) -> None:
-        self._loads = functools.partial(pickle.loads, buffers=buffers), (body,)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return self._loads
 
 
 def take() -> list[pickle.PickleBuffer]:
@@ -130,19 +109,7 @@ def take() -> list[pickle.PickleBuffer]:
     return buffers
 
 
-def _share_all(
-    client: _core.Client, buffers: list[pickle.PickleBuffer]
-) -> list[_core.SharedPart] | None:
-    parts = []
-    for buffer in buffers:
-        part = _share(client, buffer)
-        if part is None:
-            return None
-        parts.append(part)
-    return parts
-
-
-def _share(client: _core.Client, buffer: pickle.PickleBuffer) -> _core.SharedPart | None:
+def _share(client: _core.Client, buffer: pickle.PickleBuffer) -> _core.SharedPart:
     owner = memoryview(buffer).obj
     while (base := getattr(owner, "base", None)) is not None:
         owner = base
@@ -151,7 +118,7 @@ def _share(client: _core.Client, buffer: pickle.PickleBuffer) -> _core.SharedPar
     known = _parts_of(owner)
     before = set(known.values())
     part = client.share(buffer.raw(), known, here.seen)
-    if part is not None and part not in before:
+    if part not in before:
         _forget_oldest(known, part)
     return part
 
@@ -230,12 +197,10 @@ class Ref(Generic[T]):
         """Its methods may read state that runners compare."""
         buffers = take()
         is_large = len(body) >= LEAST_BYTES
-        parts = _share_all(
-            cluster._client, [pickle.PickleBuffer(body), *buffers] if is_large else buffers
-        )
+        if is_large:
+            buffers.insert(0, pickle.PickleBuffer(body))
+        parts = [_share(cluster._client, buffer) for buffer in buffers]
         self._body = b"" if is_large else bytes(body)
-        if parts is None:
-            self._body, parts = pickle.dumps(_Whole(body, buffers), 5), []
         self._size = len(self._body) + sum(part.size for part in parts)
         self._views = [part.view() for part in parts]
         for view, part in zip(self._views, parts, strict=True):

@@ -17,8 +17,8 @@ from typing import Any, ClassVar
 
 import cloudpickle  # type: ignore[import-untyped,unused-ignore]
 
-from .._base.pinning import pin_module
 from .._base.seeds import process_generator_name
+from .._base.stored_names import pin_module
 from .._inspect.code import globals_in_texts, scan, used_globals
 from .._inspect.kinds import CACHED
 from .._inspect.modules import is_installed

@@ -85,7 +85,7 @@ class _Describer:
             with contextlib.suppress(Exception):
                 if not isinstance(value, enum.Enum):
                     return self._of(value, path, objects)
-                # Earlier releases ignore the last part.
+                # Stored errors may lack the last part.
                 names = {"enum": type(value).__name__, "member": value.name}
                 return [*self._of(value.value, path, objects), names]
         return ["dropped"]

@@ -26,8 +26,8 @@ from enum import EnumMeta
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Protocol
 
-from .._base.pinning import pin_module
 from .._base.seeds import ignoring_seeds
+from .._base.stored_names import pin_module
 from .._inspect.names import data_of_task, find, here, is_task, main_module, unwrap
 from .unpickling import PROCESS, call_carried, call_closure, keeping
 

@@ -141,10 +141,7 @@ class _Uploads:
         key = _core.fingerprint(body)
         found = self._kept.get(key)
         if found is None:
-            body = _continued(body)
-            if (part := client.share(memoryview(body), {})) is None:
-                return body
-            found = parts.Uploaded(client, part)
+            found = parts.Uploaded(client, client.share(memoryview(_continued(body)), {}))
         with _lock:
             self._kept.pop(key, None)
             self._kept[key] = found

@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from types import CellType, CodeType, FunctionType
 from typing import Any
 
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 from .._inspect.names import here, main_module, unwrap
 
 VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"

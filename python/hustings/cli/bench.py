@@ -216,11 +216,13 @@ class Bench:
             for number in range(self.rounds + 1):
                 for name, (count, run) in rivals.items():
                     count = max(count, CHUNK)
-                    before, began = _all_cpu(), time.perf_counter()
+                    # Listing the processes costs processor time. The first round has started all.
+                    every = [os.getpid(), *children(os.getpid(), recursive=True)]
+                    before, began = sum(map(cpu_seconds, every)), time.perf_counter()
                     run(count)
                     if number:
                         rates[name].append(count / (time.perf_counter() - began))
-                        spent[name].append((_all_cpu() - before) / count * 1e6)
+                        spent[name].append((sum(map(cpu_seconds, every)) - before) / count * 1e6)
         return _beside(rates, spent)
 
     def _many(self, n: int) -> object:
@@ -250,13 +252,6 @@ def _beside(rates: dict[str, list[float]], spent: dict[str, list[float]]) -> Fig
 
 def _ratios(ours: list[float], theirs: list[float]) -> Figures:
     return _spread([a / b for a, b in zip(ours, theirs, strict=True)], 2)
-
-
-def _all_cpu() -> float:
-    """Of this process, all that it started, and all that those started."""
-    started = children(os.getpid())
-    every = [os.getpid(), *started, *(child for pid in started for child in children(pid))]
-    return sum(cpu_seconds(pid) for pid in every)
 
 
 def _cpu(kinds: dict[str, list[int]]) -> dict[str, float]:

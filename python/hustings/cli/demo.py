@@ -26,7 +26,7 @@ from .._local.nodes import LocalNode
 from ..cluster import Cluster
 from ..config import Config, Limits
 from ..errors import HustingsError, WaitTimeoutError
-from ..future import Deadline, start_bar
+from ..future import Deadline
 from ..history.events import EventLog
 from ..history.members import Leader
 from ..tasks import task
@@ -236,7 +236,7 @@ def run(arguments: argparse.Namespace) -> int:
         limits=Limits(worker_lease_s=LEASE_S),
     )
     with Cluster.local(
-        NODES, name="demo", isolated=True, voters=NODES, loads=LOADS, config=config
+        NODES, name="demo", isolated=True, voters=NODES, idle=LOADS, config=config
     ) as cluster:
         events, works = _work(cluster, files, arguments.kill_entry, result, say)
     _explain_successor(result.scores, events, say)
@@ -261,7 +261,9 @@ def _work(
     work = Work(speaker, files)
     story = Incidents(cluster, leader, entry, say)
     work.deal()
-    bar = start_bar(len(files), True, "files")
+    from tqdm import tqdm  # each error of a command imports this module
+
+    bar = tqdm(total=len(files), desc="files")
     shown, looked = 0, 0.0
     try:
         while work.unfinished or not story.finished:

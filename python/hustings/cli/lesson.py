@@ -52,7 +52,7 @@ def run(arguments: argparse.Namespace) -> int:
             name="class",
             isolated=HAS_PROCESSES,
             slots=1,
-            loads=[LOADS[i % len(LOADS)] for i in range(n)],
+            idle=[LOADS[i % len(LOADS)] for i in range(n)],
             # With the default policy tasks wait at the leader, and a class would see no steal.
             config=Config(profile=arguments.profile, placement="random"),
             data_dir=folder,

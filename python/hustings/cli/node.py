@@ -172,7 +172,7 @@ def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None)
         allow_pickle=arguments.allow_pickle,
         allow_threads=arguments.allow_threads,
         allow_faults=arguments.allow_faults,
-        load=loads.measured(own_process=True),
+        idle=loads.measured(own_process=True),
         config=config,
         external_store=arguments.external_store,
         data_dir=arguments.data_dir,

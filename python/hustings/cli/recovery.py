@@ -42,7 +42,7 @@ def find_need(cluster: Cluster, status: Mapping[str, Any], tls: str | None) -> N
     lack = next((sentence(x).rstrip(".") for x in found if isinstance(x["remedy"], list)), "")
     try:
         survey = cluster._client.survey()
-    except HustingsError:  # nodes of an earlier release do not tell their logs
+    except HustingsError:  # the nodes cannot be asked for their logs
         return Need(lack)
     if survey["diagnosis"] == "force":
         text = (
@@ -59,7 +59,7 @@ def find_second_history(cluster: Cluster) -> str:
     """Return a warning if the nodes that can be found have the logs of several clusters."""
     try:
         return describe_clusters(cluster._client.survey())
-    except HustingsError:  # nodes of an earlier release do not tell their logs
+    except HustingsError:  # the nodes cannot be asked for their logs
         return ""
 
 

@@ -11,7 +11,6 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
-from .. import _core
 from .._base.json_text import TooDeepError, parse_json
 from .._base.text_file import decode_text, read_text
 from .._client.submission import check_options
@@ -62,13 +61,6 @@ def check(arguments: argparse.Namespace) -> dict[str, Any]:
         check_options(options)
     except (TypeError, ValueError) as error:
         raise ConfigError(f"--{str(error).replace('timeout=', 'task-timeout=', 1)}") from None
-    return options
-
-
-def fit_to_level(options: dict[str, Any], level: int) -> dict[str, Any]:
-    """Earlier releases take 0 retries for unset, so there a task gets one that nothing uses."""
-    if options.get("retries") == 0 and level < _core.FEATURE_LEVELS["ExplicitFields"]:
-        return options | {"retries": 1, "no_retry_on": BaseException}
     return options
 
 

@@ -57,7 +57,7 @@ from ..errors import (
 from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
 from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
-from ..loads import LoadsArgument, LoadSource, choose_load, source_of
+from ..loads import LoadsArgument, LoadSource, source_of
 from ..options import check_key, suffix_of, task_id_bytes
 from . import connections
 from .deployment import Deployment, LaunchedDeployment
@@ -177,7 +177,6 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         voters: int | None = None,
         tasks: Sequence[str] = (),
         idle: LoadsArgument | None = None,
-        loads: LoadsArgument | None = None,
         positions: PerNode[Position] | None = None,
         slots: int | None = None,
         labels: PerNode[Mapping[str, str] | None] | None = None,
@@ -219,8 +218,8 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         Voters, placement and score:
 
         - ``voters``: by default the largest odd number up to min(n, 5); the others are workers.
-        - ``positions``, ``labels``, ``resources``, ``idle`` (also called ``loads``): as for
-          :class:`Node`, but given per node, in a list or by name.
+        - ``positions``, ``labels``, ``resources``, ``idle``: as for :class:`Node`, but given per
+          node, in a list or by name.
         - ``score_fn``: as for :class:`Node`.
 
         Runners and values:
@@ -255,8 +254,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             runner_argv=runner_argv(),
             score_fn=score_fn,
         )
-        loads = choose_load("loads", idle, loads)
-        specs = plan_nodes(shared, count, voting, slots, positions, labels, resources, loads)
+        specs = plan_nodes(shared, count, voting, slots, positions, labels, resources, idle)
         plan = LocalPlan(specs, check_data_dir(data_dir), initializer, initargs)
         name = claim_name(name, is_default=name == UNNAMED)
         nodes = LocalDeployment(plan, isolated=isolated)
@@ -821,7 +819,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         pause is in the log, so it outlasts leaders and restarts. With TLS it needs an admin.
 
         Raises:
-            ConfigError: The cluster knows no such function, or has nodes of an earlier release.
+            ConfigError: The cluster knows no such function.
         """
         check_texts(Cluster.pause_function, locals())
         self._check_open()
@@ -913,7 +911,6 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         labels: Mapping[str, str] | None = None,
         resources: Mapping[str, float] | None = None,
         idle: LoadSource | float | None = None,
-        load: LoadSource | float | Mapping[str, Any] | None = None,
         timeout: Duration = 60.0,
     ) -> LocalNode:
         """Starts a node on this machine and joins it to this local cluster.
@@ -927,7 +924,6 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             labels: Its labels; none by default.
             resources: What it offers besides slots; nothing by default.
             idle: How idle it says it is, from 0 to 1; it measures by default.
-            load: Another name of ``idle``.
             timeout: Seconds until it must be a member (and vote).
 
         Raises:
@@ -942,12 +938,10 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 "add_node: only a local cluster starts nodes; elsewhere run `hustings node --join`"
             )
         name = local.name_new_node(name)
-        given = choose_load("load", idle, load)
-        if given is not None and not isinstance(given, Mapping):
-            given = source_of("idle", given).for_node(len(local.local_nodes()))
+        load = None if idle is None else source_of("idle", idle).for_node(len(local.local_nodes()))
         spec = with_place(local.local_nodes()[0].spec, position, labels, resources)
         slots = spec.slots if slots is None else check_slots(slots)
-        spec = replace(spec, name=name, listen=ANY_PORT, may_vote=voter, slots=slots, load=given)
+        spec = replace(spec, name=name, listen=ANY_PORT, may_vote=voter, slots=slots, load=load)
         fresh = local.add(spec)
         local.wait_member(fresh, _seconds(timeout))
         return fresh

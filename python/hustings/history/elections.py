@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Any, TypeAlias
 
+from .._base.stored_names import restore_class_names
 from .faults import Fault, fault_word
 
 
@@ -143,10 +144,6 @@ class LeadershipPeriod:
     A leader that gets its majority back leads on in the same term, as a new period."""
     believed_until_us: int | None = None
     """Until when it went on to believe that it leads, behind a partition or frozen."""
-
-
-Reign = LeadershipPeriod
-"""Alias from earlier releases."""
 
 
 def milliseconds(seconds: float) -> str:
@@ -691,3 +688,6 @@ def _table_at(scored: list[Row], at_us: int) -> list[Row]:
     while begin > 0 and int(scored[begin]["rank"]) > 0:
         begin -= 1
     return scored[max(begin, 0) : end]
+
+
+restore_class_names(__name__)

@@ -23,7 +23,6 @@ from .elections import (
     Failover,
     Handover,
     LeadershipPeriod,
-    Reign as Reign,
 )
 from .faults import Fault, read_downtimes, read_faults
 from .fields import with_fields
@@ -32,7 +31,7 @@ from .foundings import split_by_cluster
 from .gaps import Gap, find_gaps
 from .layout import Layout
 from .ordering import natural_order
-from .summary import LeadershipStats, Steadiness as Steadiness, Summary, is_electing, summarise
+from .summary import LeadershipStats, Summary, is_electing, summarise
 from .tables import ROW_TYPES, Listing, arrow_table, pandas_frame, polars_frame
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._base.pinning import pin_module
+from .._base.stored_names import pin_module
 
 
 @dataclass(frozen=True)

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._base.stored_names import restore_class_names
 from .elections import Election, ElectionHistory, milliseconds
 from .faults import Fault
 from .members import html_table
@@ -39,10 +40,6 @@ class LeadershipStats:
         rate = f"{self.moves_per_hour:.3g} moves per hour"
         split = f"{self.handovers} handovers, {self.failovers} failovers"
         return f"LeadershipStats({rate} over {self.hours:.3g} h: {split})"
-
-
-Steadiness = LeadershipStats
-"""Alias from earlier releases."""
 
 
 @dataclass(frozen=True)
@@ -183,3 +180,6 @@ def _spread(values: Sequence[float]) -> tuple[float, float, float] | None:
         return None
     ordered = sorted(values)
     return statistics.median(ordered), quantile(ordered, 0.99), ordered[-1]
+
+
+restore_class_names(__name__)

@@ -1,4 +1,4 @@
-"""A plugin for pytest, there once hustings is installed: fixtures with real nodes, and imagined
+"""A plugin for pytest, there once hustings is installed: fixtures with real nodes, and simulated
 ones."""
 
 from __future__ import annotations

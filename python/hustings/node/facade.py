@@ -50,7 +50,7 @@ from ..config import Config, with_store
 from ..errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..future import Results
 from ..history.members import Leader, Member, Snapshot, html_table, score_text
-from ..loads import LoadSource, choose_load, source_of
+from ..loads import LoadSource, source_of
 from ..options import check_labels, check_resources
 from ..tasks import Task, as_task, task
 from .blocking import call_blocking
@@ -135,12 +135,6 @@ def _own_position(name: str, position: Position | Mapping[str, Position]) -> Pos
     return position[name]
 
 
-def _own_load(name: str, load: LoadSource | float | Mapping[str, Any] | None) -> Any:
-    if load is None or isinstance(load, Mapping):
-        return load
-    return source_of("idle", load).for_name(name)
-
-
 class Node(FixedSettings):
     """A node of a cluster in this process; its elections, network and task queue run natively.
 
@@ -171,8 +165,8 @@ class Node(FixedSettings):
     - ``labels``, ``resources`` (``{"gpu": 1, "memory": 8e9}``): what tasks may ask for; a task runs
       nowhere else.
     - ``position``: two coordinates, or one, or a map from names to these that has this node.
-    - ``idle``, also called ``load``: replaces the measurement by a number from 0 (busy) to 1
-      (idle), or by a source from :mod:`hustings.loads`.
+    - ``idle``: replaces the measurement by a number from 0 (busy) to 1 (idle), or by a source from
+      :mod:`hustings.loads`.
     - ``score_fn``: replaces the formula of the score. It gets a :class:`NodeLoad` four times a
       second and returns a number from 0 to 1. If it raises, hangs or returns something else, the
       node keeps its last score and warns.
@@ -249,7 +243,6 @@ class Node(FixedSettings):
         allow_threads: bool = False,
         allow_faults: bool = False,
         idle: LoadSource | float | None = None,
-        load: LoadSource | float | Mapping[str, Any] | None = None,
         config: Config | None = None,
         external_store: str | os.PathLike[str] | None = None,
         data_dir: str | os.PathLike[str] | None = None,
@@ -300,7 +293,7 @@ class Node(FixedSettings):
             allow_pickle=bool(allow_pickle),
             allow_threads=bool(allow_threads),
             allow_faults=bool(allow_faults),
-            load=_own_load(name, choose_load("load", idle, load)),
+            load=None if idle is None else source_of("idle", idle).for_name(name),
             config=runner_settings(config.resolved(), max_tasks_per_runner, memory),
             data_dir=data_dir,
             runner_argv=release.resolve_command(runner_argv()),

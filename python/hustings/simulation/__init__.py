@@ -4,13 +4,13 @@
 among thousands of workers. ``verdict`` checks a history of tasks, simulated or real.
 """
 
+from .._base.stored_names import restore_class_names
 from .clusters import MAX_NODES, MAX_SECONDS, MAX_WORKERS, NEIGHBOURS, Simulation, Step, Way
 from .intervals import Interval
 from .policies import SimulatedTask, SimulatedWorker
 from .recorded import Message, NodeState
 from .results import (
     LeaderChange,
-    Outcome,
     Run,
     SimulationResult,
     TaskFigures,
@@ -33,7 +33,6 @@ __all__ = [
     "LeaderChange",
     "Message",
     "NodeState",
-    "Outcome",
     "Run",
     "SimulatedTask",
     "SimulatedWorker",
@@ -52,3 +51,6 @@ __all__ = [
     "Workload",
     "grid",
 ]
+
+
+restore_class_names(__name__)

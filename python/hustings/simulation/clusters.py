@@ -12,16 +12,16 @@ from .. import _core
 from .._base import ineffective
 from .._base.numbers import number, pair, plain, whole
 from .._base.random_failures import RandomFailures
+from .._base.stored_names import restore_class_names
 from .._local.arguments import PerNode, Position, check_position, cores, per_node
 from .._local.scoring import ScoreFn, check_score_fn
 from ..config import Config
 from ..errors import ConfigError, HustingsWarning, did_you_mean
 from ..history.events import EventLog
-from ..loads import LoadsArgument, choose_load, constant, resolve
+from ..loads import LoadsArgument, constant, resolve
 from .repeating import Recipe
 from .results import (
     LeaderChange,
-    Outcome as Outcome,
     Run,
     SimulationResult,
     TaskFigures,
@@ -92,7 +92,6 @@ class Simulation(FixedArguments):
         nodes: How many, from 1 to 9; all of them vote. They are called ``n1``, ``n2`` and so on.
         seed: From 0 to 2**64 - 1.
         idle: As for ``Cluster.local``; ``None``: the same for every node.
-        loads: Another name of ``idle``.
         positions: Where the voters and then the workers stand, in a list or by name. They limit
             whom the leader assigns tasks to, and who steals from whom.
         config: The settings of every node; ``None``: ``Config.lan()``.
@@ -140,7 +139,6 @@ class Simulation(FixedArguments):
         *,
         seed: int = 0,
         idle: LoadsArgument | None = None,
-        loads: LoadsArgument | None = None,
         positions: PerNode[Position] | None = None,
         config: Config | None = None,
         latency_s: Way | Mapping[tuple[str, str], Way] = NEIGHBOURS,
@@ -158,7 +156,6 @@ class Simulation(FixedArguments):
         score_fn: ScoreFn | None = None,
     ) -> None:
         nodes, script = plain(nodes), list(script)
-        idle, loads = None, choose_load("loads", idle, loads)
         self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
         if isinstance(nodes, bool) or not isinstance(nodes, int) or not 1 <= nodes <= MAX_NODES:
             raise ConfigError(
@@ -168,7 +165,7 @@ class Simulation(FixedArguments):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
         if failures is not None and not isinstance(failures, RandomFailures):
             raise ConfigError(f"failures={failures!r}: give a hustings.RandomFailures")
-        if disk not in (True, False, "simulated", "imagined"):
+        if disk not in (True, False, "simulated"):
             raise ConfigError(f'disk={disk!r}: give True, False or "simulated"')
         config = config or Config()
         failures = failures or config.faults
@@ -184,9 +181,9 @@ class Simulation(FixedArguments):
         names = [f"n{i + 1}" for i in range(nodes)]
         workers = whole("workers", workers, 0, MAX_WORKERS)
         everybody = [*names, *(f"w{i + 1}" for i in range(workers))]
-        given = resolve(constant() if loads is None else loads, names)
+        given = resolve(constant() if idle is None else idle, names)
         if any(load is None or load["kind"] == "measured" for load in given):
-            raise ConfigError("loads: give one for every node; a simulated node cannot measure")
+            raise ConfigError("idle: give one for every node; a simulated node cannot measure")
         places = map(check_position, per_node("positions", positions, everybody, (0.0, 0.0)))
         self._spec: dict[str, Any] = {
             "positions": dict(zip(everybody, places, strict=True)),
@@ -269,6 +266,15 @@ class Simulation(FixedArguments):
             text = f"script has no effect: its first step comes after seconds={seconds:g}"
             warnings.warn(text, HustingsWarning, stacklevel=3)
         return {**self._spec, "seconds": seconds, "seed": _seed(self.seed)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        # Stored pickles may have `loads` for `idle`, and "imagined" for "simulated".
+        arguments = dict(state.get("_arguments", {}))
+        if "loads" in arguments:
+            arguments["idle"] = arguments.pop("loads")
+        if arguments.get("disk") == "imagined":
+            arguments["disk"] = "simulated"
+        vars(self).update(state, _arguments=arguments)
 
     def __repr__(self) -> str:
         return f"Simulation({self.nodes} nodes, seed={self.seed})"
@@ -400,3 +406,6 @@ def _who(name: object, names: Sequence[str]) -> str:
             f'{", ".join(names)}, and "leader", "best" or "follower"'
         )
     return str(name)
+
+
+restore_class_names(__name__)

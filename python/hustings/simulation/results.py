@@ -167,10 +167,6 @@ class SimulationResult(Repeatable):
         )
 
 
-Outcome = SimulationResult
-"""Alias from earlier releases."""
-
-
 @dataclass(frozen=True, repr=False)
 class Run(SimulationResult):
     """One simulated run, with the events that a live cluster records, in virtual time."""

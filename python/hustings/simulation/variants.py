@@ -112,8 +112,6 @@ def _changes(label: str, given: object, base: Mapping[str, Any]) -> Mapping[str,
 
 def _apply(base: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
     arguments = {**base, **{name: value for name, value in changes.items() if name in base}}
-    if "idle" in changes and "loads" not in changes:
-        arguments["loads"] = None
     # A Config that is compared with the others must meet the same failures.
     faults = "failures" in base and base["config"] and base["config"].faults
     if faults and not (arguments["config"] and arguments["config"].faults):

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from hustings import codec
+from hustings._serialization import codec
 from hustings._serialization.capture.script import CallPacker
 
 

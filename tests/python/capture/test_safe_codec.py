@@ -26,7 +26,8 @@ import hustings as hs
 import sample_tasks
 from clusters import connected
 from harness import run_script
-from hustings import _core, codec
+from hustings import _core
+from hustings._serialization import codec
 
 LIMIT = 1 << 20
 

@@ -347,27 +347,9 @@ def test_a_call_stays_the_same_when_the_script_imports_more(address, tmp_path):
 
 
 @pytest.mark.slow
-def test_an_older_cluster_gives_a_warning_and_one_without_pickle_gets_nothing(
-    tmp_path, monkeypatch
-):
+def test_a_cluster_without_pickle_gets_nothing(tmp_path, monkeypatch):
     monkeypatch.delenv("HUSTINGS_LIMITS__PAYLOAD_BYTES", raising=False)  # only a bundle is large
     write(tmp_path, helper("script"))
-    config = hs.Config(limits=hs.Limits(feature_level=5))
-    with hs.Node.start_all([hs.Node(allow_pickle=True, config=config)]) as (node,):
-        run(
-            tmp_path,
-            node.address,
-            """
-            import helper
-            with connect() as c, warnings.catch_warnings(record=True) as caught:
-                warnings.simplefilter("always")
-                assert c.submit(abs, -1).result() == 1
-            assert "needs feature level 6" in str(caught[0].message)
-            """,
-        )
-        cluster = hs.Cluster.connect(node.address, allow_pickle=True, files=[tmp_path])
-        with cluster, pytest.raises(hs.ConfigError, match="files= cannot be sent"):
-            cluster.submit(abs, -1)
     with (
         hs.Node.start_all([hs.Node()]) as (node,),
         hs.Cluster.connect(node.address, allow_pickle=True, files=[tmp_path]) as cluster,

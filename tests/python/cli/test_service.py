@@ -78,7 +78,7 @@ def test_a_node_is_ready_lives_and_stops_and_says_so(
 
 ANOTHER_THREAD = """
 import os, signal, threading
-from hustings.signals import SignalWaiter
+from hustings._platform.signals import SignalWaiter
 
 waiter = SignalWaiter()
 idle = threading.Thread(target=threading.Event().wait, daemon=True)

@@ -232,17 +232,6 @@ def test_a_closed_cluster_still_selects_its_tasks():
 
 
 @pytest.mark.slow
-def test_below_its_feature_level_a_name_is_dropped_and_a_filter_is_refused():
-    config = hs.Config(limits=hs.Limits(feature_level=18))
-    with local_cluster(1, slots=1, name="old", config=config, client="a") as old:
-        assert old.executor().submit(own_client).result(60).startswith("session-")
-        for ask in (old.tasks, old.cancel_all, old.failed, old.retry):
-            for field in ("client", "limit_key"):
-                with pytest.raises(hs.ConfigError, match=f"{field}.*feature level 19"):
-                    ask(**{field: "a"})
-
-
-@pytest.mark.slow
 def test_only_the_calls_of_an_executor_are_in_order(cluster, address, stubs):
     import grpc
 

@@ -83,8 +83,8 @@ async def test_a_cluster_is_an_asynchronous_context_too() -> None:
         ({"n": 3, "slots": 0}, hs.ConfigError, "slots=0"),
         ({"n": 2, "positions": [(0, 0)]}, hs.ConfigError, "positions"),
         ({"n": 1, "positions": [(float("nan"), 0)]}, hs.ConfigError, "position="),
-        ({"n": 2, "loads": [0.5]}, hs.ConfigError, "loads"),
-        ({"n": 1, "loads": {"n9": 0.5}}, hs.ConfigError, "n9"),
+        ({"n": 2, "idle": [0.5]}, hs.ConfigError, "idle"),
+        ({"n": 1, "idle": {"n9": 0.5}}, hs.ConfigError, "n9"),
         ({"n": 1, "config": {"heartbeat_s": 1}}, hs.ConfigError, "config="),
     ],
 )

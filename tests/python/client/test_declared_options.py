@@ -47,14 +47,6 @@ def test_an_option_of_the_call_wins_and_otherwise_the_declared_one(
     assert error.args == (attempts,)
 
 
-@pytest.mark.slow
-def test_a_cluster_below_the_feature_level_accepts_the_zero_too():
-    config = hs.Config(limits=hs.Limits(feature_level=13))
-    with hs.Cluster.local(1, slots=1, tasks=[__name__], config=config) as cluster:
-        call = cluster.options(own_options=True, retries=0, task_id="one", cache="v1")
-        assert call.submit("declared.task").exception(60).args == (1,)
-
-
 def test_pickled_options_have_no_attribute_that_earlier_releases_lack():
     options = TaskOptions().with_options({"retries": 0})
     assert vars(pickle.loads(pickle.dumps(options))) == vars(TaskOptions())

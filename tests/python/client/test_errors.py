@@ -10,7 +10,7 @@ import pytest
 
 import hustings as hs
 from harness import ROOT
-from hustings import codec
+from hustings._serialization import codec
 
 
 def test_every_error_is_drawn_exported_and_under_the_root() -> None:

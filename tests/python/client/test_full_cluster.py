@@ -35,9 +35,8 @@ def test_the_newest_tasks_are_listed_whatever_their_ids_and_states(count):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [11, 12])
-def test_a_cache_of_more_than_one_slice_is_cleared(level):
-    with hs.Cluster.local(1, config=hs.Config.ci(limits=hs.Limits(feature_level=level))) as cluster:
+def test_a_cache_of_more_than_one_slice_is_cleared():
+    with hs.Cluster.local(1, config=hs.Config.ci()) as cluster:
         cached = cluster.options(cache=True)
         hs.gather([cached.submit(abs, i) for i in range(4_097)], timeout=100)
         cached.submit(len, "other").result(60)

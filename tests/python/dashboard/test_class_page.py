@@ -185,7 +185,7 @@ def test_a_class_kills_leaders_and_heals_them_by_keyboard(
 @pytest.mark.slow
 def test_a_projector_shows_all_nodes_and_their_assignments_and_steals(browser: Any) -> None:  # noqa: F811
     config = hs.Config.ci(placement="random")
-    options = {"name": "projector", "slots": 1, "loads": hs.loads.constant(), "config": config}
+    options = {"name": "projector", "slots": 1, "idle": hs.loads.constant(), "config": config}
     with hs.Cluster.local(5, on_exit="cancel", **options) as cluster, cluster.serve_page() as page:
         tab = Tab(browser, page.url, 1366, "light")
         tab.page.set_viewport_size({"width": 1366, "height": 768})

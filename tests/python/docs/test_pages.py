@@ -132,7 +132,6 @@ def test_every_setting_error_and_name_is_on_its_page() -> None:
     errors = (DOCS / "errors.md").read_text()
     assert [name for name in hs.errors.__all__ if f"`{name}`" not in errors] == []
     api = (DOCS / "reference.md").read_text().partition("<!--")[0]
-    api += (DOCS / "compatibility.md").read_text()
     names = set(hs.__all__) - set(hs.errors.__all__)
     assert [name for name in sorted(names) if not re.search(rf"`hs\.{name}\b", api)] == []
 

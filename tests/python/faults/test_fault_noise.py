@@ -10,7 +10,7 @@ from fault_views import check_one_leader_per_term, wait_successor
 
 def test_a_liar_holds_nobody_hostage() -> None:
     loads = hs.loads.constant([1.0, 0.4, 0.4])
-    with hs.Cluster.local(3, name="liar", isolated=True, loads=loads) as cluster:
+    with hs.Cluster.local(3, name="liar", isolated=True, idle=loads) as cluster:
         while (liar_leads := settle(cluster)).name != "n1":
             cluster.handover("n1")
         # It claims to be the best while it answers nobody.

@@ -221,7 +221,7 @@ def test_a_vote_stands_before_the_leader_it_elected(cluster: hs.Cluster) -> None
 def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
     cut = (6.0, "partition", ["n1", "n2"], ["n3", "n4", "n5"])
     script = [(2.0, "kill", "n1"), (4.0, "restart", "n1"), cut, (9.0, "heal")]
-    run = hs.Simulation(5, seed=1, loads=[0.9, 0.7, 0.5, 0.3, 0.1], script=script).run(seconds=12)
+    run = hs.Simulation(5, seed=1, idle=[0.9, 0.7, 0.5, 0.3, 0.1], script=script).run(seconds=12)
     rows = list(run.events)
     reworded = hs.EventLog({**row, "detail": "other words"} for row in rows)
     typed = ("cause", "name", "groups")
@@ -237,7 +237,7 @@ def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
 
 def test_a_log_that_was_pickled_without_typed_fields_gets_them() -> None:
     script = [(2.0, "kill", "n1"), (4.0, "restart", "n1")]
-    log = hs.Simulation(3, seed=1, loads=[0.9, 0.7, 0.5], script=script).run(seconds=6).events
+    log = hs.Simulation(3, seed=1, idle=[0.9, 0.7, 0.5], script=script).run(seconds=6).events
     released = pickle.loads(pickle.dumps(log))
     for row in released._rows:
         del row["cause"], row["name"], row["groups"]

@@ -31,7 +31,7 @@ ODD = ["</script><img src=x onerror=alert(1)>", "שלום", "a\u2028b&amp;\\", "
 
 @pytest.fixture(scope="module")
 def run() -> hs.Run:
-    return hs.Simulation(5, seed=1, loads=LOADS, script=SCRIPT).run(seconds=17)
+    return hs.Simulation(5, seed=1, idle=LOADS, script=SCRIPT).run(seconds=17)
 
 
 @pytest.fixture(scope="module")
@@ -107,7 +107,7 @@ MAJORITY_KILLED = [(1, "kill", name) for name in ("n1", "n2", "n3")]
 
 
 def simulate(script: list[Any], heal: bool = False) -> hs.Run:
-    return hs.Simulation(5, seed=1, loads=LOADS, script=script, heal=heal).run(seconds=5)
+    return hs.Simulation(5, seed=1, idle=LOADS, script=script, heal=heal).run(seconds=5)
 
 
 @pytest.mark.slow

@@ -96,12 +96,11 @@ def test_an_inline_cluster_describes_and_finds():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [14, 15])
-def test_calls_have_times_from_their_feature_level_on(level):
-    with hs.Cluster.local(1, config=hs.Config(limits=hs.Limits(feature_level=level))) as cluster:
+def test_calls_have_times():
+    with hs.Cluster.local(1) as cluster:
         future = cluster.submit(stuck_tasks.many_steps, 1, 1)
         hs.wait([future], 60)
-        assert (future.describe().steps[0]["ended_at"] is None) == (level == 14)
+        assert future.describe().steps[0]["ended_at"] is not None
 
 
 @pytest.mark.slow

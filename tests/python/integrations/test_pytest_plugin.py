@@ -25,14 +25,14 @@ def test_marked(hustings_cluster):
     assert hs.current_cluster() is hustings_cluster
     assert [m.slots for m in hustings_cluster.members()] == [1]
 
-def test_imagined(hustings_sim):
+def test_simulated(hustings_sim):
     first = hustings_sim(3, script=[(3, "kill", "leader")]).run(seconds=8)
     again = hustings_sim(3, script=[(3, "kill", "leader")]).run(seconds=8)
     assert first.trace == again.trace
     assert not first.violations
 """
 FAILING = """
-def test_imagined(hustings_sim):
+def test_simulated(hustings_sim):
     assert hustings_sim(1).run(seconds=1) is None
 """
 
@@ -51,7 +51,7 @@ def run(folder: Path, text: str, *arguments: str) -> subprocess.CompletedProcess
 
 
 @pytest.mark.slow
-def test_its_fixtures_give_real_and_imagined_clusters(tmp_path: Path) -> None:
+def test_its_fixtures_give_real_and_simulated_clusters(tmp_path: Path) -> None:
     done = run(tmp_path, PASSING)
     assert done.returncode == 0, done.stdout
     assert "3 passed" in done.stdout

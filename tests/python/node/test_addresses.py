@@ -82,7 +82,6 @@ def test_voters_find_each_other_at_swapped_new_and_renamed_addresses(start, tls,
             cluster.wait_leader(30)
             wait_until("their addresses", lambda w=wanted: alive(cluster) == w)
             if waiting is None:
-                wait_until("level 5", lambda: cluster._client.status()["feature_level"] >= 5)
                 assert cluster.submit(SQUARE, 2).result(30) == 4
                 cluster.pause_function(SQUARE)
                 accepted = cluster.submit(SQUARE, 7)

@@ -140,7 +140,7 @@ def test_a_process_that_a_node_forks_ends_by_sigterm_and_the_node_does_not_hear_
     done = run_script(
         """
 import multiprocessing, os, time
-from hustings.signals import SignalWaiter
+from hustings._platform.signals import SignalWaiter
 
 waiter = SignalWaiter()
 for _ in range(20):

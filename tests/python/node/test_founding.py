@@ -24,7 +24,7 @@ def dealt(count: int, seed: int) -> tuple[list[float], str]:
 
 def test_the_best_node_leads_from_the_start() -> None:
     loads, best = dealt(3, 4)
-    with hs.Cluster.local(3, loads=loads, isolated=True, config=hs.Config.ci()) as cluster:
+    with hs.Cluster.local(3, idle=loads, isolated=True, config=hs.Config.ci()) as cluster:
         assert eventually(cluster.events.elections)[0].leader == best
 
 
@@ -45,7 +45,7 @@ def test_founders_wait_for_the_last_of_them() -> None:
             listen=place,
             join=places,
             voters=3,
-            load=hs.loads.constant(load, load),
+            idle=hs.loads.constant(load, load),
         )
         for i, (place, load) in enumerate(zip(places, loads, strict=True))
     ]
@@ -69,9 +69,9 @@ def test_founders_wait_for_the_last_of_them() -> None:
 
 @pytest.mark.slow
 def test_a_first_leader_yields_once_to_a_better_node_that_joins_it() -> None:
-    with hs.Cluster.local(1, loads=[0.6]) as cluster:
+    with hs.Cluster.local(1, idle=[0.6]) as cluster:
         with pytest.warns(hs.HustingsWarning):
-            cluster.add_node(voter=True, load=hs.loads.constant(0.97, 0.97))
+            cluster.add_node(voter=True, idle=hs.loads.constant(0.97, 0.97))
         eventually(lambda: cluster.wait_leader().name == "n2")
         (handover,) = cluster.events.handovers()
         assert (handover.from_node, handover.to_node) == ("n1", "n2")
@@ -79,7 +79,7 @@ def test_a_first_leader_yields_once_to_a_better_node_that_joins_it() -> None:
 
 def test_the_best_founder_leads_with_loads_that_change_all_the_time() -> None:
     levels = [hs.loads.noise(mean, 0.03, seed=7) for mean in (0.3, 0.5, 0.9, 0.7, 0.4)]
-    run = hs.Simulation(5, loads=levels, heal=False).run(seconds=1)
+    run = hs.Simulation(5, idle=levels, heal=False).run(seconds=1)
     assert [change.leader for change in run.changes] == ["n3"]
 
 
@@ -87,5 +87,5 @@ def test_the_best_founder_leads_with_loads_that_change_all_the_time() -> None:
 def test_the_best_of_any_number_of_founders_leads() -> None:
     for seed in range(30):
         loads, best = dealt((3, 5, 7)[seed % 3], seed)
-        run = hs.Simulation(len(loads), seed=seed, loads=loads, heal=False).run(seconds=2)
+        run = hs.Simulation(len(loads), seed=seed, idle=loads, heal=False).run(seconds=2)
         assert [change.leader for change in run.changes] == [best], f"seed {seed}"

@@ -331,12 +331,3 @@ def test_a_member_never_logs_that_it_is_none(caplog):
         with hs.Node("lonely", join=[nodes["a"].address], slots=0).start(wait=False):
             eventually(lambda: "lonely is no member" in caplog.text)
         assert "c is no member" not in caplog.text
-
-
-def test_idle_and_load_are_one_argument():
-    with pytest.raises(hs.ConfigError, match="only one"):
-        hs.Node("a", idle=0.5, load=0.5)
-    traces = {
-        hs.Simulation(3, **{x: [0.1, 0.9, 0.5]}).run(seconds=1).trace for x in ("idle", "loads")
-    }
-    assert len(traces) == 1

@@ -264,14 +264,6 @@ def test_who_cannot_lead_is_told_so():
 
 
 @pytest.mark.slow
-def test_a_cluster_below_the_feature_level_says_why_nobody_holds_it(caplog):
-    with start("a", config=hs.Config.ci(limits=hs.Limits(feature_level=6))) as nodes:
-        calls = record(nodes)
-        eventually(lambda: "needs feature level 7" in caplog.text)
-        assert calls == []
-
-
-@pytest.mark.slow
 @pytest.mark.timeout(60 + 10 * FAULTS)
 def test_the_leaderships_of_processes_never_overlap(tmp_path):
     with Holders(tmp_path) as holders:

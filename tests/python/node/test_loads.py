@@ -90,7 +90,7 @@ def test_a_bad_recording_is_refused_with_its_place(tmp_path: Path, text: str, pr
 
 def test_memory_of_a_recording_reaches_the_nodes() -> None:
     source = hs.loads.replay([(0, 0.5, 0.25)])
-    with hs.Cluster.local(1, name="memories", loads=source, config=hs.Config.ci()) as cluster:
+    with hs.Cluster.local(1, name="memories", idle=source, config=hs.Config.ci()) as cluster:
         cluster.wait_leader()
 
         def told() -> dict[str, Any] | None:
@@ -138,7 +138,7 @@ def test_a_bad_load_is_refused(make: Any) -> None:
 def test_given_loads_rank_the_members_and_are_labelled() -> None:
     scores = {"n1": 0.3, "n2": 0.95, "n3": 0.5}
     config = hs.Config.ci(election=hs.ElectionConfig(score_tau_s=0))
-    with hs.Cluster.local(3, name="loads", loads=scores, config=config) as cluster:
+    with hs.Cluster.local(3, name="loads", idle=scores, config=config) as cluster:
         ranking = ["n2", "n3", "n1"]
         eventually(
             lambda: [m.name for m in sorted(cluster.members(), key=lambda m: -m.score)] == ranking

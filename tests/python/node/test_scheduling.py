@@ -144,7 +144,7 @@ def test_steals_are_counted_and_refusals_have_reasons(gate: Any) -> None:
 def test_short_tasks_do_not_wait_behind_a_long_one_on_a_busy_machine(gate: Any) -> None:
     busy = {"n1": 0.1, "n2": 0.1}
     random = hs.Config.ci(placement="random")
-    with hs.Cluster.local(2, name="busy", voters=1, slots=1, loads=busy, config=random) as cluster:
+    with hs.Cluster.local(2, name="busy", voters=1, slots=1, idle=busy, config=random) as cluster:
         long = cluster.submit(sample_tasks.pass_gate, gate.path, 1)
         short = [cluster.submit(sample_tasks.square, i) for i in range(20)]
         assert [f.result(60) for f in short] == [i * i for i in range(20)]

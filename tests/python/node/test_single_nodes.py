@@ -8,7 +8,7 @@ import pytest
 
 import hustings as hs
 from harness import eventually, run_script
-from hustings import scoring
+from hustings._local import scoring
 from hustings.history.attempts import task_rows
 from processes import free_ports
 
@@ -119,7 +119,7 @@ def test_another_name_does_not_replace_a_node():
 def test_all_of_a_group_know_the_synthetic_score_of_its_leader():
     places = {"a": (0, 0), "b": (1, 0), "c": 2}
     loads = hs.loads.constant([0.1, 0.9, 0.5])
-    made = (hs.Node(name, load=loads, position=places, config=CI) for name in places)
+    made = (hs.Node(name, idle=loads, position=places, config=CI) for name in places)
     with hs.Node.start_all(made) as nodes:
         leader = nodes[nodes.wait_leader()]
         follower = next(node for node in nodes if node is not leader)
@@ -175,7 +175,7 @@ def test_a_script_ends_while_its_nodes_fail_and_score():
 @pytest.mark.slow
 @pytest.mark.parametrize("isolated", [False, True])
 def test_an_own_score_elects_the_leader_of_a_local_cluster(isolated):
-    options = {"loads": [0.9, 0.6, 0.2], "config": CI, "isolated": isolated, "slots": 1}
+    options = {"idle": [0.9, 0.6, 0.2], "config": CI, "isolated": isolated, "slots": 1}
     with hs.Cluster.local(3, score_fn=lambda load: 1 - load.cpu_available, **options) as cluster:
         expected = pytest.approx([0.1, 0.4, 0.8], abs=0.01)
         eventually(lambda: [member.score for member in cluster.members()] == expected)

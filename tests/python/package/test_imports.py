@@ -1,10 +1,9 @@
-"""Old import paths, and the module names that pickles use."""
+"""What an import loads, and the names of modules and classes in pickles."""
 
 from __future__ import annotations
 
 import ast
 import importlib
-import importlib.util
 import json
 import os
 import pickle
@@ -17,7 +16,7 @@ import pytest
 
 import hustings as hs
 from harness import ROOT
-from hustings._base.moved import MOVED
+from hustings._base.stored_names import MODULES
 
 STORED = ROOT / "tests" / "stored"
 RELEASED = {
@@ -43,11 +42,11 @@ PINNED = [
 """Modules that stored tasks name. Nodes of the previous release must find them too."""
 
 
-@pytest.mark.parametrize("path", MOVED)
-def test_an_old_path_leads_to_the_same_module(path: str) -> None:
-    present = importlib.import_module(f"hustings.{MOVED[path]}")
+@pytest.mark.parametrize("path", MODULES)
+def test_a_stored_path_leads_to_the_same_module(path: str) -> None:
+    present = importlib.import_module(f"hustings.{MODULES[path]}")
     assert importlib.import_module(f"hustings.{path}") is present
-    assert present.__name__ == present.__spec__.name == f"hustings.{MOVED[path]}"
+    assert present.__name__ == present.__spec__.name == f"hustings.{MODULES[path]}"
 
 
 def test_a_pickle_that_names_an_old_path_is_read() -> None:
@@ -60,27 +59,21 @@ def test_only_what_is_asked_for_is_imported() -> None:
     assert done.stdout.split() == ["hustings._core", "hustings"]
 
 
-@pytest.mark.parametrize("name", hs._MOVED_ATTRIBUTES)
-def test_a_moved_module_is_still_an_attribute_of_the_package(name: str) -> None:
-    assert hs.__getattr__(name) is importlib.import_module(f"hustings.{MOVED[name]}")
-
-
 @pytest.mark.parametrize(
     ("module", "old", "new"),
     [
         ("history.elections", "Reign", "LeadershipPeriod"),
         ("history.summary", "Steadiness", "LeadershipStats"),
-        ("events", "Reign", "LeadershipPeriod"),
-        ("events", "Steadiness", "LeadershipStats"),
+        ("elections", "Reign", "LeadershipPeriod"),
+        ("summary", "Steadiness", "LeadershipStats"),
         ("simulation", "Outcome", "SimulationResult"),
         ("simulation.clusters", "Outcome", "SimulationResult"),
     ],
 )
-def test_a_renamed_class_keeps_its_old_name(module: str, old: str, new: str) -> None:
+def test_only_a_pickle_finds_a_renamed_class(module: str, old: str, new: str) -> None:
     renamed = getattr(hs, new)
     assert renamed.__name__ == new
-    assert getattr(hs, old) is renamed
-    assert {old, new} <= set(hs.__all__)
+    assert not hasattr(hs, old)
     assert pickle.loads(f"chustings.{module}\n{old}\n.".encode()) is renamed
 
 
@@ -91,32 +84,36 @@ def test_a_pickled_task_names_only_modules_that_earlier_releases_have() -> None:
 
 @pytest.mark.parametrize("name", PINNED)
 def test_what_stored_pickles_name_keeps_its_module_name(name: str) -> None:
-    assert Path(hs.__file__).with_name(f"{name}.py").is_file()
     module = importlib.import_module(f"hustings.{name}")
     statements = ast.parse(Path(module.__file__).read_bytes()).body
     defined = [x.name for x in statements if isinstance(x, (ast.FunctionDef, ast.ClassDef))]
     assert {getattr(module, x).__module__ for x in defined} == {f"hustings.{name}"}
 
 
-def test_every_released_module_is_found():
-    assert [name for name in RELEASED if importlib.util.find_spec(name) is None] == []
+def test_every_public_class_is_found_where_the_release_defined_it():
+    classes = {x for x in hs.__all__ if isinstance(getattr(hs, x), type)}
+    # Internal classes of these modules only have the same names.
+    others = "_dashboard.feed _portable _runner.limits _runner.threads cli.demo replay.messages"
+    modules = RELEASED.keys() - {f"hustings.{x}" for x in others.split()}
+    named = [(module, x) for module in modules for x in RELEASED[module] if x in classes]
+    assert len(named) > 50
+    for module, name in named:
+        assert pickle.loads(f"c{module}\n{name}\n.".encode()) is getattr(hs, name)
 
 
 @pytest.mark.parametrize("name", PINNED)
 def test_a_pinned_module_keeps_its_released_names(name):
     module = importlib.import_module(f"hustings.{name}")
-    names = [x for x in RELEASED[f"hustings.{name}"] if not x.startswith("_")]
+    names = [x for x in RELEASED[f"hustings.{name}"] if not (x.startswith("_") or x.isupper())]
     assert [x for x in names if not hasattr(module, x)] == []
 
 
 @pytest.mark.matrix
-@pytest.mark.parametrize(
-    "path", [x for x in MOVED if Path(hs.__path__[0], x.replace(".", "/") + ".py").is_file()]
-)
-def test_a_forwarding_file_works_as_the_first_import(path):
+@pytest.mark.parametrize("path", [x for x in [*PINNED, "_client.members"] if x in MODULES])
+def test_a_stored_path_works_as_the_first_import(path):
     code = f"import hustings.{path}; print(hustings.{path}.__name__)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
-    assert done.stdout == f"hustings.{MOVED[path]}\n", done.stderr
+    assert done.stdout == f"hustings.{MODULES[path]}\n", done.stderr
 
 
 # Unlike a search of the bytes, the hook also sees pickles that are nested or compressed.

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 import hustings as hs
-from hustings._base.moved import MOVED
 
 LAYERS = [
     "_core _base.durations",
@@ -110,7 +109,6 @@ def test_the_package_has_no_import_cycle() -> None:
 
 def row_of(module: str) -> int:
     name = module.partition(".")[2] or "__init__"
-    name = MOVED.get(name, name)
     matches = [x for x in ROWS if f"{name}.".startswith(f"{x}.")]
     assert matches, f"{module} has no row in LAYERS"
     return ROWS[max(matches, key=len)]
@@ -143,16 +141,8 @@ def test_only_code_that_computes_stored_digests_imports_the_released_ones() -> N
     assert found == USERS_OF_RELEASED_DIGESTS.keys()
 
 
-@pytest.mark.slow
-def test_the_package_imports_no_forwarding_file() -> None:
-    assert {x for x in import_graph() if x[1].removeprefix("hustings.") in MOVED} == set()
-
-
 def test_the_top_of_the_package_has_few_entries_with_code() -> None:
     root = Path(hs.__file__).parent
     entries = {path.relative_to(root).parts[0].removesuffix(".py") for path in root.rglob("*.py")}
-    for name in entries & MOVED.keys():
-        assert len((root / f"{name}.py").read_text().splitlines()) < 10, f"{name} only forwards"
-    own = entries - MOVED.keys()
-    assert own <= ROWS.keys()
-    assert len(own) <= MAX_ENTRIES, sorted(own)
+    assert entries <= ROWS.keys()
+    assert len(entries) <= MAX_ENTRIES, sorted(entries)

@@ -235,8 +235,8 @@ def test_code_of_another_python_is_refused_by_name() -> None:
         script = """
 import sys
 import hustings as hs
-from hustings import _unpickling
-_unpickling.VERSION = "3.99"  # as that Python would say
+from hustings._serialization import unpickling
+unpickling.VERSION = "3.99"  # as that Python would say
 with hs.Cluster.connect(*sys.argv[1:], allow_pickle=True) as c:
     for run_in in ("process", "thread"):
         shift = 3

@@ -21,13 +21,14 @@ from typing import Any
 import cloudpickle
 import pytest
 
-from hustings import RemoteTaskError, _core, exceptions
+from hustings import RemoteTaskError, _core
 from hustings._base.attempt import Attempt
 from hustings._platform import IS_LINUX
 from hustings._runner import execution, failures, loading, running, startup
 from hustings._runner.answers import Raised, Returned
 from hustings._runner.process import call
-from hustings.pickling import dumps_result
+from hustings._serialization import exceptions
+from hustings._serialization.pickling import dumps_result
 
 LIMIT = 2000
 needs_groups = pytest.mark.skipif(

@@ -208,7 +208,6 @@ def test_a_task_that_cannot_be_suspended_waits_in_its_process(cluster, log):
 @pytest.mark.parametrize(
     ("limits", "error", "words"),
     [
-        ({"feature_level": 1}, hs.ConfigError, "steps need feature level 2"),
         ({"queued_bytes": 20_000}, hs.QueueFullError, r"the limit is 20000 \(limits.queued_bytes"),
         ({"blob_bytes": 20_000}, hs.PayloadTooLargeError, r"the limit is 20000 \(limits.blob_b"),
     ],

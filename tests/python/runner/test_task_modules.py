@@ -85,7 +85,7 @@ def test_what_a_name_means_is_said_where_two_tasks_have_it(app: Path) -> None:
     done = run_script(
         """
 import sys, warnings; sys.path.insert(0, sys.argv[1])
-from hustings.registry import import_tasks
+from hustings._client.registry import import_tasks
 with warnings.catch_warnings(record=True) as caught:
     warnings.simplefilter("always")
     print(import_tasks(["worker", "post"]), caught[0].message)

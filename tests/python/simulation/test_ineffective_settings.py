@@ -68,7 +68,7 @@ def elections(config, **options):
     jitter = 0 if config.election.plain else 0.08
     script += [(3.5, "delay", "leader", None, 0.02, jitter), (4.5, "freeze", "leader")]
     options |= {"latency_s": (0.0004, 0.0004)}
-    simulation = hs.Simulation(3, loads=loads, config=config, script=script, heal=False, **options)
+    simulation = hs.Simulation(3, idle=loads, config=config, script=script, heal=False, **options)
 
     def run():
         made = simulation.run(seconds=5)

@@ -142,3 +142,12 @@ def test_failed_tasks_do_not_pass_for_fast_ones():
     with pytest.warns(hs.HustingsWarning, match="of 8 simulated tasks have failed"):
         (run,) = hs.TaskSimulation(4, workload=work, churn=(1, 0.1)).sweep([1])
     assert f"{run.failed} FAILED" in repr(run)
+
+
+def test_a_stored_simulation_with_the_former_names_of_its_arguments_is_swept():
+    present = hs.Simulation(3, idle=[0.1, 0.9, 0.5], disk="simulated")
+    stored = pickle.loads(pickle.dumps(present))
+    stored._arguments |= {"idle": None, "loads": [0.1, 0.9, 0.5], "disk": "imagined"}
+    loaded = pickle.loads(pickle.dumps(stored))
+    rows = [list(x.sweep([1], seconds=1, settings={"loss": [0.0]})) for x in (present, loaded)]
+    assert rows[0][0].changes == rows[1][0].changes != ()

@@ -8,7 +8,7 @@ import pytest
 from matplotlib import pyplot
 
 import hustings as hs
-from hustings import scoring
+from hustings._local import scoring
 
 KILL = {"script": [(0.5, "kill", "leader")], "writes_per_s": 0, "heal": False}
 
@@ -16,8 +16,8 @@ KILL = {"script": [(0.5, "kill", "leader")], "writes_per_s": 0, "heal": False}
 def scores_of(config):
     load = hs.loads.constant(0.8, 0.5, uptime_s=600)
     seen = []
-    hs.Simulation(1, loads=load, score_fn=lambda x: seen.append(x) or 0.5).run(seconds=0.1)
-    run = hs.Simulation(1, loads=load, config=config, heal=False).run(seconds=1)
+    hs.Simulation(1, idle=load, score_fn=lambda x: seen.append(x) or 0.5).run(seconds=0.1)
+    run = hs.Simulation(1, idle=load, config=config, heal=False).run(seconds=1)
     return seen[0], run.events.scores()["n1"].scores
 
 
@@ -59,7 +59,7 @@ def test_a_network_fault_concerns_no_single_node():
 
 def test_an_own_score_decides_and_repeats():
     simulation = hs.Simulation(
-        3, loads=[0.9, 0.5, 0.1], score_fn=lambda load: 1 - load["cpu_available"], **KILL
+        3, idle=[0.9, 0.5, 0.1], score_fn=lambda load: 1 - load["cpu_available"], **KILL
     )
     run = simulation.run(seconds=1)
     assert [change.leader for change in run.changes] == ["n3", "n2"]
@@ -93,7 +93,7 @@ def sweep():
         "middle": lambda load: 1 - abs(load.cpu_available - 0.5),
         "loss": [0, 0.01],
     }
-    return hs.Simulation(3, loads=loads, **KILL).sweep(range(2), seconds=1, settings=settings)
+    return hs.Simulation(3, idle=loads, **KILL).sweep(range(2), seconds=1, settings=settings)
 
 
 def test_a_sweep_runs_every_combination_and_is_a_table(sweep):
@@ -177,10 +177,10 @@ def test_a_score_or_script_without_an_effect_warns():
 
 
 def test_numbers_of_numpy_are_numbers():
-    simulation = hs.Simulation(np.int64(3), loads=np.array([0.1, 0.9, 0.5]), heal=False)
+    simulation = hs.Simulation(np.int64(3), idle=np.array([0.1, 0.9, 0.5]), heal=False)
     sweep = simulation.sweep(np.arange(2), seconds=np.float32(0.5))
     assert sweep.wins() == {"n1": 0, "n2": 2, "n3": 0}
-    hs.Node("a", position=np.array([1, 2]), slots=np.int64(1), load=np.float32(0.5))
+    hs.Node("a", position=np.array([1, 2]), slots=np.int64(1), idle=np.float32(0.5))
 
 
 @pytest.mark.slow

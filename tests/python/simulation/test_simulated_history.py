@@ -9,7 +9,7 @@ import hustings as hs
 
 TABLE_US = 1_000_000
 """After this long without a fault all voters have the same table."""
-QUIET = {"writes_per_s": 0.0, "loads": [0.9, 0.75, 0.6, 0.45, 0.3]}
+QUIET = {"writes_per_s": 0.0, "idle": [0.9, 0.75, 0.6, 0.45, 0.3]}
 
 
 @pytest.mark.slow
@@ -60,4 +60,4 @@ def test_many_failures_are_read_as_the_simulation_saw_them(seed: int) -> None:
 
 def test_a_simulated_node_cannot_measure() -> None:
     with pytest.raises(hs.ConfigError, match="cannot measure"):
-        hs.Simulation(3, loads=hs.loads.measured())
+        hs.Simulation(3, idle=hs.loads.measured())

@@ -18,7 +18,9 @@ EVERYTHING = (*KINDS, *SIMULATED_KINDS, *DISK_KINDS)
 
 def storm(seed: int) -> hs.Simulation:
     failures = hs.RandomFailures(8, 1.5, kinds=EVERYTHING, seed=seed, spare_majority=False)
-    return hs.Simulation(3, workers=1, tasks_per_s=3, disk="imagined", failures=failures, seed=seed)
+    return hs.Simulation(
+        3, workers=1, tasks_per_s=3, disk="simulated", failures=failures, seed=seed
+    )
 
 
 @pytest.mark.slow
@@ -46,8 +48,8 @@ def test_a_voter_that_came_back_empty_and_died_before_it_had_its_seat_gets_it_la
     ]
 
     def rotten(seed: int) -> Any:
-        imagined = {"workers": 1, "tasks_per_s": 2, "disk": "imagined", "seed": seed}
-        run = hs.Simulation(3, script=script, **imagined).run(seconds=60)
+        simulated = {"workers": 1, "tasks_per_s": 2, "disk": "simulated", "seed": seed}
+        run = hs.Simulation(3, script=script, **simulated).run(seconds=60)
         refused = any(row.get("detail") == "refused to start" for row in run.events)
         return run if refused else None
 
@@ -63,10 +65,10 @@ def test_a_leader_that_comes_back_with_less_than_it_sent_votes_for_who_has_it() 
     # What the leader's slow disk had not synced is gone with its power, and the only other voter
     # has it. That one suspects the leader, and has to ask it for its vote all the same.
     def run(script: list[Any], seconds: float) -> Any:
-        imagined = {"workers": 1, "tasks_per_s": 5, "disk": "imagined", "seed": 1}
+        simulated = {"workers": 1, "tasks_per_s": 5, "disk": "simulated", "seed": 1}
         # If its lost uptime counted, the restarted leader would not be the first to poll.
         config = hs.Config(score=hs.ScoreWeights(uptime=0))
-        return hs.Simulation(3, script=script, config=config, **imagined).run(seconds=seconds)
+        return hs.Simulation(3, script=script, config=config, **simulated).run(seconds=seconds)
 
     leader = run([], 5).changes[-1].leader
     dead = next(name for name in ("n1", "n2", "n3") if name != leader)
@@ -135,7 +137,7 @@ def test_the_same_seed_gives_the_same_tasks_in_two_processes():
         ({"script": [(1, "slow_disk", "n1", -1)]}, "slow_disk"),
     ],
 )
-def test_what_cannot_be_imagined_of_tasks_is_refused_by_name(arguments, text):
+def test_what_cannot_be_simulated_of_tasks_is_refused_by_name(arguments, text):
     with pytest.raises(hs.ConfigError, match=text):
         hs.Simulation(3, **arguments)
 

@@ -1,4 +1,4 @@
-"""Imagined clusters through the public API: scripts, seeds, sweeps, what is refused."""
+"""Simulated clusters through the public API: scripts, seeds, sweeps, what is refused."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ EVERYTHING = hs.RandomFailures(6, 1.5, kinds=(*KINDS, *SIMULATED_KINDS), seed=7)
 @pytest.mark.slow
 def test_a_script_kills_the_leader_and_the_best_survivor_takes_over():
     script = [(5, "kill", "leader"), (8, "restart", "n1")]
-    run = hs.Simulation(5, loads=[0.9, 0.7, 0.5, 0.3, 0.1], script=script).run(seconds=12)
+    run = hs.Simulation(5, idle=[0.9, 0.7, 0.5, 0.3, 0.1], script=script).run(seconds=12)
     assert [change.cause for change in run.changes] == ["founding", "failover"]
     founding, failover = run.changes
     assert (founding.leader, failover.leader, failover.best_won) == ("n1", "n2", True)
@@ -123,12 +123,12 @@ def test_a_planted_bug_is_reported_with_its_promise():
         ({"script": [(1, "kill", "n9")]}, "'n9' is no node"),
         ({"script": [(1, "kill")]}, "takes 1 arguments"),
         ({"script": [(-1, "heal")]}, "the time of"),
-        ({"loads": [0.5]}, "1 entries for 5 nodes"),
+        ({"idle": [0.5]}, "1 entries for 5 nodes"),
         ({"failures": 3}, "failures=3"),
         ({"config": {}}, "config={}"),
     ],
 )
-def test_what_cannot_be_imagined_is_refused_by_name(arguments, text):
+def test_what_cannot_be_simulated_is_refused_by_name(arguments, text):
     with pytest.raises(hs.ConfigError) as refused:
         hs.Simulation(**arguments)
     assert text in str(refused.value)
@@ -139,7 +139,7 @@ def test_an_unknown_bug_is_refused_with_the_known_ones():
         hs.Simulation(3, bug="typo").run(seconds=1)
 
 
-def test_what_can_only_be_imagined_does_not_befall_live_nodes():
+def test_what_can_only_be_simulated_does_not_befall_live_nodes():
     from hustings._local.faults import FailureInjector
 
     with pytest.raises(hs.ConfigError, match="'one_way' can only be simulated"):

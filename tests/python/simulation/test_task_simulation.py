@@ -1,4 +1,4 @@
-"""``TaskSimulation``: assignment and stealing imagined, its figures and what it refuses."""
+"""``TaskSimulation``: assignment and stealing simulated, its figures and what it refuses."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_a_run_says_what_it_came_to() -> None:
         ({"seed": -1}, "seed=-1"),
     ],
 )
-def test_what_cannot_be_imagined_is_refused_by_name(
+def test_what_cannot_be_simulated_is_refused_by_name(
     arguments: dict[str, object], text: str
 ) -> None:
     with pytest.raises(hs.ConfigError, match=text):

@@ -13,7 +13,6 @@ from harness import SUPPORT
 from hustings._base.import_path import join_entries, split_entries
 from hustings._launch.fetching import Output
 from hustings._serialization.caching.listings import files_of, fixed_part
-from hustings._serialization.shipping import bundle
 from hustings.config import store_folder
 from odd_names import LONGEST, ODD
 
@@ -52,9 +51,3 @@ def test_beside_a_fetched_file(tmp_path):
     for place in itertools.islice(Output("n1", "", LONGEST, 0, 0, 0).places(tmp_path), 3):
         place.touch()
     assert len(list(tmp_path.iterdir())) == 3
-
-
-def test_nodes_of_an_earlier_release_get_no_encoded_path(tmp_path):
-    (tmp_path / ODD).touch()
-    with pytest.raises(hs.ConfigError, match="upgrade all nodes"):
-        bundle.pack({}, bundle.DataFiles(tmp_path), None, {}, may_encode=False)

@@ -16,7 +16,7 @@ from types import FunctionType
 from typing import Any
 
 from ..._base import around
-from ..._core import FEATURE_LEVELS, Future
+from ..._core import Future
 from ..._inspect.names import WORKFLOW_MARK, is_task, unwrap
 from ..._inspect.objects import name_of
 from ..._serialization import typed
@@ -26,7 +26,7 @@ from .. import answers, execution, failures
 from ..answers import Answer
 from ..children import describe_parent, warn_of_limit
 from ..journal.storage import Suspended
-from . import calls, children, frames, new_fields, outcomes, steps
+from . import calls, children, frames, new_fields, outcomes, steps, stored_runs
 from .log import Change, milliseconds
 from .loop import Loop
 from .places import Place
@@ -413,7 +413,7 @@ class Workflow:
             attempt.ensure_children().has_submitted = True
             failed = step.place.call.failures
             # In earlier runs each retry of a step has children of its own.
-            is_earlier = self.run.log.run_level < FEATURE_LEVELS["Deploys"]
+            is_earlier = self.run.log.run_level < stored_runs.DEPLOYS_LEVEL
             key = step.derive_id(digest + str(failed if is_earlier else 0).encode())
         elif self._submitted is not None:
             key = self._submitted.key

@@ -9,10 +9,8 @@ from collections.abc import Callable
 from types import CoroutineType
 from typing import Any, cast
 
-from ... import _core
 from ..._base.attempt import Attempt
 from ..._inspect.names import WORKFLOW_MARK, reference_of
-from ...errors import ConfigError, HustingsError
 from .. import execution, loading, running
 from ..interpreter import log_records
 from ..journal.storage import Suspended
@@ -54,11 +52,8 @@ def _call(
     if attempt.unbuilt is not None and not (log.run_id and log.entries):
         raise attempt.unbuilt
     if not log.run_id:
-        if log.entries or attempt.is_replay or (attempt.number > 1 and _has_workflows(log)):
-            attempt.began_as_task = True
-            return fn(*arguments[0], **arguments[1])
-        level = _core.FEATURE_LEVELS["Workflows"]
-        raise ConfigError(f"workflows need feature level {level}: all nodes must run this release")
+        attempt.began_as_task = True
+        return fn(*arguments[0], **arguments[1])
     if (
         not log.entries
         and not attempt.is_workflow
@@ -139,12 +134,6 @@ def _is_repeated(record: logging.LogRecord) -> bool:
     journal = None if (attempt := running.find()) is None else attempt.journal
     is_own = record.name != "hustings"
     return is_own and isinstance(journal, Workflow) and journal.run.is_replaying()
-
-
-def _has_workflows(log: Log) -> bool:
-    with contextlib.suppress(HustingsError):  # an inline cluster has no status
-        return bool(log.client.status()["feature_level"] >= _core.FEATURE_LEVELS["Workflows"])
-    return True
 
 
 def _can_be_deployed(attempt: Attempt, fn: Any, *, is_sent: bool) -> bool:

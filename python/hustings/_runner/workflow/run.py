@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
 from ..._base.attempt import Attempt
 from ..._client.std_future import free_slot
-from ..._core import FEATURE_LEVELS, JournalEntry
+from ..._core import JournalEntry
 from ..._serialization import typed
 from ...errors import StepError, TooManyParentsError
 from .. import alarm, execution
 from ..journal.storage import Suspended
 from ..leftovers import scope
-from . import calls, frames, new_fields, outcomes
+from . import calls, frames, new_fields, outcomes, stored_runs
 from .calls import Call
 from .fakes import Fakes
 from .identities import Identities
@@ -183,7 +183,7 @@ class Run:
                 self.failures.note(place.key, error)  # a resume waits for another
                 raise
             self.differ(f"the stored value of {place.call.text} cannot be read: {error!r:.300}")
-        if self.log.run_level < FEATURE_LEVELS["Deploys"]:
+        if self.log.run_level < stored_runs.DEPLOYS_LEVEL:
             missing.clear()  # its `has_fitted` says nothing about fields
         is_signal = entry.state == "signalled"
         has_fitted = place.call.has_fitted or (

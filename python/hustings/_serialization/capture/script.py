@@ -20,7 +20,6 @@ import weakref
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from importlib.util import decode_source
 from pathlib import Path
 from types import CellType, CodeType, FunctionType
@@ -59,8 +58,6 @@ MAX_INLINE_BYTES = 128 << 20
 """The same, where the data can only travel inside of the function."""
 LAST_RESORT_BYTES = 512 << 10
 """The same, after a cluster has refused the data as too large."""
-PIECES_LEVEL = _core.FEATURE_LEVELS["SharedGlobals"]
-"""From this feature level on, runners take large globals from the shared parts of a call."""
 IMPORT_VARIABLE = "HUSTINGS_IMPORT_SCRIPT"
 """If it is 0, runners do not import the script."""
 MAX_SNAPSHOTS = 1024
@@ -331,21 +328,22 @@ class FunctionSnapshot:
 
     def parts_at(self, client: _core.Client) -> list[_core.SharedPart]:
         """Uploads the ``pieces``, and returns the parts that each call must have. There are none if
-        the cluster needs the function whole.
+        no node answers, as in an inline cluster; then the function is sent whole.
 
         Raises:
             PayloadTooLargeError: The cluster does not take that much.
         """
         if self._shared is None or self._shared[0]() is not client:
-            shared = []
-            with suppress(HustingsError):  # nobody can say, or it is an inline cluster
-                shared = self.pieces if client.status()["feature_level"] >= PIECES_LEVEL else []
-            found = [part for piece in shared if (part := piece.part_at(client)) is not None]
-            if len(found) < len(self.pieces):
+            try:
+                client.status()
+            except HustingsError:
                 found = []
                 size = sum(piece.size for piece in self.pieces)
                 if size > MAX_INLINE_BYTES and self._most > LAST_RESORT_BYTES:
-                    raise PayloadTooLargeError(f"the globals of the function have {size} bytes")
+                    text = f"the globals of the function have {size} bytes"
+                    raise PayloadTooLargeError(text) from None
+            else:
+                found = [piece.part_at(client) for piece in self.pieces]
             self._shared, self._sent = (weakref.ref(client), found), None
         return self._shared[1]
 

@@ -2,7 +2,7 @@
 
 All files keep their places relative to each other and to the script's working folder. The same
 files always give the same bytes, and so the same name in the cluster. For a launched cluster, the
-archive's comment also says where they came from; earlier releases do not read it.
+archive's comment also says where they came from.
 
 Large data files travel beside the archive, as pieces that stay the same values in the cluster when
 other files change. Their entries are empty, and have the place of the content as their comment.
@@ -171,11 +171,9 @@ def pack(
     data: DataFiles,
     of_packages: tuple[Contents, dict[str, bytes]] | None,
     places: Mapping[str, Place],
-    *,
-    may_encode: bool = True,
 ) -> memoryview:
     """Return the archive. ``of_packages``: their data and metadata, for a launched cluster.
-    ``places``: of the files that travel in pieces. ``may_encode``: all nodes read encoded paths."""
+    ``places``: of the files that travel in pieces."""
     package_data, metadata = of_packages or ({}, {})
     sources = {path: (stat.S_IFREG, source) for path, source in modules.values()}
     contents = package_data | data.contents | sources
@@ -212,10 +210,6 @@ def pack(
         for path, (mode, content) in sorted(contents.items()):
             ending = "/" if stat.S_ISDIR(mode) else ""
             entry = zipfile.ZipInfo(_entry_name(relative(path)) + ending)
-            if not may_encode and entry.filename.startswith(_ENCODED_TREE):
-                raise ConfigError(
-                    f"the name {path!a} is not text in UTF-8; rename it, or upgrade all nodes"
-                )
             entry.external_attr = (mode & stat.S_IXUSR) << 16
             if path in places:
                 entry.comment, content = json.dumps(places[path]).encode(), b""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 _SUFFIX = ".dist-info"
-_OWN = ("hustings", "cloudpickle")
+_OWN = ("hustings", "cloudpickle", "tqdm")
 """Their versions may differ between a script and its nodes."""
 
 

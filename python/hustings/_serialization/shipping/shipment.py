@@ -6,7 +6,6 @@ import copy
 import dataclasses
 import sys
 import threading
-import time
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
@@ -21,14 +20,7 @@ from . import bundle, packages
 from .package_files import PackageFiles, metadata_of
 from .sources import ScriptSources
 
-LEVEL = _core.FEATURE_LEVELS["Bundles"]
-"""The feature level from which nodes take bundles."""
-_PIECES_LEVEL = _core.FEATURE_LEVELS["BundleData"]
-"""The one from which they take pieces, and paths that are not UTF-8."""
 _STATUS_TIMEOUT_S = 1.0
-_RAISED_S = 2.0
-"""A cluster that was just founded reaches its feature level within this time."""
-_POLL_S = 0.02
 
 
 class Shipment:
@@ -49,7 +41,6 @@ class Shipment:
         self._part: list[_core.SharedPart] | None = None
         self._pieces: list[_core.SharedPart] = []
         self._places: dict[str, bundle.Place] = {}
-        self._is_understood: bool | None = None
         spec = vars(sys.modules["__main__"]).get("__spec__")
         if self.sources is not None and has_script and spec is not None:
             # Started by `python -m`. Children of `multiprocessing` import it by that name.
@@ -86,25 +77,22 @@ class Shipment:
         modules = {} if self.sources is None else self.sources.modules()
         if not modules and not self._data.contents:
             return None
+        status = None
+        with suppress(HustingsError):  # no node answers
+            status = client.status(None, _STATUS_TIMEOUT_S)
         try:
-            status = _settled_status(client)
             if status is not None and not status["allow_pickle"]:
                 return None  # it refuses all tasks that could use them
-            if status is not None and _known_level(status) < LEVEL:
-                raise ConfigError(f"it needs feature level {LEVEL}; upgrade all nodes")
-            is_current = status is None or _known_level(status) >= _PIECES_LEVEL
-            if status is not None and is_current and not self._pieces:
+            if not self._pieces:
                 self._make_pieces(client)
-            content = bundle.pack(
-                modules, self._data, self._of_packages(modules), self._places, may_encode=is_current
-            )
+            content = bundle.pack(modules, self._data, self._of_packages(modules), self._places)
             is_led = status is not None and status["leader_ready"]
             # Otherwise the first tasks would be refused and sent again, behind later ones.
             try:
                 for piece in self._pieces if is_led else ():
                     client.put_part(piece)
-                if is_led and (archive := client.share(content, {})):
-                    return [*self._pieces, archive]
+                if is_led:
+                    return [*self._pieces, client.share(content, {})]
             except PayloadTooLargeError:
                 raise
             except HustingsError:
@@ -143,14 +131,9 @@ class Shipment:
             metadata["process"] = PROCESS.encode()
         return self._package_files.contents, metadata
 
-    def describer_at(
-        self, client: _core.Client
-    ) -> Callable[[PortableFunction], PortableFunction] | None:
-        """Return ``None`` if the cluster was too old for descriptions at the first task."""
-        if self._is_understood is None:
-            status = _settled_status(client)
-            self._is_understood = status is None or _known_level(status) >= LEVEL
-        return self._describe if self._is_understood else None
+    def describer(self) -> Callable[[PortableFunction], PortableFunction]:
+        """Return what adds the script's packages to a function."""
+        return self._describe
 
     def _describe(self, function: PortableFunction) -> PortableFunction:
         """Return a copy of the function with what its node should know of this script."""
@@ -159,23 +142,3 @@ class Shipment:
         if self._has_script and function.script is not None:
             described.script = dataclasses.replace(function.script, is_shipped=True)
         return described
-
-
-def _known_level(status: dict[str, Any]) -> int:
-    """Return the cluster's feature level. Without a leader, the level that it can reach."""
-    if status["leader_ready"]:
-        return int(status["feature_level"])
-    return min(int(member["feature_level"]) for member in [status["me"], *status["members"]])
-
-
-def _settled_status(client: _core.Client) -> dict[str, Any] | None:
-    """Return the status, after a new cluster has reached its level; ``None`` if no node answers."""
-    end = time.monotonic() + _RAISED_S
-    with suppress(HustingsError):
-        while True:
-            status = client.status(None, _STATUS_TIMEOUT_S)
-            may_rise = all(member["feature_level"] >= LEVEL for member in status["members"])
-            if _known_level(status) >= LEVEL or not may_rise or time.monotonic() > end:
-                return status
-            time.sleep(_POLL_S)
-    return None

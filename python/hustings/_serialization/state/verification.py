@@ -23,12 +23,12 @@ Value = tuple[Path, int | None, int]
 
 
 class Expected(TypedDict):
-    """It is plain data, so that earlier releases can load a function that has it."""
+    """It is plain data, so that the pickle of a function names no class for it."""
 
     process: str
     values: list[Value]
     varying: list[Value]
-    """Like ``values``, for those that each import makes anew. Earlier releases send none."""
+    """Like ``values``, for those that each import makes anew. Stored tasks may lack it."""
     ignored: list[str]
     """Attributes that the digests leave out."""
     lazy: list[Path]

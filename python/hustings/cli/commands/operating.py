@@ -139,7 +139,7 @@ def _add_hosts(parser: ArgumentParser) -> None:
         "hosts",
         nargs="*",
         metavar="HOST",
-        help="its addresses without port; only earlier releases check them",
+        help="its addresses without port; only other gRPC clients check them",
     )
 
 

@@ -88,7 +88,6 @@ def _submit(arguments: Namespace) -> int:
     if arguments.typed:
         args, kwargs = [*map(as_json, args)], {k: as_json(x) for k, x in kwargs.items()}
     with connect(arguments) as cluster:
-        options = submit.fit_to_level(options, cluster._client.status()["feature_level"])
         return submit.run(cluster.options(**options), arguments, args, kwargs)
 
 

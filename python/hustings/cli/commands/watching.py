@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from datetime import datetime, timezone
 from typing import Any
 
-from ... import _core
 from ..._client.insight.problems import Problems, sentence
 from ..._client.insight.stack import show_seconds
 from ..._client.schedules import Schedule
@@ -234,8 +233,7 @@ def print_status(cluster: Cluster, as_json: bool, tls: str | None = None) -> int
         print(_wrap("paused", f"{name}: {runs['tasks']} whose replay differs, {example}"))
     if dated := [m for m in now.members if m.certificate_expires_at]:
         print(_wrap("certs", _first_expiry(dated)))
-    has_schedules = status["feature_level"] >= _core.FEATURE_LEVELS["Schedules"]
-    if leader is not None and has_schedules and (known := cluster.schedules()):
+    if leader is not None and (known := cluster.schedules()):
         print(_wrap("runs", _runs(known)))
     if (store := status["store"]) and (store["values"] or store["overfull"]):
         print(_wrap("values", _values(store, now)))
@@ -346,9 +344,8 @@ def _runs(schedules: list[Schedule]) -> str:
 
 def _values(store: Mapping[str, int], now: Snapshot) -> str:
     """How full the store of large values is, and which copies are missing."""
-    # Below feature level 3 the log has no limit.
-    limit = f" of {store['limit'] / 2**20:,.1f}" if store["limit"] else ""
-    words = [f"{store['values']} stored", f"{store['bytes'] / 2**20:,.1f}{limit} MiB"]
+    size = f"{store['bytes'] / 2**20:,.1f} of {store['limit'] / 2**20:,.1f} MiB"
+    words = [f"{store['values']} stored", size]
     words += [f"{m.missing_copies} missing on {m.name}" for m in now.members if m.missing_copies]
     if store["overfull"]:
         words.append("more than the disks have room for: new work is refused")
