@@ -3,9 +3,8 @@ Output to a pipe or a file is never cut."""
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Sequence
-
-from rich.cells import cell_len
 
 from .._inspect.names import in_one_line
 from . import terminal
@@ -15,8 +14,14 @@ LEAST = 8
 _CUT = ".."
 _COLOURED = ("role", "state")
 """Columns whose words are shown in colour."""
-width_of = cell_len
-"""How many columns a terminal needs for a text."""
+
+
+def width_of(text: str) -> int:
+    """How many columns a terminal needs for ``text``."""
+    return sum(
+        0 if unicodedata.combining(sign) else 2 if unicodedata.east_asian_width(sign) in "WF" else 1
+        for sign in text
+    )
 
 
 def shorten(text: str, room: int) -> str:
