@@ -4,12 +4,11 @@ use super::answer::{self, Answer};
 use super::feed::VIEWERS;
 use super::server::Line;
 use crate::platform::spawn;
-use bytes::Bytes;
+use axum::response::IntoResponse;
+use axum::response::sse::{Event, Sse};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use http_body_util::{BodyExt, StreamBody};
 use hyper::StatusCode;
-use hyper::body::Frame;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,14 +27,14 @@ pub(super) fn stream(news: Option<BoxStream<'static, String>>, line: Arc<Line>) 
         return answer::sentence(StatusCode::SERVICE_UNAVAILABLE, text);
     };
     line.stream();
-    let (messages, taken) = mpsc::channel::<Bytes>(1);
+    let (messages, taken) = mpsc::channel(1);
     spawn(async move {
         loop {
             let message = tokio::select! {
                 biased;
                 () = messages.closed() => None,
-                news = news.next() => news.map(|news| Bytes::from(format!("data: {news}\n\n"))),
-                () = tokio::time::sleep(PULSE) => Some(Bytes::from_static(b":\n\n")),
+                news = news.next() => news.map(|news| Event::default().data(news)),
+                () = tokio::time::sleep(PULSE) => Some(Event::DEFAULT_KEEP_ALIVE),
             };
             let Some(message) = message else { return };
             if tokio::time::timeout(SLOW, messages.send(message)).await.is_err() {
@@ -43,6 +42,5 @@ pub(super) fn stream(news: Option<BoxStream<'static, String>>, line: Arc<Line>) 
             }
         }
     });
-    let frames = ReceiverStream::new(taken).map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
-    answer::of(StatusCode::OK, "text/event-stream", BodyExt::boxed(StreamBody::new(frames)))
+    Sse::new(ReceiverStream::new(taken).map(Ok::<_, Infallible>)).into_response()
 }

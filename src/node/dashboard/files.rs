@@ -1,6 +1,8 @@
 //! The files of the dashboard.
 
-use super::answer::{self, Answer};
+use super::answer;
+use axum::Router;
+use axum::routing::get;
 
 /// The page's JavaScript module; the notebook widget uses it too. Its parts are one text, since a widget has only one.
 /// `view.js` comes last, because it begins to draw.
@@ -21,15 +23,16 @@ pub const STYLE: &str = concat!(
 const DOCUMENT: &str = include_str!("page/index.html");
 const ICON: &str = include_str!("page/icon.svg");
 
-/// The file at `path`, or status 404.
-pub(super) fn get(path: &str) -> Answer {
-    match path {
-        "/" => answer::whole("text/html; charset=utf-8", DOCUMENT),
-        "/view.js" => answer::whole("text/javascript; charset=utf-8", MODULE),
-        "/view.css" => answer::whole("text/css; charset=utf-8", STYLE),
-        "/icon.svg" => answer::whole("image/svg+xml", ICON),
-        _ => answer::not_found("/"),
-    }
+/// The files, and status 404 for all other paths.
+pub(super) fn routes() -> Router {
+    let file =
+        |kind: &'static str, text: &'static str| get(async move || answer::whole(kind, text));
+    Router::new()
+        .route("/", file("text/html; charset=utf-8", DOCUMENT))
+        .route("/view.js", file("text/javascript; charset=utf-8", MODULE))
+        .route("/view.css", file("text/css; charset=utf-8", STYLE))
+        .route("/icon.svg", file("image/svg+xml", ICON))
+        .fallback(async || answer::not_found("/"))
 }
 
 #[cfg(test)]

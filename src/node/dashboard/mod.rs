@@ -40,7 +40,6 @@ use hustings_core::error::{Error, Result};
 use page::About;
 use server::Site;
 use std::path::PathBuf;
-use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// Maximum length of the command that starts a node, in characters.
@@ -141,12 +140,12 @@ impl Listeners {
             spawn(scrape.metrics.clone().keep_up());
             // Prometheus uses host names. If metrics are open to the network, the check of names would protect nothing.
             let names = if open { guard::Names::Any } else { guard::Names::Loopback };
-            let site: Arc<dyn Site> = Arc::new(scrape);
+            let site = Site { routes: scrape.routes(), action_key: None };
             spawn(server::serve(listener, site, names, AllowedUsers::Any));
         }
         if let Some((listener, _)) = self.page {
-            let site: Arc<dyn Site> =
-                Arc::new(page::Page::start(address, self.page_tls, self.about));
+            let routes = page::start(address, self.page_tls, self.about);
+            let site = Site { routes, action_key: None };
             spawn(server::serve(listener, site, guard::Names::Loopback, self.page_users));
         }
     }

@@ -2,20 +2,20 @@
 
 use super::answer::{self, Answer, JSON};
 use super::feed::{Feed, Viewer};
-use super::server::{Line, Site};
+use super::server::Line;
 use super::trouble::{self, Parameters, Texts, task_id};
 use super::{events, files};
 use crate::client::json;
 use crate::client::words;
 use crate::clock::Clock;
 use crate::platform::lock;
+use axum::extract::State;
+use axum::routing::{MethodRouter, get};
+use axum::{Extension, Router};
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
+use futures::StreamExt;
 use hustings_core::error::Error;
-use hyper::StatusCode;
-use hyper::body::Incoming;
-use hyper::http::request::Parts;
+use hyper::{StatusCode, Uri};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,61 +39,41 @@ pub(crate) struct About {
 }
 
 /// Answers browsers.
-pub(crate) struct Page {
+struct Page {
     feed: Arc<Feed>,
-    about: Arc<About>,
-    trouble: Arc<SharedTrouble>,
-    has_tls: bool,
+    texts: Texts,
+    trouble: SharedTrouble,
 }
 
-impl Page {
-    /// A page for one node. With TLS, it connects to the cluster with the certificate in `tls`.
-    pub(crate) fn start(address: String, tls: Option<PathBuf>, about: About) -> Self {
-        let has_tls = tls.is_some();
-        let (feed, about) = (Feed::start(address, tls, about.texts), Arc::new(about));
-        Page { feed, about, trouble: Arc::default(), has_tls }
-    }
-
-    /// Answers also where nobody leads, since then somebody has to start nodes.
-    fn about(&self) -> Answer {
-        let About { texts, start } = &*self.about;
-        let texts = *texts >= Texts::All;
-        answer::whole(
-            JSON,
-            json!({ "start": start, "tls": self.has_tls, "texts": texts }).to_string(),
-        )
-    }
+/// A page for one node. With TLS, it connects to the cluster with the certificate in `tls`.
+pub(super) fn start(address: String, tls: Option<PathBuf>, about: About) -> Router {
+    let About { texts, start } = about;
+    // Answers also where nobody leads, since then somebody has to start nodes.
+    let about = json!({ "start": start, "tls": tls.is_some(), "texts": texts >= Texts::All });
+    let feed = Feed::start(address, tls, texts);
+    let page = Arc::new(Page { feed, texts, trouble: SharedTrouble::default() });
+    routes(get(question).with_state(page.clone()))
+        .route("/about", get(async move || answer::whole(JSON, about.to_string())))
+        .route("/events", get(stream).with_state(page))
 }
 
-impl Site for Page {
-    fn answer(&self, request: Parts, _: Incoming, line: Arc<Line>) -> BoxFuture<'static, Answer> {
-        if request.uri.path() == "/about" {
-            return std::future::ready(self.about()).boxed();
-        }
-        let (feed, trouble, texts) = (self.feed.clone(), self.trouble.clone(), self.about.texts);
-        async move {
-            let query = request.uri.query().unwrap_or("");
-            match request.uri.path() {
-                "/events" => stream(&feed, line),
-                "/trouble" if query.is_empty() => told_answer(trouble.ask(&feed, texts).await),
-                path if is_question(path) => {
-                    told_answer(ask(&feed, &path[1..], query, texts).await)
-                }
-                path => files::get(path),
-            }
-        }
-        .boxed()
-    }
+/// The files, and a path for each question about tasks, which `question` answers.
+pub(super) fn routes(question: MethodRouter) -> Router {
+    let questions = ["tasks", "why"].into_iter().chain(trouble::QUESTIONS);
+    questions.fold(files::routes(), |all, what| all.route(&format!("/{what}"), question.clone()))
 }
 
-pub(super) fn is_question(path: &str) -> bool {
-    let what = path.strip_prefix('/').unwrap_or_default();
-    ["tasks", "why"].contains(&what) || trouble::QUESTIONS.contains(&what)
+async fn question(State(page): State<Arc<Page>>, uri: Uri) -> Answer {
+    told_answer(match (&uri.path()[1..], uri.query().unwrap_or("")) {
+        ("trouble", "") => page.trouble.ask(&page.feed, page.texts).await,
+        (what, query) => ask(&page.feed, what, query, page.texts).await,
+    })
 }
 
-fn stream(feed: &Arc<Feed>, line: Arc<Line>) -> Answer {
+async fn stream(State(page): State<Arc<Page>>, Extension(line): Extension<Arc<Line>>) -> Answer {
     let next = |mut viewer: Viewer| async move { Some((viewer.news().await, viewer)) };
-    events::stream(feed.seat().map(|viewer| futures::stream::unfold(viewer, next).boxed()), line)
+    let news = page.feed.seat().map(|viewer| futures::stream::unfold(viewer, next).boxed());
+    events::stream(news, line)
 }
 
 /// JSON, or why there is none.

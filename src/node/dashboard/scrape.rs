@@ -1,7 +1,6 @@
 //! Serves `/metrics` and the health checks: whether the node is alive, and whether it is a member with a leader.
 
 use super::answer::{self, Answer};
-use super::server::{Line, Site};
 use crate::blobs::Values;
 use crate::conditions::FileCheck;
 use crate::driver::leadership::LeaderTracker;
@@ -9,11 +8,10 @@ use crate::driver::{DriverHandle, Request};
 use crate::membership::{ClusterView, Lifecycle};
 use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::tls::Tls;
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use axum::Router;
+use axum::extract::State;
+use axum::routing::any;
 use hyper::StatusCode;
-use hyper::body::Incoming;
-use hyper::http::request::Parts;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,33 +32,31 @@ pub(crate) struct Scrape {
     pub tls: Option<Arc<Tls>>,
 }
 
-impl Site for Scrape {
-    fn answer(&self, request: Parts, _: Incoming, _: Arc<Line>) -> BoxFuture<'static, Answer> {
-        let this = self.clone();
-        async move {
-            match request.uri.path() {
-                "/metrics" => match this.metrics.scrape().await {
-                    Ok(text) => answer::whole(CONTENT_TYPE, text),
-                    Err(error) => unwell(error.to_string()),
-                },
-                "/healthz" => this.alive().await,
-                "/readyz" => this.ready(),
-                _ => answer::not_found("/metrics, /healthz and /readyz"),
-            }
-        }
-        .boxed()
-    }
-}
-
 fn unwell(why: impl Into<String>) -> Answer {
     answer::sentence(StatusCode::SERVICE_UNAVAILABLE, why)
 }
 
 impl Scrape {
+    pub(super) fn routes(self) -> Router {
+        Router::new()
+            .route("/metrics", any(async |State(it): State<Self>| it.scrape().await))
+            .route("/healthz", any(async |State(it): State<Self>| it.alive().await))
+            .route("/readyz", any(async |State(it): State<Self>| it.ready()))
+            .fallback(async || answer::not_found("/metrics, /healthz and /readyz"))
+            .with_state(self)
+    }
+
+    async fn scrape(&self) -> Answer {
+        match self.metrics.scrape().await {
+            Ok(text) => answer::whole(CONTENT_TYPE, text),
+            Err(error) => unwell(error.to_string()),
+        }
+    }
+
     /// Succeeds if the task loop works.
     async fn alive(&self) -> Answer {
         match tokio::time::timeout(PROBE_TTL, self.driver.ask(Request::Worker)).await {
-            Ok(Ok(_)) => answer::whole(answer::TEXT, "alive\n"),
+            Ok(Ok(_)) => answer::sentence(StatusCode::OK, "alive"),
             Ok(Err(error)) => unwell(error.to_string()),
             Err(_) => unwell(format!("the task loop took no step in {PROBE_TTL:?}")),
         }
@@ -103,7 +99,7 @@ impl Scrape {
                     "this voter is checking or fetching large values: {missing} are missing"
                 ));
             }
-            return answer::whole(answer::TEXT, "ready\n");
+            return answer::sentence(StatusCode::OK, "ready");
         }
         let quorum = self.view.consensus.as_ref().map(|consensus| consensus.quorum_text());
         unwell(format!(

@@ -5,17 +5,17 @@ use super::answer::{self, Answer, JSON};
 use super::feed::VIEWERS;
 use super::guard::Names;
 use super::server::{self, CONNECTIONS, Line, Site};
-use super::{events, files, page};
+use super::{events, page};
 use crate::net::allowed_users::AllowedUsers;
 use crate::platform::{lock, spawn};
-use futures::future::BoxFuture;
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use futures::StreamExt;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
-use http_body_util::{BodyExt, Limited};
 use hustings_core::error::{Error, Result};
-use hyper::body::Incoming;
-use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
+use hyper::{StatusCode, Uri};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -58,7 +58,8 @@ impl ScriptServer {
         let listener = TcpListener::bind(&wanted).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?.to_string();
         let (script, questions) = mpsc::channel(CONNECTIONS);
-        let site = Arc::new(ScriptPage { script, key, viewers: Arc::new(Semaphore::new(VIEWERS)) });
+        let page = ScriptPage { script, viewers: Arc::new(Semaphore::new(VIEWERS)) };
+        let site = Site { routes: page.routes(), action_key: key };
         let listener = Some(spawn(server::serve(listener, site, Names::Loopback, users))).into();
         Ok(ScriptServer {
             address,
@@ -94,38 +95,23 @@ impl ScriptServer {
 #[derive(Clone)]
 struct ScriptPage {
     script: mpsc::Sender<Question>,
-    key: Option<String>,
     viewers: Arc<Semaphore>,
 }
 
-impl Site for ScriptPage {
-    fn answer(
-        &self,
-        request: Parts,
-        body: Incoming,
-        line: Arc<Line>,
-    ) -> BoxFuture<'static, Answer> {
-        let this = self.clone();
-        async move {
-            match request.uri.path() {
-                "/act" if request.method == Method::POST => this.act(body, &line).await,
-                "/events" => events::stream(this.news(), line),
-                path if path == "/about" || page::is_question(path) => {
-                    let parameters = page::parameters(request.uri.query().unwrap_or_default());
-                    respond(this.ask(&path[1..], json!(parameters)).await)
-                }
-                path => files::get(path),
-            }
-        }
-        .boxed()
-    }
-
-    fn action_key(&self) -> Option<&str> {
-        self.key.as_deref()
-    }
-}
-
 impl ScriptPage {
+    fn routes(self) -> Router {
+        let question = get(Self::question).with_state(self.clone());
+        let act = post(Self::act).get(async || answer::not_found("/")).with_state(self.clone());
+        let events = get(async move |Extension(line)| events::stream(self.news(), line));
+        let routes = page::routes(question.clone());
+        routes.route("/about", question).route("/act", act).route("/events", events)
+    }
+
+    async fn question(State(this): State<Self>, uri: Uri) -> Answer {
+        let parameters = page::parameters(uri.query().unwrap_or_default());
+        respond(this.ask(&uri.path()[1..], json!(parameters)).await)
+    }
+
     async fn ask(&self, what: &str, parameters: Value) -> Reply {
         let (reply, replied) = oneshot::channel();
         let question =
@@ -135,15 +121,15 @@ impl ScriptPage {
         replied.await.unwrap_or_else(|_| Err("the script did not answer".to_owned()))
     }
 
-    async fn act(&self, body: Incoming, line: &Line) -> Answer {
-        let Some(body) = Limited::new(body, MAX_ACTION_BYTES).collect().await.ok() else {
+    async fn act(State(this): State<Self>, line: Extension<Arc<Line>>, body: Body) -> Answer {
+        let Ok(body) = to_bytes(body, MAX_ACTION_BYTES).await else {
             let text = format!("send at most {MAX_ACTION_BYTES} bytes");
             return answer::sentence(StatusCode::PAYLOAD_TOO_LARGE, text);
         };
         // Restarts of nodes may take longer than other answers.
         line.stream();
-        match serde_json::from_slice(&body.to_bytes()) {
-            Ok(action @ Value::Object(_)) => respond(self.ask("act", action).await),
+        match serde_json::from_slice(&body) {
+            Ok(action @ Value::Object(_)) => respond(this.ask("act", action).await),
             Ok(_) => {
                 answer::sentence(StatusCode::BAD_REQUEST, r#"send {"action": ..., "node": ...}"#)
             }

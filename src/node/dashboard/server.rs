@@ -1,19 +1,20 @@
 //! A small HTTP server with limits for connections, sizes and times. The guard checks each request before the site
 //! answers it.
 
-use super::answer::{self, Answer};
+use super::answer::{self, GUARDS};
 use super::guard::{self, Names};
 use crate::net::acceptor::{Arrival, arrivals};
 use crate::net::allowed_users::AllowedUsers;
 use crate::platform::spawn;
+use axum::Router;
+use axum::response::IntoResponse;
 use futures::StreamExt;
-use futures::future::BoxFuture;
-use hyper::StatusCode;
 use hyper::body::Incoming;
-use hyper::http::request::Parts;
 use hyper::server::conn::http1;
-use hyper::service::service_fn;
+use hyper::service::{Service, service_fn};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,15 +34,12 @@ const BUFFER: usize = 16 << 10;
 const HEADERS: usize = 64;
 
 /// Answers the requests on a listener.
-pub(crate) trait Site: Send + Sync {
-    /// Answers a request that passed the guard.
-    fn answer(&self, request: Parts, body: Incoming, line: Arc<Line>)
-    -> BoxFuture<'static, Answer>;
-
+#[derive(Clone)]
+pub(crate) struct Site {
+    /// Answers the requests that passed the guard. Each has its [`Line`] as an extension.
+    pub routes: Router,
     /// The secret that actions need; `None` if the site is read-only.
-    fn action_key(&self) -> Option<&str> {
-        None
-    }
+    pub action_key: Option<String>,
 }
 
 /// Lets an answer control its connection.
@@ -71,21 +69,13 @@ impl Line {
 }
 
 /// Takes the place of the site for a user who is not allowed.
-struct Forbidden(String);
-
-impl Site for Forbidden {
-    fn answer(&self, _: Parts, _: Incoming, _: Arc<Line>) -> BoxFuture<'static, Answer> {
-        Box::pin(std::future::ready(answer::sentence(StatusCode::FORBIDDEN, &self.0)))
-    }
+fn forbidden(refusal: String) -> Site {
+    let refuse = async move || answer::sentence(StatusCode::FORBIDDEN, refusal);
+    Site { routes: Router::new().fallback(refuse), action_key: None }
 }
 
 /// Serves until the node ends.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    site: Arc<dyn Site>,
-    names: Names,
-    users: AllowedUsers,
-) {
+pub(crate) async fn serve(listener: TcpListener, site: Site, names: Names, users: AllowedUsers) {
     let seats = Arc::new(Semaphore::new(CONNECTIONS));
     let mut arrivals = arrivals(listener, users);
     while let Some(Arrival { stream, stranger, .. }) = arrivals.next().await {
@@ -93,7 +83,7 @@ pub(crate) async fn serve(
         let site = site.clone();
         spawn(async move {
             let site = match stranger {
-                Some(stranger) => Arc::new(Forbidden(stranger.refusal("page").await)),
+                Some(stranger) => forbidden(stranger.refusal("page").await),
                 None => site,
             };
             converse(stream, site, names).await;
@@ -103,18 +93,20 @@ pub(crate) async fn serve(
 }
 
 /// Serves one request.
-async fn converse(socket: TcpStream, site: Arc<dyn Site>, names: Names) {
+async fn converse(socket: TcpStream, site: Site, names: Names) {
     let line = Arc::new(Line::default());
-    let answering = line.clone();
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
-        let (site, line) = (site.clone(), answering.clone());
+    let routes = TowerToHyperService::new(site.routes);
+    let service = service_fn(|request: Request<Incoming>| {
+        let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(line.clone());
+        let routed = guard::check(&parts, names, site.action_key.as_deref())
+            .map(|()| routes.call(Request::from_parts(parts, body)));
         async move {
-            let (parts, body) = request.into_parts();
-            let answer = match guard::check(&parts, names, site.action_key()) {
-                Ok(()) => site.answer(parts, body, line).await,
+            let answer = match routed {
+                Ok(answer) => answer.await?,
                 Err(refused) => answer::refusal(refused),
             };
-            Ok::<_, Infallible>(answer)
+            Ok::<_, Infallible>((GUARDS, answer).into_response())
         }
     });
     let mut http = http1::Builder::new();

@@ -5,7 +5,9 @@
 //! be omitted. Messages of libraries are logged only if a rule names the library.
 
 use hustings_core::error::{Error, Result};
+use tracing::Level;
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::Targets;
 
 /// The highest level of detail to log, by its name.
 const NAMES: [(&str, LevelFilter); 8] = [
@@ -35,57 +37,39 @@ const LOGGERS: &[(&str, &str)] = &[
     ("hustings_node", "hustings.node"),
 ];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Each name in the rules ends with a dot, so that the rule for `node.rpc` does not apply to `node.rpcs`.
+#[derive(Clone, Debug, PartialEq)]
 pub struct Filter {
-    /// Sorted by length, the longest first.
-    rules: Vec<(String, LevelFilter)>,
-}
-
-impl Default for Filter {
-    /// Logs INFO and above of this product.
-    fn default() -> Self {
-        Filter { rules: vec![(ROOT.to_owned(), LevelFilter::INFO)] }
-    }
+    ours: Targets,
+    libraries: Targets,
 }
 
 impl Filter {
-    /// Parses a filter; an empty text gives the default.
+    /// Parses a filter; an empty text logs INFO and above of this product.
     pub fn parse(text: &str) -> Result<Self> {
-        let mut filter = Filter::default();
+        let mut ours = Targets::new().with_target(format!("{ROOT}."), LevelFilter::INFO);
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         for (count, part) in parts.enumerate() {
             if count >= MAX_RULES {
-                let problem = format!("more than {MAX_RULES} rules");
-                return Err(Error::config("HUSTINGS_LOG", problem));
+                return Err(Error::config("HUSTINGS_LOG", format!("more than {MAX_RULES} rules")));
             }
-            let (logger, level) = match part.split_once('=') {
-                Some((logger, level)) => (logger_of(logger.trim()), level.trim()),
-                None => (ROOT.to_owned(), part),
-            };
-            let verbosity = verbosity(level)?;
-            filter.rules.retain(|(known, _)| *known != logger);
-            filter.rules.push((logger, verbosity));
+            let (logger, level) = part.split_once('=').unwrap_or((ROOT, part));
+            ours = ours.with_target(logger_of(logger.trim()) + ".", verbosity(level.trim())?);
         }
-        filter.rules.sort_by_key(|(logger, _)| std::cmp::Reverse(logger.len()));
-        Ok(filter)
+        // Loggers of libraries are below `hustings` by name, but its rule does not apply to them.
+        let libraries = ours.clone().with_target(format!("{ROOT}."), LevelFilter::OFF);
+        Ok(Filter { ours, libraries })
     }
 
-    /// The verbosity for `target`, which is a module path.
-    pub(crate) fn verbosity(&self, target: &str) -> LevelFilter {
-        let logger = logger_of(target);
-        let fits = |rule: &str| match logger.strip_prefix(rule) {
-            Some(rest) => rest.is_empty() || rest.starts_with('.'),
-            None => false,
-        };
-        // Loggers of libraries are below `hustings` by name, but its rule does not apply to them.
-        let foreign = is_foreign(target);
-        let mut rules = self.rules.iter().filter(|(rule, _)| !(foreign && rule == ROOT));
-        rules.find(|(rule, _)| fits(rule)).map_or(LevelFilter::OFF, |(_, verbosity)| *verbosity)
+    /// True if `target`, which is a module path, logs at `level`.
+    pub(crate) fn allows(&self, target: &str, level: &Level) -> bool {
+        let rules = if target.starts_with(ROOT) { &self.ours } else { &self.libraries };
+        rules.would_enable(&(logger_of(target) + "."), level)
     }
 
     /// The highest verbosity of all rules. Events above it need no further check.
     pub fn most(&self) -> LevelFilter {
-        self.rules.iter().map(|(_, verbosity)| *verbosity).max().unwrap_or(LevelFilter::OFF)
+        self.ours.iter().map(|(_, verbosity)| verbosity).max().unwrap_or(LevelFilter::OFF)
     }
 }
 
@@ -99,10 +83,6 @@ pub(crate) fn logger_of(target: &str) -> String {
         true => dotted,
         false => format!("{ROOT}.{dotted}"),
     }
-}
-
-fn is_foreign(target: &str) -> bool {
-    !target.starts_with(ROOT)
 }
 
 fn verbosity(word: &str) -> Result<LevelFilter> {
@@ -120,6 +100,13 @@ fn verbosity(word: &str) -> Result<LevelFilter> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Filter {
+        fn verbosity(&self, target: &str) -> LevelFilter {
+            let levels = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR];
+            levels.into_iter().find(|level| self.allows(target, level)).into()
+        }
+    }
 
     #[test]
     fn the_longest_rule_that_fits_decides() {
@@ -155,7 +142,7 @@ mod tests {
         assert_eq!(filter.verbosity("tonic"), LevelFilter::OFF);
         assert_eq!(filter.verbosity("hustings::node"), LevelFilter::OFF);
         assert_eq!(Filter::parse("").unwrap().verbosity("hustings::node"), LevelFilter::INFO);
-        assert_eq!(Filter::parse(" , ").unwrap(), Filter::default());
+        assert_eq!(Filter::parse(" , ").unwrap(), Filter::parse("info").unwrap());
     }
 
     #[test]

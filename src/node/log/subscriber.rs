@@ -5,45 +5,30 @@ use super::filter::{Filter, logger_of};
 use crate::log::lines::{LOGBOOK, Line, level, one_line};
 use std::fmt::{self, Write};
 use tracing::field::{Field, Visit};
-use tracing::level_filters::LevelFilter;
-use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::{Interest, Subscriber};
-use tracing::{Event, Level, Metadata};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 /// Maximum length of an event's text in bytes.
 const MAX_TEXT: usize = 4 << 10;
 
-struct Writer {
-    filter: Filter,
-}
-
 /// Sends events to the logbook from now on. Only the first call in a process has an effect.
 pub fn install(filter: Filter) {
     // If the process has another subscriber already, that one stays.
-    let _ = tracing::subscriber::set_global_default(Writer { filter });
+    let _ = tracing::subscriber::set_global_default(subscriber(filter));
 }
 
-impl Writer {
-    fn wants(&self, event: &Metadata<'_>) -> bool {
-        event.is_event() && *event.level() <= self.filter.verbosity(event.target())
-    }
+fn subscriber(filter: Filter) -> impl Subscriber {
+    let most = filter.most();
+    // Decided once for each place in the code, so unwanted events cost nothing.
+    let wanted = filter_fn(move |of| of.is_event() && filter.allows(of.target(), of.level()));
+    tracing_subscriber::registry().with(Writer).with(wanted.with_max_level_hint(most))
 }
 
-impl Subscriber for Writer {
-    fn register_callsite(&self, callsite: &'static Metadata<'static>) -> Interest {
-        // Decided once for each place in the code, so unwanted events cost nothing.
-        if self.wants(callsite) { Interest::always() } else { Interest::never() }
-    }
+struct Writer;
 
-    fn enabled(&self, event: &Metadata<'_>) -> bool {
-        self.wants(event)
-    }
-
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(self.filter.most())
-    }
-
-    fn event(&self, event: &Event<'_>) {
+impl<S: Subscriber> Layer<S> for Writer {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         if !LOGBOOK.is_open() {
             return;
         }
@@ -56,18 +41,6 @@ impl Subscriber for Writer {
             false => LOGBOOK.write(line),
         }
     }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
 }
 
 fn number(of: &Level) -> u8 {
@@ -129,7 +102,7 @@ mod tests {
     #[test]
     fn events_become_lines_of_their_modules_logger() {
         let filter = Filter::parse("info,openraft=error").unwrap();
-        tracing::subscriber::with_default(Writer { filter }, || {
+        tracing::subscriber::with_default(subscriber(filter), || {
             LOGBOOK.open();
             tracing::info!(target: "hustings::test::heard", node = "n1", term = 3, "leads");
             tracing::debug!(target: "hustings::test::heard", "too much");

@@ -9,6 +9,8 @@
 
 use super::runners::{self, Signal};
 use super::system::is_linux;
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
@@ -157,9 +159,9 @@ fn table() -> Vec<Row> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     // The name of a program need not be UTF-8.
-    let line = |pid: u32| std::fs::read(format!("/proc/{pid}/stat")).ok();
-    let row = |pid: u32| parse(pid, &String::from_utf8_lossy(&line(pid)?));
-    numbers.filter_map(row).collect()
+    numbers
+        .filter_map(|pid: u32| parse(&std::fs::read(format!("/proc/{pid}/stat")).ok()?))
+        .collect()
 }
 
 fn portable_table() -> Vec<Row> {
@@ -193,15 +195,10 @@ pub(super) fn figure<T>(
 }
 
 /// Parses a line of `/proc/<pid>/stat`; `None` if the process has ended.
-fn parse(pid: u32, line: &str) -> Option<Row> {
-    // The program's name may contain any characters, including brackets.
-    let mut fields = line.rsplit_once(')')?.1.split_ascii_whitespace();
-    if matches!(fields.next()?, "Z" | "X") {
-        return None;
-    }
-    let (parent, group) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-    let started = fields.nth(16)?.parse().ok()?;
-    Some(Row { program: Program { pid, started }, parent, group })
+fn parse(line: &[u8]) -> Option<Row> {
+    let stat = Stat::from_read(line).ok().filter(|stat| !matches!(stat.state, 'Z' | 'X'))?;
+    let program = Program { pid: stat.pid as u32, started: stat.starttime };
+    Some(Row { program, parent: stat.ppid as u32, group: stat.pgrp as u32 })
 }
 
 /// The processor time of a process in milliseconds.
@@ -213,10 +210,10 @@ pub(crate) fn cpu_ms(pid: u32) -> Option<u64> {
 pub(crate) fn own_memory(pid: u32) -> Option<u64> {
     #[cfg(target_os = "linux")]
     if is_linux() {
-        let line = std::fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
-        let mut pages = line.split_ascii_whitespace().skip(1).map(|field| field.parse::<u64>());
-        let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
-        return Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64);
+        let pages = procfs_core::process::StatM::from_file(format!("/proc/{pid}/statm")).ok()?;
+        return Some(
+            pages.resident.saturating_sub(pages.shared) * rustix::param::page_size() as u64,
+        );
     }
     #[cfg(target_os = "macos")]
     if let Some(bytes) = footprint(pid) {
@@ -248,9 +245,10 @@ mod tests {
     #[test]
     fn a_line_is_read_whatever_the_program_is_called() {
         let line = "7 (a) b) S 3 5 5 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 812 1 1";
-        assert_eq!(parse(7, line), Some(row(7, 3, 5, 812)));
-        assert_eq!(parse(7, &line.replace(" S ", " Z ")), None);
-        assert_eq!(parse(7, "7 (x"), None);
+        let line = line.to_owned() + &" 0".repeat(13);
+        assert_eq!(parse(line.as_bytes()), Some(row(7, 3, 5, 812)));
+        assert_eq!(parse(line.replace(" S ", " Z ").as_bytes()), None);
+        assert_eq!(parse(b"7 (x"), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use super::own::TasksCpu;
 use super::read;
 use super::window::Window;
+use procfs_core::process::MountInfo;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -283,16 +284,13 @@ impl Hierarchies {
 impl Mount {
     /// Parses `id parent device top place options [more ...] - type source options`.
     fn parse(line: &str) -> Option<Mount> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut place = place.split(' ').skip(3);
-        let (top, place) = (place.next()?.to_owned(), PathBuf::from(place.next()?));
-        let mut kind = kind.split(' ');
-        let controllers = match kind.next()? {
+        let mount = MountInfo::from_line(line).ok()?;
+        let controllers = match mount.fs_type.as_str() {
             "cgroup2" => String::new(),
-            "cgroup" => kind.nth(1)?.to_owned(),
+            "cgroup" => Vec::from_iter(mount.super_options.into_keys()).join(","),
             _ => return None,
         };
-        Some(Mount { controllers, top, place })
+        Some(Mount { controllers, top: mount.root, place: mount.mount_point })
     }
 
     /// `path` relative to the top of this mount, if it is below.

@@ -29,6 +29,7 @@ use cgroup::Cgroups;
 use hustings_core::load::Load;
 use own::OwnCpu;
 use pressure::Pressure;
+use procfs_core::{FromRead, LoadAverage};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -237,11 +238,8 @@ impl Sampler {
 
     /// The share of runnable threads for which there is no core, from `/proc/loadavg`.
     fn waiting_share(&self, places: f64) -> f64 {
-        let running = read(&self.root.join("proc/loadavg")).and_then(|text| {
-            let (running, _) = text.split_whitespace().nth(3)?.split_once('/')?;
-            running.parse::<f64>().ok()
-        });
-        match running {
+        let load = LoadAverage::from_file(self.root.join("proc/loadavg")).ok();
+        match load.map(|load| f64::from(load.cur)) {
             // This thread itself counts as running.
             Some(running) if places > 0.0 && running - 1.0 > places => {
                 1.0 - places / (running - 1.0)

@@ -8,6 +8,8 @@
 use super::window::Window;
 use super::{is_linux, read};
 use crate::platform::process_tree;
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,8 +18,6 @@ use std::time::Duration;
 const SPAN: Duration = Duration::from_secs(2);
 /// `USER_HZ`, the unit of `/proc`: 100 on all supported architectures.
 const TICKS_PER_S: f64 = 100.0;
-/// Position of `utime` after the name: it is field 14, and the name is field 2. `stime` follows it.
-const UTIME: usize = 14 - 3;
 
 #[derive(Debug)]
 pub(super) struct OwnCpu {
@@ -128,27 +128,24 @@ fn portable_cpu_s(process: u32) -> Option<f64> {
     Some(process_tree::cpu_ms(process)? as f64 / 1_000.0)
 }
 
-/// User and system time in seconds. The name is in parentheses and may contain parentheses itself.
+/// User and system time in seconds, from the file `stat` of a process or thread.
 fn cpu_s(stat: &str) -> Option<f64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(UTIME);
-    let mut next = || fields.next()?.parse::<u64>().ok();
-    let (user, system) = (next()?, next()?);
-    Some((user as f64 + system as f64) / TICKS_PER_S)
+    let stat = Stat::from_read(stat.as_bytes()).ok()?;
+    Some((stat.utime as f64 + stat.stime as f64) / TICKS_PER_S)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::stat_line;
     use super::*;
 
     #[test]
     fn runners_that_come_and_go_add_up() {
         let root = std::env::temp_dir().join(format!("hustings-own-{}", std::process::id()));
-        let write = |pid: u32, ticks: u32| {
+        let write = |pid: u32, ticks: u64| {
             let folder = root.join(format!("proc/{pid}"));
             std::fs::create_dir_all(&folder).unwrap();
-            let text = format!("{pid} (x) S 1 7 7 0 -1 4194560 900 0 0 0 {ticks} 0 0 0 20 0 8 0");
-            std::fs::write(folder.join("stat"), text).unwrap();
+            std::fs::write(folder.join("stat"), stat_line("x", ticks, 0)).unwrap();
         };
         let mut tasks = TasksCpu::below(root.join("proc"));
         let at = Duration::from_secs;
@@ -177,11 +174,11 @@ mod tests {
 
     #[test]
     fn user_and_system_time_add_up_whatever_the_process_is_called() {
-        let rest = "S 1 7 7 0 -1 4194560 900 0 0 0 250 50 9000 9000 20 0 8 0 5 1 2";
         for name in ["hustings", "a b", "x) R 9 (", "()", ""] {
-            assert_eq!(cpu_s(&format!("7 ({name}) {rest}")), Some(3.0), "{name:?}");
+            assert_eq!(cpu_s(&stat_line(name, 250, 50)), Some(3.0), "{name:?}");
         }
-        for bad in ["", "7", "7 (x)", "7 (x) S 1 2 3", &rest.replace("250", "-1")] {
+        for bad in ["", "7", "7 (x", "7 (x) S 1 2 3", &stat_line("x", 250, 50).replace("250", "-1")]
+        {
             assert_eq!(cpu_s(bad), None, "{bad:?}");
         }
     }

@@ -55,7 +55,7 @@ impl Pressure {
 /// `total` of the line `some avg10=.. avg60=.. avg300=.. total=..`, in microseconds.
 fn some_total_us(text: &str) -> Option<u64> {
     let line = text.lines().find(|line| line.starts_with("some "))?;
-    line.split_whitespace().find_map(|word| word.strip_prefix("total="))?.parse().ok()
+    Some(procfs_core::parse_pressure_record(line).ok()?.total)
 }
 
 #[cfg(test)]
@@ -67,7 +67,8 @@ mod tests {
         let text = "some avg10=0.49 avg60=0.74 avg300=1.48 total=55317981\n\
                     full avg10=0.00 avg60=0.00 avg300=0.00 total=7\n";
         assert_eq!(some_total_us(text), Some(55_317_981));
-        for bad in ["", "full total=3", "some avg10=0.0", "some total=-1", "some total=1e9"] {
+        let total = |number| text.replace("55317981", number);
+        for bad in ["", "full total=3", "some avg10=0.0", &total("-1"), &total("1e9")] {
             assert_eq!(some_total_us(bad), None, "{bad:?}");
         }
     }

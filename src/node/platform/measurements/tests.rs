@@ -304,10 +304,15 @@ fn own_sampler(tree: &Tree) -> Sampler {
     sampler
 }
 
+/// The file `stat` of a process that has used this CPU time, in hundredths of a second.
+pub(super) fn stat_line(name: &str, user: u64, system: u64) -> String {
+    let rest = " 0".repeat(15);
+    format!("7 ({name}) S 1 7 7 0 -1 4194560 900 0 0 0 {user} {system} 9000 9000 20 0 8 0 5{rest}")
+}
+
 /// Sets the CPU time that the process has used, in hundredths of a second.
 fn own(tree: &Tree, user: u64, system: u64) {
-    let text = format!("7 (node (1)) S 1 7 7 0 -1 4194560 900 0 0 0 {user} {system} 9000 9000 20");
-    tree.put("proc/self/stat", text);
+    tree.put("proc/self/stat", stat_line("node (1)", user, system));
 }
 
 #[test]
@@ -442,7 +447,7 @@ fn figures_beyond_all_bounds_stay_ratios() {
                 .put(&format!("{V2}/memory.current"), used)
                 .put(&format!("{V2}/memory.stat"), format!("inactive_file {used}\n"))
                 .put(&format!("{V2}/cpu.stat"), format!("usage_usec {used}\nnr_periods {limit}\n"))
-                .put("proc/pressure/cpu", format!("some avg10=-1 total={used}\n"))
+                .put("proc/pressure/cpu", format!("some avg10=-1 avg60=0 avg300=0 total={used}\n"))
                 .put("proc/loadavg", format!("0 0 0 {used}/{limit} 1\n"));
             let mut sampler = own_sampler(&tree);
             for now in [0, 1_000, 2_000] {
@@ -616,9 +621,9 @@ fn a_quota_without_an_account_is_compared_with_its_processes() {
         .put("sys/fs/cgroup/cpu/half/cpu.cfs_period_us", "100000\n")
         .put("sys/fs/cgroup/cpu/half/cgroup.procs", "7\n8\n")
         .put("sys/fs/cgroup/cpuacct/cpuacct.usage", "0\n");
-    let used = |ticks: u32| {
-        let text = |pid| format!("{pid} (x) S 1 7 7 0 -1 4194560 900 0 0 0 {ticks} 0 0 0 20 0 8 0");
-        tree.put("proc/7/stat", text(7)).put("proc/8/stat", text(8));
+    let used = |ticks: u64| {
+        let text = stat_line("x", ticks, 0);
+        tree.put("proc/7/stat", &text).put("proc/8/stat", &text);
     };
     let mut sampler = tree.sampler();
     used(900);
