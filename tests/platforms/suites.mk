@@ -13,7 +13,7 @@ cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z buil
 # $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
 guest_packages = $(PIP_INSTALL) --upgrade --only-binary :all: \
 	--python-version 3.11 $(1:%=--platform %) --target $(2) $(3)
-GUEST_PACKAGES := cloudpickle rich tqdm matplotlib pytest pytest-asyncio pytest-timeout
+GUEST_PACKAGES := cloudpickle psutil tqdm matplotlib pytest pytest-asyncio pytest-timeout
 GUEST_TESTS := -m pytest -v -p no:cacheprovider --timeout 900 --timeout-method thread \
 	tests/python/systems/test_everywhere.py
 WITH_LINUX_NODES = $(IN_VENV) $(BIN)/python tests/platforms/with_linux_nodes.py
