@@ -11,7 +11,6 @@ pub mod config;
 pub mod election;
 pub mod engine;
 pub mod error;
-pub mod feature;
 pub mod ids;
 pub mod leadership;
 pub mod load;

@@ -634,15 +634,6 @@ pub enum Refusal {
     TooDeep,
     /// The id is known, with different content.
     Conflict,
-    /// An option of the task needs a feature level that not every member knows.
-    BelowLevel {
-        /// The option, for people.
-        what: &'static str,
-        /// Feature level of the option.
-        needs: u32,
-        /// Feature level of the cluster.
-        level: u32,
-    },
     /// The id is so old that the cluster may have forgotten its task.
     IdExpired,
     /// The task has finished, and its outcome is no longer kept.

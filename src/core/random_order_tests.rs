@@ -4,7 +4,6 @@
 use crate::MonotonicTime;
 use crate::config::{Config, Placement};
 use crate::engine::{EngineOptions, Intervals};
-use crate::feature::LATEST_LEVEL;
 use crate::ids::{FencingToken, NodeId, SessionId, TaskId};
 use crate::load::Load;
 use crate::messages::{Change, Event, Finished, FromClient, ToClient};
@@ -15,6 +14,7 @@ use crate::state::command::{
     AssignCause, Codec, Function, FunctionSource, Member, Outcome, Payload, Report, TaskSpec,
     Timing,
 };
+use crate::state::levels::LATEST_LEVEL;
 use crate::task::Limit;
 use crate::testing::{Notice, TestCluster};
 use bytes::Bytes;
@@ -44,18 +44,14 @@ struct Scenario {
     delivered: BTreeMap<TaskId, Arc<Finished>>,
     late: usize,
     stolen: usize,
-    /// Feature level of the nodes.
-    level: u32,
+    /// True if most tasks have a limit.
+    has_limits: bool,
     /// When attempts with a limit started, by key and by the clock of the log.
     starts: BTreeMap<Arc<str>, Vec<u64>>,
 }
 
 impl Scenario {
     fn new(seed: u64, nodes: u64, placement: Placement) -> Self {
-        Scenario::at_level(0, seed, nodes, placement)
-    }
-
-    fn at_level(level: u32, seed: u64, nodes: u64, placement: Placement) -> Self {
         let mut config = Config { placement, ..Config::default() };
         config.steal.reach = f64::INFINITY;
         config.steal.cooldown = Duration::ZERO;
@@ -71,7 +67,7 @@ impl Scenario {
             delivered: BTreeMap::new(),
             late: 0,
             stolen: 0,
-            level,
+            has_limits: false,
             starts: BTreeMap::new(),
         };
         (1..=nodes).for_each(|id| scenario.start(NodeId(id)));
@@ -91,7 +87,7 @@ impl Scenario {
     }
 
     fn start(&mut self, id: NodeId) {
-        let (address, level) = (id.to_string(), self.level);
+        let (address, level) = (id.to_string(), LATEST_LEVEL);
         let member = Member { id, slots: 2, address, level, ..Member::default() };
         self.cluster.start(member, self.rng.draw());
         let load = Load { cpu_available: 1.0, ..Load::default() };
@@ -205,7 +201,7 @@ impl Scenario {
     }
 
     fn submit_with(&mut self, id: u128, function: &Arc<Function>, timing: Timing) {
-        let limit = (self.level > 1 && !id.is_multiple_of(4)).then(|| {
+        let limit = (self.has_limits && !id.is_multiple_of(4)).then(|| {
             let (key, concurrent) = (format!("k{}", id % 4).into(), id as u32 % 4);
             Arc::new(Limit { key, concurrent, per_second: 5_000 })
         });
@@ -386,7 +382,8 @@ fn a_node_whose_lease_ran_out_comes_back_and_its_completion_is_refused() {
 #[test]
 fn limits_hold_under_deaths_and_new_leaders_and_every_task_gets_its_turn() {
     for seed in 0..60 {
-        let mut scenario = Scenario::at_level(LATEST_LEVEL, seed, 4, Placement::Random);
+        let mut scenario =
+            Scenario { has_limits: true, ..Scenario::new(seed, 4, Placement::Random) };
         scenario.run(60, Faults { deaths: seed % 2 == 0, leader_changes: true, timing: false });
         assert_eq!(scenario.starts.len(), 3, "seed {seed}");
         assert_eq!(scenario.leader().limited().depths(), [0; 10], "seed {seed}");

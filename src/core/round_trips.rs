@@ -79,8 +79,6 @@ impl Limit {
     pub const CONFIRMATION: Limit = writing(4.0, 400);
     /// The commit of a claim or of a change of the voters, with the entries before it.
     pub const COMMIT: Limit = writing(10.0, 5_000);
-    /// The sessions and commits with which a new cluster reaches its feature level.
-    pub const FEATURE_LEVEL: Limit = writing(30.0, 5_000);
     /// A voter that was silent for longer does not count as reachable.
     pub(crate) const REACHABLE: Limit = reading(5.0, 1_000);
     /// A handover by request, with the repair if it fails.

@@ -3,7 +3,7 @@
 use super::runtime::{Resident, SLICE, process};
 use bytes::Bytes;
 use hustings_core::error::Error;
-use hustings_core::ids::{BlobRef, FunctionHash, TaskId};
+use hustings_core::ids::{BlobRef, TaskId};
 use hustings_core::proto::{
     CacheEntry, DescribeRequest, DescribeResponse, ExplainResponse, ListCacheRequest, ScheduleInfo,
     SendSignalResponse, Signal, StepsRequest, StepsResponse,
@@ -60,9 +60,9 @@ pub(super) trait Backend: Send + Sync {
     /// Uploads a value for the next request; see [`Client::put_blob`].
     fn put_blob(&self, upload: Upload, purpose: Purpose) -> PyResult<()>;
     fn get_blob(&self, blob: BlobRef, task: TaskId) -> PyResult<Bytes>;
-    fn share(&self, upload: Upload) -> PyResult<Option<Arc<SharedPart>>>;
+    fn share(&self, upload: Upload) -> PyResult<Arc<SharedPart>>;
     /// Uploads the arguments. Parts and the function were uploaded before, but are uploaded again if the request
-    /// `is_final` or the cluster would not say that it has dropped them.
+    /// `is_final`.
     fn upload(&self, task: &TaskSpec, all: &Attachments, is_final: bool) -> PyResult<()>;
 }
 
@@ -141,15 +141,12 @@ impl Backend for Connected {
         self.0.ask(|client| async move { client.get_blob(blob, task).await })
     }
 
-    fn share(&self, upload: Upload) -> PyResult<Option<Arc<SharedPart>>> {
+    fn share(&self, upload: Upload) -> PyResult<Arc<SharedPart>> {
         self.0.ask(|client| async move { client.share(upload).await })
     }
 
     fn upload(&self, task: &TaskSpec, all: &Attachments, is_final: bool) -> PyResult<()> {
-        let hash = FunctionHash::from_bytes(&task.function_hash);
-        let has_earlier =
-            hash.is_some_and(|hash| self.0.is_large_function(hash)) || !all.parts.is_empty();
-        if is_final || (has_earlier && !self.0.lists_uploads()) {
+        if is_final {
             let (task, all) = (task.clone(), all.clone());
             return self.0.ask(|client| async move { client.upload_all(&task, &all).await });
         }

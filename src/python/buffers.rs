@@ -11,7 +11,7 @@ use pyo3::ffi;
 use pyo3::prelude::*;
 use std::ffi::c_int;
 
-/// The start of a pickled result whose arrays use its memory; see `hustings._mapped_pickle`.
+/// The start of a pickled result whose arrays use its memory; see `hustings._serialization.mapped_pickle`.
 const MAPPED_PICKLE: &[u8] = b"\x80\x05C\x10hustings buffers0";
 
 /// A value as a Python buffer.

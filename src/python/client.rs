@@ -291,7 +291,7 @@ impl Client {
         buffer: &Bound<'_, PyAny>,
         known: &Dict<'_>,
         seen: Option<&Bound<'_, PySet>>,
-    ) -> PyResult<Option<Py<Part>>> {
+    ) -> PyResult<Py<Part>> {
         parts::share(py, self.own()?, buffer, known, seen)
     }
 

@@ -175,8 +175,8 @@ impl Backend for Inline {
         Ok(lock(&self.cluster).blob(blob))
     }
 
-    fn share(&self, upload: client::Upload) -> PyResult<Option<Arc<client::SharedPart>>> {
-        Ok(Some(client::SharedPart::local(upload)))
+    fn share(&self, upload: client::Upload) -> PyResult<Arc<client::SharedPart>> {
+        Ok(client::SharedPart::local(upload))
     }
 
     fn upload(&self, _: &pb::TaskSpec, all: &client::Attachments, _: bool) -> PyResult<()> {

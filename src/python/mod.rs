@@ -95,7 +95,6 @@ mod _core {
         task_list::TaskList,
         usable_cores,
     };
-    use hustings_core::feature::Feature;
     use hustings_node::platform::System;
     use pyo3::exceptions::PyImportError;
     use pyo3::prelude::*;
@@ -111,19 +110,6 @@ mod _core {
         module.add("VIEW_STYLE", hustings_node::dashboard::STYLE)?;
         module.add("MAX_ACTION_BYTES", hustings_node::dashboard::MAX_ACTION_BYTES)?;
         module.add("MAX_BUNDLE_DATA", hustings_core::task::Bundle::MAX_DATA)?;
-        let features = [
-            Feature::Schedules,
-            Feature::ManyParts,
-            Feature::TimedChunks,
-            Feature::SharedGlobals,
-            Feature::ExplicitFields,
-            Feature::Bundles,
-            Feature::BundleData,
-            Feature::Workflows,
-            Feature::Deploys,
-        ];
-        let levels = features.map(|feature| (format!("{feature:?}"), feature.level()));
-        module.add("FEATURE_LEVELS", std::collections::BTreeMap::from(levels))?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
         // Otherwise `_core.pyi` would have to repeat every name.
         module.delattr("__all__")

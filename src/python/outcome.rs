@@ -1,4 +1,4 @@
-//! Converts outcomes to Python values and exceptions, with the hooks that `hustings.codec` sets.
+//! Converts outcomes to Python values and exceptions, with the hooks that `hustings._serialization.codec` sets.
 
 use super::attempt::codec_name;
 use super::buffers::{Buffer, new_bytes, pickled_bytes};

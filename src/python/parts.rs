@@ -67,15 +67,14 @@ pub(super) fn defer(
 }
 
 /// Uploads a contiguous buffer as a part. Reuses a part from `known`, which maps addresses to parts, if the content is
-/// unchanged. Buffers in `seen` are assumed to be unchanged. Returns `None` if the buffer must be sent with the
-/// arguments, because the cluster does not support shared parts.
+/// unchanged. Buffers in `seen` are assumed to be unchanged.
 pub(super) fn share(
     py: Python<'_>,
     home: &Arc<Home>,
     buffer: &Bound<'_, PyAny>,
     known: &Bound<'_, PyDict>,
     seen: Option<&Bound<'_, PySet>>,
-) -> PyResult<Option<Py<Part>>> {
+) -> PyResult<Py<Part>> {
     let buffer = contiguous(buffer)?;
     let (address, size) = (buffer.buf_ptr() as usize, buffer.len_bytes());
     let part =
@@ -86,19 +85,19 @@ pub(super) fn share(
     });
     let is_seen = seen.map_or(Ok(false), |seen| seen.contains((address, size)))?;
     if let Some(part) = part.as_ref().filter(|_| is_seen) {
-        return Ok(Some(part.clone_ref(py)));
+        return Ok(part.clone_ref(py));
     }
     let digest = py.detach(|| xxh3_128(memory(&buffer)));
     let part = match part.filter(|part| part.get().digest == digest) {
         Some(part) => part,
         None => {
             let upload = py.detach(|| copy_of(memory(&buffer)))?;
-            let Some(part) = home.backend.share(upload)? else { return Ok(None) };
+            let part = home.backend.share(upload)?;
             let part = Py::new(py, Part { part, home: home.clone(), digest })?;
             known.set_item(address, part.clone_ref(py))?;
             part
         }
     };
     seen.map_or(Ok(()), |seen| seen.add((address, size)))?;
-    Ok(Some(part))
+    Ok(part)
 }

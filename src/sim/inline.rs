@@ -216,8 +216,7 @@ impl InlineCluster {
     pub fn journal(&mut self, request: pb::StepsRequest) -> Result<pb::StepsResponse> {
         let refused = |status: &str| Error::config("step", status);
         let (state, log_ms) = (self.cluster.state(), self.scheduler().log_ms(self.cluster.now));
-        let request =
-            AttemptRequest::new(request, state, log_ms).map_err(|s| refused(s.message()))?;
+        let request = AttemptRequest::new(request, log_ms).map_err(|s| refused(s.message()))?;
         let change =
             request.change(state, &self.limits, log_ms).map_err(|s| refused(s.message()))?;
         if let Some((task, change)) = change {

@@ -2,10 +2,8 @@
 
 use crate::bugs::Bug;
 use crate::invariants::Fact;
-use crate::world::{SimVoter, World};
-use hustings_core::feature::Feature;
+use crate::world::World;
 use hustings_core::leadership::MAX_DRIFT;
-use hustings_core::state::command::{Batch, Command};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -25,7 +23,6 @@ pub(super) async fn watch(world: Arc<World>, job_step: Duration) {
                 return;
             }
             post.consensus.want_leadership();
-            raise_level(&world, &post).await;
             let (token, until) = last_read.entry(post.id).or_default();
             if world.bug != Some(Bug::LeaseClockStops) || !post.life.is_frozen() {
                 let (held, now) = (post.consensus.held_leadership(), world.clock.now());
@@ -47,20 +44,5 @@ pub(super) async fn watch(world: Arc<World>, job_step: Duration) {
             }
         }
         world.note(Fact::Held(holders));
-    }
-}
-
-/// Without tasks there is no task loop, which would do this.
-async fn raise_level(world: &World, post: &SimVoter) {
-    if post.consensus.state().lock().supports(Feature::Leadership) || !world.places().is_empty() {
-        return;
-    }
-    let view = post.consensus.view();
-    if view.ready {
-        let raise = Batch {
-            at_ms: 0,
-            commands: vec![Command::Raise { level: Feature::Leadership.level() }],
-        };
-        drop(post.consensus.propose(view.term, raise).await);
     }
 }

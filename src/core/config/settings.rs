@@ -5,7 +5,7 @@
 
 use super::declaration::{Number, Setting, name, settings};
 use super::{Distances, OutOfReach, Placement};
-use crate::feature::LATEST_LEVEL;
+use crate::state::levels::{LATEST_LEVEL, OLDEST_LEVEL};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -233,7 +233,7 @@ settings! {
             "how long a generator waits for a sign of its reader";
         /// The highest feature level that this node reports. The cluster does not rise above it while the node is a
         /// member.
-        pub feature_level: u32 = LATEST_LEVEL, [1.0, LATEST_LEVEL as f64],
+        pub feature_level: u32 = LATEST_LEVEL, [OLDEST_LEVEL as f64, LATEST_LEVEL as f64],
             "highest feature level this node admits to know; while it is a member, the cluster stays there";
         /// Log entries after which a snapshot is taken and the log is purged, once they have at least half the size of
         /// the snapshot.

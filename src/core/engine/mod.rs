@@ -30,6 +30,7 @@ use crate::scheduler::nodes::workers::IDLE_STATUSES_PER_LEASE;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::command::{Batch, Command, Member};
+use crate::state::levels::OLDEST_LEVEL;
 use crate::values::uploads::{Denial, Holders, Purpose};
 use crate::values::{Lease, Stamp, ValueCommand};
 use crate::worker::Worker;
@@ -136,6 +137,8 @@ pub struct Engine {
     /// True once this start of the node was in the log. Its admission was written after the start, so from then on the
     /// node knows how much time has passed since the last entry.
     was_admitted: bool,
+    /// True once this node has seen the log at [`OLDEST_LEVEL`] or above, while it led.
+    is_level_reached: bool,
     /// The id and the incarnation of this node.
     me: (NodeId, u64),
     /// The reasons to take no work: a drain, and a disk that hangs.
@@ -212,7 +215,7 @@ impl Engine {
                 // A later term has rebuilt the scheduler from the log, and may have decided otherwise since.
                 if is_committed && term == scheduler.term() {
                     scheduler.on_committed(&commands);
-                } else if term == scheduler.term() {
+                } else if term == scheduler.term() && self.is_level_reached {
                     self.lead(now, env, |s, step| s.on_proposal_failed(step, commands));
                 }
             }
@@ -308,10 +311,25 @@ impl Engine {
             announcements.tell_members(now, &env.state(), &self.voters, out);
         }
         self.send_status(now, env);
-        while let Some(commands) = self.in_flight.next_entry(&mut self.out.commands) {
+        while let Some(commands) = self.next_entry(env) {
             let batch = Batch { at_ms: self.scheduler.log_ms(now), commands };
             self.out.push(Effect::Propose { term: self.scheduler.term(), batch });
         }
+    }
+
+    /// The commands of the next entry, if one may be proposed now. All commands wait until the log is at
+    /// [`OLDEST_LEVEL`], so none is applied by the rules of an earlier release.
+    fn next_entry(&mut self, env: &impl Environment) -> Option<Vec<Command>> {
+        if !self.is_level_reached && self.scheduler.follows_log() {
+            let state = env.state();
+            self.is_level_reached = state.level() >= OLDEST_LEVEL;
+            if !self.is_level_reached {
+                let may_raise = self.in_flight.is_empty() && self.scheduler.leads();
+                let mut raise = may_raise.then(|| state.raise_to_oldest_level().collect())?;
+                return self.in_flight.next_entry(&mut raise);
+            }
+        }
+        self.in_flight.next_entry(&mut self.out.commands)
     }
 
     /// Returns the next effect to perform.

@@ -41,6 +41,10 @@ impl InFlight {
         Some(commands)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries == 0
+    }
+
     /// An entry with this many commands was committed, or has failed.
     pub(super) fn end(&mut self, commands: usize) {
         self.entries = self.entries.saturating_sub(1);

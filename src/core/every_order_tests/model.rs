@@ -5,7 +5,6 @@ use bytes::Bytes;
 use hustings_core::MonotonicTime;
 use hustings_core::config::{Config, Placement};
 use hustings_core::engine::{EngineOptions, Intervals};
-use hustings_core::feature::LATEST_LEVEL;
 use hustings_core::ids::{FencingToken, NodeId, SessionId, TaskId};
 use hustings_core::load::Load;
 use hustings_core::messages::{Change, Event, Finished, FromClient, ToClient};
@@ -13,6 +12,7 @@ use hustings_core::state::command::{
     AssignCause, Codec, Command, Function, FunctionSource, Member, Payload, ReleaseCause, Report,
     TaskSpec,
 };
+use hustings_core::state::levels::LATEST_LEVEL;
 use hustings_core::task::{Input, Limit};
 use hustings_core::testing::{Delivery, Entry, Notice, TestCluster, TestNode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,8 +109,8 @@ impl Model {
     }
 
     fn join(&mut self, id: NodeId) {
-        let level = if self.size.order == Order::None { 0 } else { LATEST_LEVEL };
-        let member = Member { id, slots: 1, level, address: id.to_string(), ..Member::default() };
+        let (level, address) = (LATEST_LEVEL, id.to_string());
+        let member = Member { id, slots: 1, level, address, ..Member::default() };
         self.cluster.start(member.clone(), 0);
         let load = Load { cpu_available: 1.0, ..Load::default() };
         self.cluster.step(id, Event::Measured { load, score: 1.0 });

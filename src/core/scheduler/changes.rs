@@ -9,7 +9,7 @@ use crate::outbox::Outbox;
 use crate::proto::DiagnosisKind;
 use crate::record::{Record, RecordKind};
 use crate::state::active::{ActiveTask, Holder, spec_bytes};
-use crate::state::command::{AssignCause, TaskSpec};
+use crate::state::command::{AssignCause, Command, TaskSpec};
 use crate::values::ValueChange;
 
 impl Scheduler {
@@ -196,7 +196,7 @@ impl Scheduler {
         let Some(holder) = step.task(task).and_then(|live| live.holder) else { return };
         let held = self.workers.get(&holder.node).and_then(|worker| worker.holds.get(task));
         if held.is_some_and(|held| held.leaving && held.token == holder.token) {
-            step.out.propose([step.state.release_unstarted(task, holder.token)]);
+            step.out.propose([Command::release_unstarted(task, holder.token)]);
         }
     }
 

@@ -36,7 +36,6 @@ mod timers;
 
 use crate::MonotonicTime;
 use crate::config::Config;
-use crate::feature::Feature;
 use crate::ids::{LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::messages::{Change, FromClient, Refusal, ToClient, ToLeader};
 use crate::outbox::Outbox;
@@ -225,7 +224,7 @@ impl Scheduler {
                 if step.state.rules().is_none_or(|rules| rules.dropped_bytes == 0) {
                     released.dropped.clear();
                 }
-                if step.state.supports(Feature::Reservations) && !released.is_empty() {
+                if !released.is_empty() {
                     acknowledgements::keep_unreceived(&mut released.received, step.state, session);
                     step.out.propose([Command::ReleaseOutcomes { session, released }]);
                 }

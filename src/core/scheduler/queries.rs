@@ -7,7 +7,6 @@ use super::steal::PendingSteals;
 use super::{LogClock, Scheduler};
 use crate::MonotonicTime;
 use crate::config::Limits;
-use crate::feature::FIRST_LEVEL;
 use crate::ids::{NodeId, Term};
 use crate::state::ClusterState;
 use std::collections::BTreeMap;
@@ -71,10 +70,9 @@ impl Scheduler {
         self.limits.get()
     }
 
-    /// True while the feature level is about to rise: all members know a higher one, or a founder is still to join.
+    /// True while this node leads a new cluster, and waits for a founder to join.
     pub fn is_gathering(&self, now: MonotonicTime, state: &ClusterState) -> bool {
-        let is_new = state.level() == FIRST_LEVEL && self.voters.are_joining(now, state);
-        self.leading && (is_new || state.next_level(self.voters.ids()).is_some())
+        self.leading && self.voters.are_joining(now, state)
     }
 
     /// The slots that the running attempts of each client take. A call that shares a slot counts as its fraction.

@@ -6,7 +6,6 @@
 
 use super::{Scheduler, Step};
 use crate::config::{Config, Limits};
-use crate::feature::Feature;
 use crate::outbox::Outbox;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Rules};
@@ -55,19 +54,15 @@ impl FittedLimits {
         raise: Option<u32>,
         out: &mut Outbox,
     ) {
-        let level = raise.unwrap_or(state.level());
-        let is_external = self.has_store && Feature::ExternalStore.exists_at(level);
+        let is_external = self.has_store;
         self.limits = self.fit(capacity, is_external);
-        let mut rules = self.rules(level, capacity, is_external);
+        let mut rules = self.rules(capacity, is_external);
         let logged = state.rules().map_or(0, |rules| rules.capacity.storage);
         let falls = logged > capacity.storage || (state.uses_store() && !is_external);
         self.is_overfull = falls && state.exceeds(&rules);
         if self.is_overfull {
-            rules = self.rules(
-                level,
-                Capacity { storage: logged, ..capacity },
-                is_external || state.uses_store(),
-            );
+            rules = self
+                .rules(Capacity { storage: logged, ..capacity }, is_external || state.uses_store());
         }
         // Unchanged limits are not written again, because the first tasks would wait for that entry.
         if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
@@ -95,13 +90,9 @@ impl FittedLimits {
         limits
     }
 
-    /// The limits for this feature level and capacity.
-    fn rules(&self, level: u32, capacity: Capacity, is_external: bool) -> Rules {
+    /// The limits for this capacity.
+    fn rules(&self, capacity: Capacity, is_external: bool) -> Rules {
         let limits = self.fit(capacity, is_external);
-        let lists_uploads = Feature::ListedValues.exists_at(level);
-        let with_failures = |bound| if Feature::FailedTasks.exists_at(level) { bound } else { 0 };
-        let with_journal = |bound| if Feature::Journal.exists_at(level) { bound } else { 0 };
-        let with_cache = |bound| if Feature::Cache.exists_at(level) { bound } else { 0 };
         Rules {
             crash_budget: limits.crash_budget,
             outcomes: limits.outcomes,
@@ -109,25 +100,20 @@ impl FittedLimits {
             outcome_ttl_ms: limits.outcome_ttl.as_millis() as u64,
             id_memory_ms: limits.id_memory.as_millis() as u64,
             remembered_ids: limits.remembered_ids,
-            failures: with_failures(limits.failures),
-            failure_bytes: with_failures(limits.failure_bytes),
-            failure_ttl_ms: with_failures(limits.failure_ttl.as_millis() as u64),
-            argument_bytes: with_failures(limits.argument_bytes),
-            queued_bytes: with_failures(limits.queued_bytes),
-            blobs_bytes: if lists_uploads { limits.blobs_bytes } else { 0 },
-            capacity: if lists_uploads { capacity } else { Capacity::default() },
-            journal_bytes: with_journal(limits.journal_bytes),
-            cleanup_grace_ms: with_journal(limits.cleanup_grace.as_millis() as u64),
-            cache_bytes: with_cache(limits.cache_bytes),
-            dropped_bytes: if limits.expires_by_time() {
-                0
-            } else {
-                with_cache(limits.dropped_bytes)
-            },
-            unread_ttl_ms: with_cache(limits.unread_ttl.as_millis() as u64),
+            failures: limits.failures,
+            failure_bytes: limits.failure_bytes,
+            failure_ttl_ms: limits.failure_ttl.as_millis() as u64,
+            argument_bytes: limits.argument_bytes,
+            queued_bytes: limits.queued_bytes,
+            blobs_bytes: limits.blobs_bytes,
+            capacity,
+            journal_bytes: limits.journal_bytes,
+            cleanup_grace_ms: limits.cleanup_grace.as_millis() as u64,
+            cache_bytes: limits.cache_bytes,
+            dropped_bytes: if limits.expires_by_time() { 0 } else { limits.dropped_bytes },
+            unread_ttl_ms: limits.unread_ttl.as_millis() as u64,
             is_external,
-            keeps_large_arguments: Feature::LargeArguments.exists_at(level)
-                && limits.argument_bytes == Limits::default().argument_bytes,
+            keeps_large_arguments: limits.argument_bytes == Limits::default().argument_bytes,
         }
     }
 }

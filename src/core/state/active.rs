@@ -365,7 +365,7 @@ pub(super) fn has_fingerprint(spec: &TaskSpec, known: u64, level: u32) -> bool {
     let compared = if stable_digest(spec) == 0 { !STABLE_HALF } else { STABLE_HALF };
     known == released_fingerprint(spec)
         || known == former_fingerprint(spec)
-        || (crate::feature::Feature::StableDigests.exists_at(level)
+        || (level >= super::replay_rules::ReplayRule::StableDigests.level()
             && (known ^ fingerprint(spec)) & compared == 0)
 }
 

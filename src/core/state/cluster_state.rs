@@ -15,12 +15,12 @@ use super::outline::LogOutline;
 use super::requests::NodeRequests;
 use super::retention::{Done, Retention};
 use super::schedules::Scheduled;
-use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
+use crate::state::replay_rules::ReplayRule;
 use crate::values::ValueStatus;
 use crate::values::table::{Use, ValueTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,7 +81,7 @@ pub struct ClusterState {
     pub(super) paused: BTreeSet<String>,
     pub(super) node_requests: NodeRequests,
     pub(super) lease: LeaseRecord,
-    /// The greatest token that was given from [`Feature::ClockTokens`] on.
+    /// The greatest token that was given from [`ReplayRule::ClockTokens`] on.
     pub(super) last_token: FencingToken,
     pub(super) notes: Notes,
     /// Set only on the way into and out of a snapshot, since the state sees no terms.
@@ -315,7 +315,7 @@ impl ClusterState {
             let (now_ms, live_bytes) = (self.clock_ms, self.live_bytes());
             self.retention.expire(now_ms, rules, &mut self.blobs);
             self.cache.trim(rules, &mut self.blobs);
-            let is_fair = self.supports(Feature::FairEviction);
+            let is_fair = self.follows(ReplayRule::FairEviction);
             for spec in self.failures.expire(now_ms, (rules, is_fair), live_bytes, &mut self.blobs)
             {
                 self.forget_journal(&spec);
@@ -333,7 +333,7 @@ impl ClusterState {
             command,
             Command::Submit { .. } | Command::Assign { .. } | Command::AssignAfter { .. }
         );
-        if !assigns || !self.supports(Feature::ClockTokens) {
+        if !assigns || !self.follows(ReplayRule::ClockTokens) {
             return least;
         }
         let by_clock = FencingToken(self.clock_ms.saturating_mul(1_000));
@@ -419,15 +419,15 @@ impl ClusterState {
             Command::FireSchedule(fire) => self.fire_schedule(token, fire, out),
             Command::Adopt(rules) => {
                 let failures =
-                    if !self.supports(Feature::FailedTasks) { 0 } else { rules.failures };
+                    if !self.follows(ReplayRule::FailedTasks) { 0 } else { rules.failures };
                 let blobs_bytes =
-                    if !self.supports(Feature::ListedValues) { 0 } else { rules.blobs_bytes };
+                    if !self.follows(ReplayRule::ListedValues) { 0 } else { rules.blobs_bytes };
                 let mut rules = Rules { failures, blobs_bytes, ..*rules };
-                if !self.supports(Feature::Cache) {
+                if !self.follows(ReplayRule::Cache) {
                     (rules.cache_bytes, rules.dropped_bytes, rules.unread_ttl_ms) = (0, 0, 0);
                 }
-                rules.is_external &= self.supports(Feature::ExternalStore);
-                rules.keeps_large_arguments &= self.supports(Feature::LargeArguments);
+                rules.is_external &= self.follows(ReplayRule::ExternalStore);
+                rules.keeps_large_arguments &= self.follows(ReplayRule::LargeArguments);
                 self.rules = Some(rules);
             }
             Command::PauseFunction { name, paused } => {
@@ -483,7 +483,7 @@ impl ClusterState {
     ) {
         let member = self.members.contains_key(&to);
         let is_copy = cause == AssignCause::Copied;
-        let omits = cause == AssignCause::Stolen && self.supports(Feature::UnstartedAttempts);
+        let omits = cause == AssignCause::Stolen && self.follows(ReplayRule::UnstartedAttempts);
         let live = self.live.get_mut(&task).filter(|live| {
             // A node holds at most one attempt of a task, and a task has at most one copy.
             let there = live.holder.iter().chain(&live.copy).any(|holder| holder.node == to);

@@ -1,12 +1,12 @@
 //! The replicated state, tested one log command at a time.
 
 use super::*;
-use crate::feature::{Feature, LATEST_LEVEL};
 use crate::ids::{BlobId, BlobRef, SessionId};
 use crate::messages::{Refusal, RequeueReason};
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
 use crate::state::command::{Codec, Failure, FunctionRef, Payload, ReleaseCause, Report, TaskSpec};
+use crate::state::levels::LATEST_LEVEL;
 use crate::values::{Lease, Stamp, ValueCommand};
 use bytes::Bytes;
 
@@ -411,7 +411,6 @@ fn the_lease_with_the_greatest_token_survives_the_log_and_a_snapshot() {
     let record = |token, length_ms| crate::leadership::LeaseRecord { token, length_ms };
     let commands = [record(5, 800), record(5, 0), record(7, 300), record(6, 0)].map(Command::Lease);
     let batch = Batch { at_ms: 1, commands: commands.to_vec() };
-    assert_eq!(batch.level(), Feature::Leadership.level());
     let mut state = ClusterState::default();
     state.apply(1, &Batch::decode(batch.encode()).unwrap());
     assert_eq!(state.lease(), record(7, 300));

@@ -6,9 +6,9 @@ use super::failures::FailedTask;
 use super::history::{Step, StepKind};
 use super::journal::Journal;
 use super::{ClusterState, output};
-use crate::feature::Feature;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Change, Finished, RequeueReason};
+use crate::state::replay_rules::ReplayRule;
 use crate::task::{Lineage, Marks, Retry};
 use crate::values::table::Use;
 use bytes::Bytes;
@@ -21,14 +21,14 @@ const MAX_DEATH: usize = 200;
 /// Deaths remembered for one task: the last ones.
 const MAX_DEATHS: usize = 16;
 
-impl ClusterState {
+impl Command {
     /// The command for an attempt that its node has given back without starting it.
-    pub(crate) fn release_unstarted(&self, task: TaskId, replaces: FencingToken) -> Command {
-        let is_known = self.supports(Feature::UnstartedAttempts);
-        let cause = if is_known { ReleaseCause::Unstarted } else { ReleaseCause::HandedBack };
-        Command::Release { task, replaces, cause }
+    pub(crate) fn release_unstarted(task: TaskId, replaces: FencingToken) -> Command {
+        Command::Release { task, replaces, cause: ReleaseCause::Unstarted }
     }
+}
 
+impl ClusterState {
     pub(super) fn release(
         &mut self,
         task: TaskId,
@@ -37,7 +37,7 @@ impl ClusterState {
         out: &mut Vec<Change>,
     ) {
         if matches!(cause, ReleaseCause::Unstarted | ReleaseCause::NotLoaded)
-            && self.supports(Feature::UnstartedAttempts)
+            && self.follows(ReplayRule::UnstartedAttempts)
             && let Some(live) = self.live.get_mut(&task)
         {
             live.omit(replaces);
@@ -79,7 +79,7 @@ impl ClusterState {
         output: &Bytes,
         out: &mut Vec<Change>,
     ) {
-        let keeps_errors = self.supports(Feature::LastErrors);
+        let keeps_errors = self.follows(ReplayRule::LastErrors);
         let (is_listing, counts_polls) = (self.lists_uploads(), self.has_journals());
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
@@ -126,7 +126,7 @@ impl ClusterState {
                 if payload.marks.has(Marks::TIMED_OUT) {
                     self.note(task, token, RequeueReason::TimedOut);
                 }
-                if payload.marks.has(Marks::BY_POSITION) && self.supports(Feature::Workflows) {
+                if payload.marks.has(Marks::BY_POSITION) && self.follows(ReplayRule::Workflows) {
                     self.note_step(task, token, StepKind::MatchedByPosition);
                 }
                 if is_workflow && self.drops_signals(task) {
@@ -238,7 +238,9 @@ impl ClusterState {
     /// A lost machine is rarely the task's fault, so the loss that would quarantine it costs a retry while it has one.
     /// Not so for a voter: a task that does kill its machines must not take the majority.
     fn spend_retry_on_loss(&mut self, task: TaskId, token: FencingToken) {
-        let Some(rules) = self.rules.filter(|_| self.supports(Feature::Requeueing)) else { return };
+        let Some(rules) = self.rules.filter(|_| self.follows(ReplayRule::Requeueing)) else {
+            return;
+        };
         let Some(live) = self.live.get_mut(&task) else { return };
         let is_worker = self.members.get(&whose(live, token).0).is_some_and(|member| !member.voter);
         if is_worker && live.crashes >= rules.crash_budget && live.failures < live.spec.retries {
@@ -418,13 +420,13 @@ impl ClusterState {
         let (last_attempt, is_listing) = ((live.holder, live.is_suspended), self.lists_uploads());
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
-        let terms = (self.clock_ms, is_listing, self.supports(Feature::Clients));
+        let terms = (self.clock_ms, is_listing, self.follows(ReplayRule::Clients));
         let signal_ids = self.journal_of(&spec).map(Journal::kept_signal_ids).unwrap_or_default();
         self.retention.keep(finished.clone(), (live, signal_ids), terms, &mut self.blobs);
         if failed {
             self.keep_failed(task, spec.clone());
         } else if self.failures.lacks_inputs()
-            && self.supports(Feature::LateInputs)
+            && self.follows(ReplayRule::LateInputs)
             && let (Outcome::Value(value), Some(rules)) = (&finished.outcome, &self.rules)
         {
             self.failures.keep_input((&spec, value), rules, &mut self.blobs);

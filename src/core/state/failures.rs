@@ -430,10 +430,10 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
-    use crate::feature::LATEST_LEVEL;
     use crate::ids::{BlobId, BlobRef, TaskId};
     use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
     use crate::state::command::{Command, Member, Rules};
+    use crate::state::levels::LATEST_LEVEL;
     use crate::task::{GivenId, Report, TaskSpec};
     use std::sync::Arc;
 
@@ -494,7 +494,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_one_function_evicts_no_failure_of_another_and_is_counted_for_its_time() {
-        let fair = crate::feature::Feature::FairEviction.level();
+        let fair = crate::state::replay_rules::ReplayRule::FairEviction.level();
         for (level, by_bytes) in [(fair, false), (fair, true), (fair - 1, false)] {
             let mut log = log(|rules| {
                 if by_bytes {

@@ -6,9 +6,9 @@ use super::active::ActiveTask;
 use super::command::{Codec, Failure, Outcome, Payload, TaskSpec};
 use super::journal::Replay;
 use super::retention::End;
-use crate::feature::Feature;
 use crate::ids::TaskId;
 use crate::messages::Change;
+use crate::state::replay_rules::ReplayRule;
 use crate::task::Input;
 use crate::values::table::Use;
 use bytes::Bytes;
@@ -113,7 +113,7 @@ impl ClusterState {
             }
         }
         self.end_holds_for(task, out);
-        if self.supports(Feature::LateInputs) {
+        if self.follows(ReplayRule::LateInputs) {
             // A task that fails with one input keeps the values of the others for its retry.
             over.sort_by_key(|(.., outcome)| !matches!(outcome, Outcome::Value(_)));
         }

@@ -3,16 +3,25 @@
 //!
 //! Each member says its highest level when it joins. Once all members know a higher level than the current one, the
 //! leader writes that level to the log. Nodes that know less can then no longer join.
+//!
+//! A cluster serves only from [`OLDEST_LEVEL`] on. A new log, or one that an earlier release has written, is raised to
+//! that level before anything else is proposed.
 
 use super::ClusterState;
-use super::command::Member;
-use crate::feature::{FIRST_LEVEL, Feature};
+use super::command::{Command, Member};
 use crate::ids::NodeId;
 use std::collections::BTreeSet;
 
+/// The level at which each log begins.
+const FIRST_LEVEL: u32 = 1;
+/// The lowest level at which a cluster serves, and that a node must know to join.
+pub const OLDEST_LEVEL: u32 = 19;
+/// The highest level that this version knows.
+pub const LATEST_LEVEL: u32 = 19;
+
 impl Member {
     pub fn knows(&self) -> u32 {
-        self.level.max(1)
+        self.level.max(FIRST_LEVEL)
     }
 }
 
@@ -22,15 +31,19 @@ impl ClusterState {
         FIRST_LEVEL + self.raised
     }
 
-    pub fn supports(&self, feature: Feature) -> bool {
-        feature.exists_at(self.level())
+    /// The commands that raise the log to [`OLDEST_LEVEL`]. Members that know less would void the raise, so they are
+    /// removed first, also voters that are down. Each joins again when it starts with this version.
+    pub(crate) fn raise_to_oldest_level(&self) -> impl Iterator<Item = Command> {
+        let outdated = self.members.values().filter(|member| member.knows() < OLDEST_LEVEL);
+        let removals = outdated.map(|member| Command::Remove { node: member.id });
+        removals.chain([Command::Raise { level: OLDEST_LEVEL }])
     }
 
     /// The level that the cluster can rise to. `None` while a voter is away: it may come back with an older version.
     pub(crate) fn next_level(&self, voters: &BTreeSet<NodeId>) -> Option<u32> {
         let all_here = voters.iter().all(|voter| self.members.contains_key(voter));
         let known = self.members.values().map(Member::knows).min()?;
-        (all_here && known > self.level()).then_some(known)
+        (all_here && known > self.level().max(OLDEST_LEVEL)).then_some(known)
     }
 
     /// Ignored if a member that knows less joined before the command was applied.
@@ -45,7 +58,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::command::{Batch, Command};
+    use crate::state::command::Batch;
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
@@ -63,12 +76,12 @@ mod tests {
     #[test]
     fn the_level_rises_once_every_member_and_voter_knows_more() {
         let voters = BTreeSet::from([A, B]);
-        assert_eq!(state(vec![admit(A, 3)]).next_level(&voters), None, "a voter is away");
-        assert_eq!(state(vec![admit(A, 3), admit(B, 0)]).next_level(&voters), None);
-        let mut both = state(vec![admit(A, 3), admit(B, 2)]);
-        assert_eq!((both.level(), both.next_level(&voters)), (1, Some(2)));
-        both.apply(2, &Batch { at_ms: 2, commands: vec![Command::Raise { level: 2 }] });
-        assert_eq!((both.level(), both.next_level(&voters)), (2, None));
+        assert_eq!(state(vec![admit(A, 21)]).next_level(&voters), None, "a voter is away");
+        assert_eq!(state(vec![admit(A, 21), admit(B, 19)]).next_level(&voters), None);
+        let mut both = state(vec![admit(A, 21), admit(B, 20)]);
+        assert_eq!((both.level(), both.next_level(&voters)), (1, Some(20)));
+        both.apply(2, &Batch { at_ms: 2, commands: vec![Command::Raise { level: 20 }] });
+        assert_eq!((both.level(), both.next_level(&voters)), (20, None));
     }
 
     #[test]

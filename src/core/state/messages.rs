@@ -10,14 +10,13 @@ use crate::convert::Convert;
 use crate::proto::command::Command as Case;
 use crate::proto::function::Source;
 
-use crate::feature::{FIRST_LEVEL, Feature};
+use super::levels::OLDEST_LEVEL;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
 use crate::task::repeats::{LastTask, TASK, encode_field, key_of, take_field};
 use crate::task::{Ended, id_bytes, task_id};
-use crate::values::ValueCommand;
 use crate::values::capacity::Capacity;
 use bytes::{BufMut, Bytes};
 
@@ -25,68 +24,14 @@ use bytes::{BufMut, Bytes};
 const ID: usize = 16;
 
 impl Batch {
-    /// The lowest feature level that a node must know to apply this batch. Every command or field added after level 1
-    /// must appear here.
-    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    /// The lowest feature level that a node must know to apply this batch. Every command or field of a level above
+    /// [`OLDEST_LEVEL`] must appear here.
     pub fn level(&self) -> u32 {
         let level = |command: &Command| match command {
-            Command::Submit { spec, .. } => spec.level(),
-            Command::Complete { report, .. } => report.level(),
-            Command::PutSchedule { schedule, .. } if schedule.task.has_blobs() => {
-                schedule.task.level().max(Feature::ListedValues.level())
-            }
-            Command::PutSchedule { schedule, .. } => {
-                schedule.task.level().max(Feature::Schedules.level())
-            }
-            Command::Adopt(Rules { keeps_large_arguments: true, .. }) => {
-                Feature::LargeArguments.level()
-            }
-            Command::Value(
-                ValueCommand::Store { object: Some(_), .. } | ValueCommand::MakeRoom(_),
-            )
-            | Command::Adopt(Rules { is_external: true, .. }) => Feature::ExternalStore.level(),
-            Command::Value(ValueCommand::EvictSpare(_) | ValueCommand::Checked(_)) => {
-                Feature::StoreUpkeep.level()
-            }
-            Command::Value(_) => Feature::ListedValues.level(),
-            Command::Journal { change, .. } => change.level(),
-            Command::FireSchedule(fire) if fire.scheduled_for_ms > 0 => Feature::Journal.level(),
-            Command::DropSchedule { .. }
-            | Command::PauseSchedule { .. }
-            | Command::FireSchedule(_) => Feature::Schedules.level(),
-            Command::PauseFunction { .. } => Feature::Pausing.level(),
-            Command::RequestNodes(_) => Feature::NodeRequests.level(),
-            Command::Lease(_) => Feature::Leadership.level(),
-            Command::ReleaseOutcomes { .. } => Feature::Reservations.level(),
-            Command::ClearCache { .. } => Feature::Cache.level(),
-            Command::EvictCached(_) => Feature::CacheSlices.level(),
-            Command::Release { cause: ReleaseCause::Requeued, .. } => Feature::Requeueing.level(),
-            Command::Release { cause: ReleaseCause::Unstarted, .. } => {
-                Feature::UnstartedAttempts.level()
-            }
-            Command::Hold { .. } | Command::EndHold { .. } => Feature::HeldCalls.level(),
-            Command::AssignAfter { .. } => Feature::Successors.level(),
             Command::Raise { level } => *level,
-            Command::Adopt(rules) if rules.cache_bytes > 0 => Feature::Cache.level(),
-            Command::Adopt(rules) if rules.journal_bytes > 0 => Feature::Journal.level(),
-            Command::Adopt(rules) if rules.blobs_bytes > 0 => Feature::ListedValues.level(),
-            Command::Adopt(rules) if rules.failures > 0 => Feature::FailedTasks.level(),
-            // No wildcard, so that a new command does not compile without its level.
-            Command::Assign { .. }
-            | Command::Release { .. }
-            | Command::Cancel { .. }
-            | Command::Expire { .. }
-            | Command::Acknowledge { .. }
-            | Command::Remove { .. }
-            | Command::Expel { .. }
-            | Command::Register(_)
-            | Command::Admit(_)
-            | Command::Adopt(_)
-            | Command::Offer(_)
-            | Command::Forget(_)
-            | Command::Note(_) => FIRST_LEVEL,
+            _ => OLDEST_LEVEL,
         };
-        self.commands.iter().map(level).max().unwrap_or(FIRST_LEVEL)
+        self.commands.iter().map(level).fold(OLDEST_LEVEL, u32::max)
     }
 
     /// The format in which a batch is proposed, sent and stored: a `Batch` of `log.proto`.

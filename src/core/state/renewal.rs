@@ -102,7 +102,7 @@ mod tests {
         };
         let joins = |stored, again| {
             let known = crate::state::active::fingerprint(&spec(stored));
-            has_fingerprint(&spec(again), known, crate::feature::LATEST_LEVEL)
+            has_fingerprint(&spec(again), known, crate::state::levels::LATEST_LEVEL)
         };
         assert!(joins((1, 0), (1, 7)) && joins((1, 7), (1, 0)) && joins((1, 7), (2, 7)));
         assert!(!joins((1, 0), (2, 7)) && !joins((1, 7), (2, 0)) && !joins((1, 7), (1, 8)));

@@ -29,7 +29,6 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feature::Feature;
     use crate::state::command::{Batch, Command};
 
     #[test]
@@ -38,7 +37,6 @@ mod tests {
         let commands = [(1, "a"), (1, "rival"), (3, "early"), (2, "b")]
             .map(|(revision, name)| Command::RequestNodes(requests(revision, name)));
         let batch = Batch { at_ms: 1, commands: commands.to_vec() };
-        assert_eq!(batch.level(), Feature::NodeRequests.level());
         let mut state = ClusterState::default();
         state.apply(1, &Batch::decode(batch.encode()).unwrap());
         assert_eq!(*state.node_requests(), requests(2, "b"));

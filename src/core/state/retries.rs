@@ -5,7 +5,6 @@ use super::failures::FailedTask;
 use super::journal::entry::{EntryState, Key};
 use super::renewal::derived_id;
 use super::retention::End;
-use crate::feature::Feature;
 use crate::ids::{SessionId, TaskId};
 use crate::task::{Client, GivenId, Lineage, OnDuplicate, Parent, TaskSpec, Timing};
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,7 +217,7 @@ impl ClusterState {
             GivenId { renews: Some(spec.id), text: spec.text_id().cloned(), ..GivenId::default() };
         // The parent's journal keeps the outcome, under a key that no call has.
         let key = Some(Key(id.0));
-        let parent = spec.parent.as_deref().filter(|_| self.has_journals());
+        let parent = spec.parent.as_deref();
         let mut dedup_key = spec.dedup_key.clone();
         // Another run does not do the steps that this one has left, so joining it would only hide them.
         if let Some(key) = &mut dedup_key
@@ -231,18 +230,18 @@ impl ClusterState {
             id,
             dedup_key,
             session: request.session,
-            client: self
-                .supports(Feature::Clients)
-                .then(|| Client::passed_on(&spec.client, spec.session)),
+            client: Some(Client::passed_on(&spec.client, spec.session)),
             timing: Timing { delay_ms: 0, ..spec.timing },
             trace: None,
             reduced_concurrency: 0,
             parent: parent.map(|parent| Box::new(Parent { key, survives: true, ..*parent })),
             given_id: Some(Box::new(given_id)),
             limit: spec.limit.as_ref().map(|limit| self.failures.newest_limit(limit)),
-            lineage: self.has_journals().then(|| {
-                Box::new(self.successor(spec, id, (restarts, request.force && !restarts)))
-            }),
+            lineage: Some(Box::new(self.successor(
+                spec,
+                id,
+                (restarts, request.force && !restarts),
+            ))),
             ..spec.clone()
         }
     }

@@ -4,18 +4,17 @@
 use super::ClusterState;
 use super::active::{ActiveTask, Counters};
 use super::command::{Function, Member};
-use super::journal::entry::{Entry, Key};
 use super::notes::Notes;
 use super::outline::LogOutline;
 use super::requests::NodeRequests;
 use super::schedules::Scheduled;
 use crate::Keep;
 use crate::convert::Convert;
-use crate::feature::LATEST_LEVEL;
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::proto::snapshot_record::Record;
 use crate::proto::{self as pb, Message};
+use crate::state::levels::LATEST_LEVEL;
 use crate::task::{Interner, id_bytes, task_id};
 use bytes::Bytes;
 use std::io::{self, Read, Write};
@@ -84,15 +83,9 @@ impl ClusterState {
             records.put(Record::Adopted(pb::JoinedTask { task_id, existing, fingerprint: 0 }))?;
         }
         for live in self.live.values() {
-            // Older releases look for the steps in the record of their task.
-            let journal = self.journal_of(&live.spec).filter(|_| !self.has_journals());
-            let steps = journal.into_iter().flat_map(|journal| journal.entries_from(Key(0)));
-            let steps = steps.map(Entry::to_proto).collect();
-            records.put(Record::Unfinished(pb::UnfinishedTask { steps, ..live.to_proto() }))?;
+            records.put(Record::Unfinished(live.to_proto()))?;
         }
-        if self.has_journals() {
-            self.journals.write(&mut records)?;
-        }
+        self.journals.write(&mut records)?;
         self.retention.write(&mut records)?;
         self.cache.to_proto().try_for_each(|entry| records.put(Record::Cached(entry)))?;
         self.cache.parts_to_proto().try_for_each(|parts| records.put(Record::KeyParts(parts)))?;

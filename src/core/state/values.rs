@@ -3,7 +3,6 @@
 use super::ClusterState;
 use super::active::Holder;
 use super::command::{Command, Failure, FunctionSource, Outcome, Report, TaskSpec};
-use crate::feature::Feature;
 use crate::ids::{BlobRef, FunctionHash, TaskId};
 use crate::messages::Change;
 use crate::values::ValueCommand;
@@ -148,11 +147,7 @@ impl ClusterState {
     /// since deleting takes seconds, but leaves most of a small store.
     pub fn room_for(&self, size: u64) -> ValueCommand {
         let ample = size.saturating_mul(ROOM_FOR_VALUES);
-        let bytes = ample.min(self.blobs.bytes() / ROOM_DIVISOR).max(size);
-        match self.supports(Feature::StoreUpkeep) {
-            true => ValueCommand::EvictSpare(bytes),
-            false => ValueCommand::MakeRoom(bytes),
-        }
+        ValueCommand::EvictSpare(ample.min(self.blobs.bytes() / ROOM_DIVISOR).max(size))
     }
 
     /// Evicts one value that a client has read or uploaded. Returns false if there is none.

@@ -1,8 +1,7 @@
 //! One attempt of a task: its assignment and its report.
 
 use super::repeats::{LastTask, TASK, encode_field};
-use super::{Failure, Marks, Payload, Reads, Retry, TaskSpec};
-use crate::feature::{FIRST_LEVEL, Feature};
+use super::{Failure, Marks, Payload, Reads, TaskSpec};
 use crate::ids::{FencingToken, TaskId};
 use crate::messages::Progress;
 use crate::proto::report::Result as Case;
@@ -87,23 +86,6 @@ oneof! {
 }
 
 impl Report {
-    /// The lowest feature level that every member must know before the report may enter the log.
-    pub fn level(&self) -> u32 {
-        match self {
-            Report::Failure(failure) if failure.retry == Retry::Suspended => {
-                Feature::Journal.level()
-            }
-            Report::Failure(failure) if failure.retry != Retry::AfterBackoff => {
-                Feature::RetryReports.level()
-            }
-            Report::Value(value) if value.reads.is_some() => Feature::CacheRecords.level(),
-            Report::Value(value) if value.marks != Marks::NONE => Feature::Cache.level(),
-            Report::Stopped => Feature::RetryReports.level(),
-            Report::CrashedTogether(..) => Feature::SharedRunners.level(),
-            _ => FIRST_LEVEL,
-        }
-    }
-
     /// Sets the marks of a result. Other reports have none.
     pub fn marked(mut self, marks: Marks) -> Self {
         if let Report::Value(value) = &mut self {

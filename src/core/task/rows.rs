@@ -87,7 +87,7 @@ macro_rules! if_retries {
 
 macro_rules! options {
     ($($name:ident: $unit:ident = $field:ident $(in $part:ident)?,
-        $inheritance:ident, $on_retry:ident $(, $feature:ident $words:literal)?;
+        $inheritance:ident, $on_retry:ident;
     )+) => {
         pub(super) const ROWS: &[Row] = &[$(Row {
             field: stringify!($field),
@@ -143,9 +143,6 @@ macro_rules! options {
                 self.retry_rules.take_if(|rules| **rules == NO_RULES);
             }
 
-            fn features_of_rows(&self, need: &mut impl FnMut(bool, Feature, &'static str)) {
-                $($(need(!is_zero(&self.$field), Feature::$feature, $words);)?)+
-            }
         }
     };
 }

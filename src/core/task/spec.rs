@@ -1,7 +1,6 @@
 //! A task as its client submitted it.
 
 use super::{Client, Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, TextId, Timing};
-use crate::feature::Feature;
 use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
 use crate::state::journal::entry::Key;
 use crate::state::needs::Needs;
@@ -207,11 +206,7 @@ pub struct Parent {
     pub code_version: u64,
 }
 
-impl Parent {
-    pub(super) fn needs_deploys(&self) -> bool {
-        self.is_workflow || self.step_failures > 0 || self.code_version != 0
-    }
-}
+impl Parent {}
 
 /// The function whose calls a chunk of a `map` runs. Other names stay as they are.
 pub fn mapped_function(name: &str) -> &str {
@@ -354,21 +349,6 @@ impl TaskSpec {
         self.parent.as_ref().map_or(0, |parent| parent.depth)
     }
 
-    /// True if the task has fields that an older cluster can do without.
-    pub(crate) fn has_hints(&self) -> bool {
-        let has_digests = |given: &GivenId| given.by_value != 0 || given.code_version != 0;
-        self.reserves_outcome || self.given_id.as_deref().is_some_and(has_digests)
-    }
-
-    pub(super) fn has_stable_digest(&self) -> bool {
-        self.given_id.as_ref().is_some_and(|given| given.stable != 0)
-            || self.cache.as_ref().is_some_and(|call| call.stable != 0)
-    }
-
-    pub(super) fn has_key_parts(&self) -> bool {
-        self.cache.as_ref().is_some_and(|call| !call.parts.is_empty() || !call.files.is_empty())
-    }
-
     /// Makes the task wait for one more.
     pub(crate) fn add_input(&mut self, input: Input) {
         self.inputs = std::mem::take(&mut self.inputs).into_iter().chain([input]).collect();
@@ -379,45 +359,6 @@ impl TaskSpec {
         let last = inputs.pop();
         self.inputs = inputs.into();
         last
-    }
-
-    /// Clears the fields that a cluster at `level` lacks, and that the task can do without.
-    pub(crate) fn fit_to_level(self: &mut Arc<Self>, level: u32) {
-        if !Feature::Reservations.exists_at(level) && self.has_hints() {
-            let spec = Arc::make_mut(self);
-            spec.reserves_outcome = false;
-            spec.given_id
-                .iter_mut()
-                .for_each(|given| (given.by_value, given.code_version) = (0, 0));
-        }
-        if !Feature::StableDigests.exists_at(level) && self.has_stable_digest() {
-            let spec = Arc::make_mut(self);
-            spec.given_id.iter_mut().for_each(|given| given.stable = 0);
-            spec.cache.iter_mut().for_each(|call| call.stable = 0);
-        }
-        if !Feature::CacheRecords.exists_at(level) && self.has_key_parts() {
-            let call = Arc::make_mut(self).cache.iter_mut();
-            call.for_each(|call| (call.parts, call.files) = Default::default());
-        }
-        if !Feature::Deploys.exists_at(level)
-            && self.parent.as_deref().is_some_and(Parent::needs_deploys)
-        {
-            let parent = Arc::make_mut(self).parent.iter_mut();
-            parent
-                .for_each(|it| (it.is_workflow, it.step_failures, it.code_version) = (false, 0, 0));
-        }
-        if !Feature::ExplicitFields.exists_at(level) && !self.explicit.is_empty() {
-            Arc::make_mut(self).explicit = ExplicitFields::default();
-        }
-        if !Feature::Clients.exists_at(level) && (self.client.is_some() || self.in_order) {
-            let spec = Arc::make_mut(self);
-            (spec.client, spec.in_order) = (None, false);
-        }
-        if !Feature::TextIds.exists_at(level) && self.text_id().is_some() {
-            let spec = Arc::make_mut(self);
-            spec.given_id.iter_mut().for_each(|given| given.text = None);
-            spec.given_id.take_if(|given| **given == GivenId::default());
-        }
     }
 
     pub fn text_id(&self) -> Option<&TextId> {

@@ -28,7 +28,6 @@ convert!(Option<TextId> = String, |it| TextId::text(it.as_ref()).to_owned(), |it
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feature::Feature;
     use crate::ids::TaskId;
     use crate::proto as pb;
     use crate::state::active::fingerprint;
@@ -42,14 +41,11 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_no_part_of_the_call_and_is_cleared_below_its_level() {
+    fn the_text_is_no_part_of_the_call() {
         for digest in [&[3; 16][..], &[]] {
-            let (without, mut with) = (submitted(digest, ""), submitted(digest, "invoice"));
+            let (without, with) = (submitted(digest, ""), submitted(digest, "invoice"));
             assert_eq!(fingerprint(&with), fingerprint(&without));
-            with.fit_to_level(Feature::TextIds.level());
             assert_eq!(with.to_proto().text_id, "invoice");
-            with.fit_to_level(Feature::TextIds.level() - 1);
-            assert_eq!(with, without);
         }
     }
 

@@ -13,10 +13,6 @@ const MAX_REPAIR_BYTES: u64 = 64 << 20;
 /// Wait before a newly listed value is fetched, because the leader's copy is usually on its way. Also the wait after a
 /// failed repair.
 const REPAIR_DELAY: Duration = Duration::from_millis(200);
-/// Below feature level 3 the log has no floor. An unlisted copy is then dropped this long after its last upload: the
-/// first time applies if a task has used it since, the second if none has.
-const LEGACY_USED: Duration = Duration::from_secs(10);
-const LEGACY_UNUSED: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Default)]
 pub struct Copies {
@@ -48,8 +44,6 @@ struct Held {
     promises: Vec<Stamp>,
     /// The copy was found at the start, so its promises are unknown.
     is_inherited: bool,
-    uploaded: MonotonicTime,
-    was_listed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,10 +55,10 @@ struct Missing {
 
 impl Copies {
     /// The copies that a voter finds at its start.
-    pub fn found(now: MonotonicTime, blobs: impl IntoIterator<Item = BlobRef>) -> Self {
+    pub fn found(blobs: impl IntoIterator<Item = BlobRef>) -> Self {
         let mut copies = Copies::default();
         for blob in blobs {
-            copies.insert(now, blob).is_inherited = true;
+            copies.insert(blob).is_inherited = true;
             copies.unlisted.insert(blob.id);
         }
         copies
@@ -146,26 +140,19 @@ impl Copies {
     ) {
         if !self.holds(blob) {
             self.remove(blob.id);
-            self.insert(now, blob);
+            self.insert(blob);
         }
         if let Some(stamp) = stamp {
-            self.promise(now, table, blob, stamp);
+            self.promise(table, blob, stamp);
         }
         self.review(now, table, blob.id);
     }
 
     /// Keeps a held copy for the upload with `stamp`. Returns false if there is no copy.
-    pub fn promise(
-        &mut self,
-        now: MonotonicTime,
-        table: &ValueTable,
-        blob: BlobRef,
-        stamp: Stamp,
-    ) -> bool {
+    pub fn promise(&mut self, table: &ValueTable, blob: BlobRef, stamp: Stamp) -> bool {
         let held = self.held.get_mut(&blob.id).filter(|held| held.size == blob.size);
         let Some(held) = held else { return false };
         let listed = table.on_voters(blob.id);
-        (held.uploaded, held.was_listed) = (now, listed.is_some());
         held.promises.retain(|promise| promise.index >= table.floor() && *promise != stamp);
         // The copy for the last voter often arrives after the `Store`.
         if listed.is_none_or(|value| value.stamp != stamp) {
@@ -180,21 +167,14 @@ impl Copies {
         self.review(now, table, id);
     }
 
-    /// Copies that may be dropped now. `has_floor`: the cluster is at feature level 3.
-    pub fn garbage(&self, now: MonotonicTime, table: &ValueTable, has_floor: bool) -> Vec<BlobId> {
-        let is_garbage = |id: &BlobId| self.is_garbage(now, table, has_floor, *id);
-        self.unlisted.iter().copied().filter(is_garbage).collect()
+    /// Copies that may be dropped now.
+    pub fn garbage(&self, table: &ValueTable) -> Vec<BlobId> {
+        self.unlisted.iter().copied().filter(|id| self.is_garbage(table, *id)).collect()
     }
 
     /// Forgets a copy if it may be dropped. The caller must then remove it before it writes this value again.
-    pub fn take_garbage(
-        &mut self,
-        now: MonotonicTime,
-        table: &ValueTable,
-        has_floor: bool,
-        id: BlobId,
-    ) -> bool {
-        let is_garbage = self.is_garbage(now, table, has_floor, id);
+    pub fn take_garbage(&mut self, table: &ValueTable, id: BlobId) -> bool {
+        let is_garbage = self.is_garbage(table, id);
         if is_garbage {
             self.remove(id);
         }
@@ -240,34 +220,18 @@ impl Copies {
             || held.promises.iter().any(|promise| promise.index >= floor)
     }
 
-    fn is_garbage(
-        &self,
-        now: MonotonicTime,
-        table: &ValueTable,
-        has_floor: bool,
-        id: BlobId,
-    ) -> bool {
-        let Some(held) = self.held.get(&id).filter(|_| table.on_voters(id).is_none()) else {
-            return false;
-        };
-        if has_floor {
-            return !self.is_promised(table, held);
-        }
-        // A voter that replays its log sees old uses of a value before the present ones.
-        let kept = if held.was_listed && !held.is_inherited { LEGACY_USED } else { LEGACY_UNUSED };
-        now.since(held.uploaded) >= kept
+    fn is_garbage(&self, table: &ValueTable, id: BlobId) -> bool {
+        let held = self.held.get(&id).filter(|_| table.on_voters(id).is_none());
+        held.is_some_and(|held| !self.is_promised(table, held))
     }
 
     /// Compares one value with the table. If it is missing, it is fetched at `due`.
     fn review(&mut self, due: MonotonicTime, table: &ValueTable, id: BlobId) {
         let listed = table.on_voters(id);
-        match self.held.get_mut(&id) {
-            Some(_) if listed.is_none() => drop(self.unlisted.insert(id)),
-            Some(held) => {
-                held.was_listed = true;
-                self.unlisted.remove(&id);
-            }
-            None => {}
+        if self.held.contains_key(&id) && listed.is_none() {
+            self.unlisted.insert(id);
+        } else {
+            self.unlisted.remove(&id);
         }
         if let Some(missing) = self.missing.remove(&id) {
             self.missing_since.remove(&(missing.since, id));
@@ -283,14 +247,12 @@ impl Copies {
         }
     }
 
-    fn insert(&mut self, now: MonotonicTime, blob: BlobRef) -> &mut Held {
+    fn insert(&mut self, blob: BlobRef) -> &mut Held {
         self.bytes += blob.size;
         self.held.entry(blob.id).or_insert(Held {
             size: blob.size,
             promises: Vec::new(),
             is_inherited: false,
-            uploaded: now,
-            was_listed: false,
         })
     }
 

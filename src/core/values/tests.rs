@@ -45,7 +45,7 @@ impl Voter {
     }
 
     fn garbage(&self) -> Vec<BlobId> {
-        self.copies.garbage(self.now, &self.table, true)
+        self.copies.garbage(&self.table)
     }
 }
 
@@ -70,8 +70,7 @@ fn a_confirmed_copy_stays_for_any_time_until_the_log_has_decided() {
 #[test]
 fn a_copy_from_before_a_restart_stays_until_the_floor_is_above_the_restart() {
     let found = blob(1, 10);
-    let mut voter =
-        Voter { copies: Copies::found(MonotonicTime::default(), [found]), ..Voter::default() };
+    let mut voter = Voter { copies: Copies::found([found]), ..Voter::default() };
     voter.apply(|table| table.raise_floor(100));
     assert_eq!(voter.garbage(), [], "the log may still be replayed");
     voter.copies.on_admitted(120, true);

@@ -197,7 +197,7 @@ impl BlobExecutor {
             match fetched {
                 Ok(content) => return Ok(content),
                 Err(TransferError::Lost) => return Err(lost(blob)),
-                // Below feature level 3 no leader declares a value lost.
+                // The task need not wait until the leader has declared the value lost.
                 Err(TransferError::NotHere) if is_late => return Err(lost(blob)),
                 Err(TransferError::NoMemory(problem)) => return Err(out_of_memory(problem)),
                 // The task has ended meanwhile.

@@ -68,7 +68,7 @@ pub(crate) struct Pins<'a>(&'a LocalCopies, VecDeque<(BlobRef, Option<Object>)>)
 impl LocalCopies {
     /// Finds the copies that `medium` has. `node` is the name for the log.
     pub fn open(node: &str, clock: Clock, state: Replica, medium: Medium) -> Result<Self> {
-        let mut copies = Copies::found(clock.now(), medium.list()?);
+        let mut copies = Copies::found(medium.list()?);
         {
             let (state, all) = (state.lock(), std::iter::once(ValueChange::Replaced));
             copies.on_applied(clock.now(), state.blobs(), state.applied(), all);
@@ -153,8 +153,7 @@ impl LocalCopies {
 
     /// Keeps a held copy for an upload. Returns false if there is none.
     pub(super) fn promise(&self, blob: BlobRef, stamp: Stamp) -> bool {
-        let now = self.clock.now();
-        self.with(|copies, state| copies.promise(now, state.blobs(), blob, stamp))
+        self.with(|copies, state| copies.promise(state.blobs(), blob, stamp))
     }
 
     /// Stores a copy whose content was checked; durably if there is a data directory.
@@ -206,17 +205,14 @@ impl LocalCopies {
 
     /// Drops the copies that nothing needs, and returns their ids.
     pub(super) async fn drop_garbage(&self) -> Vec<BlobId> {
-        let now = self.clock.now();
-        let found =
-            self.with(|copies, state| copies.garbage(now, state.blobs(), state.lists_uploads()));
+        let found = self.with(|copies, state| copies.garbage(state.blobs()));
         let (mut dropped, mut writers) = (Vec::new(), Vec::new());
         for id in found {
             // A value that is being written or read waits for the next round.
             let Ok(writer) = self.writer_lock(id).try_lock_owned() else { continue };
-            if self.with(|copies, state| {
-                !self.is_pinned(id)
-                    && copies.take_garbage(now, state.blobs(), state.lists_uploads(), id)
-            }) {
+            if self
+                .with(|copies, state| !self.is_pinned(id) && copies.take_garbage(state.blobs(), id))
+            {
                 dropped.push(id);
                 writers.push(writer);
             }

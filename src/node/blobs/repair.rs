@@ -58,13 +58,8 @@ impl Values {
     }
 
     async fn fetch_copy(&self, blob: BlobRef) {
-        let listed = self.local.with(|_, state| {
-            state
-                .blobs()
-                .on_voters(blob.id)
-                .filter(|_| state.lists_uploads())
-                .map(|value| value.stamp)
-        });
+        let listed =
+            self.local.with(|_, state| state.blobs().on_voters(blob.id).map(|value| value.stamp));
         // Twice, because a copy may move to a voter that has answered already.
         for _ in 0..2 {
             let fetched = match self.peek(blob) {

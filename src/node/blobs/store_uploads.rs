@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hustings_core::MonotonicTime;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{BlobRef, ClusterId};
 use hustings_core::values::Lease;
 use hustings_core::values::external::Object;
@@ -35,8 +34,7 @@ pub(super) type Target<'a> = (&'a ExternalStore, ClusterId);
 
 impl Values {
     pub(super) fn target(&self) -> Option<Target<'_>> {
-        let target = self.store.as_ref().zip(self.cluster())?;
-        self.local.with(|_, state| state.supports(Feature::ExternalStore)).then_some(target)
+        self.store.as_ref().zip(self.cluster())
     }
 
     /// Small values, such as the code of most scripts, stay on the voters, so that small tasks run during an outage.

@@ -42,8 +42,8 @@ pub enum ValueRequest {
     Propose(ValueCommand),
 }
 
-/// Completes once the log lists a value, and fails if it does not. `None`: below feature level 3 nothing is proposed.
-pub(crate) type Listing = Option<oneshot::Receiver<()>>;
+/// Completes once the log lists a value, and fails if it does not.
+pub(crate) type Listing = oneshot::Receiver<()>;
 
 /// An admitted upload. Dropping it frees its room.
 pub struct Ticket {
@@ -216,9 +216,7 @@ impl Values {
         let (stamp, (answer, answered)) = (ticket.stamp, oneshot::channel());
         self.driver.request(ValueRequest::Finish { stamp, lease, holders, answer });
         let changed = || unavailable("the leader or the voters changed during the upload");
-        let Some(listing) = answered.await.map_err(|_| changed())? else {
-            return Ok(Receipt { holders: count, is_listed: false });
-        };
+        let listing = answered.await.map_err(|_| changed())?;
         let listing = tokio::time::timeout(self.clock.stretch(LISTING), listing);
         let is_listed = async move {
             let _room = ticket;

@@ -54,7 +54,7 @@ impl Client {
     /// Uploads all values of a task and its function, even those that were uploaded before.
     pub async fn upload_all(&self, task: &TaskSpec, attachments: &Attachments) -> Result<()> {
         for (upload, lease) in self.shared.uploads_of(task, attachments) {
-            self.shared.upload(&upload, (Purpose::Argument, lease), || PATIENCE).await?;
+            self.shared.upload(&upload, (Purpose::Argument, lease), PATIENCE).await?;
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ pub(super) async fn upload_again(shared: Arc<Shared>, id: TaskId) {
     let result = 'attempt: loop {
         let Some(uploads) = shared.awaited_uploads(id) else { return };
         for (upload, lease) in uploads.iter().skip(done) {
-            match shared.upload(upload, (Purpose::Argument, *lease), || Duration::ZERO).await {
+            match shared.upload(upload, (Purpose::Argument, *lease), Duration::ZERO).await {
                 Ok(()) => done += 1,
                 Err(Error::QueueFull { .. } | Error::NoQuorum { .. }) => {
                     tokio::time::sleep(RETRY).await;

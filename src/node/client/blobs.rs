@@ -80,7 +80,7 @@ impl Client {
     /// `is_single`: nothing compares its id, so it needs a hash only if an equal value came before.
     pub fn prepare_blob(&self, content: Bytes, is_single: bool) -> Upload {
         let is_shared = content.len() > LEAST && self.shared.peers.are_near();
-        if is_single && is_shared && self.lists_uploads() {
+        if is_single && is_shared {
             let mut naming = Naming::unique();
             naming.add(&content);
             let blob = naming.name();
@@ -91,8 +91,8 @@ impl Client {
         Upload::new(content, is_shared)
     }
 
-    /// Uploads a value for the next request that refers to it. Without a leader that is left for later where the
-    /// cluster will ask for the value, so that a large task is queued like a small one.
+    /// Uploads a value for the next request that refers to it. Without a leader that is left for later, when the
+    /// cluster asks for the value, so that a large task is queued like a small one.
     pub async fn put_blob(&self, upload: &Upload, purpose: Purpose, lease: Lease) -> Result<()> {
         self.check_open()?;
         // A frozen node takes an upload and never answers. The client's streams notice that much sooner.
@@ -100,25 +100,18 @@ impl Client {
         let has_leader =
             || node.is_some() && self.connected_to() == node && self.leaderless().is_none();
         let outage = async {
-            while !self.lists_uploads() || has_leader() {
+            while has_leader() {
                 tokio::time::sleep(ROUND).await;
             }
         };
-        // A client that connected while the cluster was founded may learn this only during the upload.
-        let patience = || if self.lists_uploads() { SHORT_PATIENCE } else { PATIENCE };
         let uploaded = tokio::select! { biased;
             () = outage => Ok(()),
-            uploaded = self.shared.upload(upload, (purpose, lease), patience) => uploaded,
+            uploaded = self.shared.upload(upload, (purpose, lease), SHORT_PATIENCE) => uploaded,
         };
         match uploaded {
-            Err(Error::NoQuorum { .. }) if self.lists_uploads() => Ok(()),
+            Err(Error::NoQuorum { .. }) => Ok(()),
             uploaded => uploaded,
         }
-    }
-
-    /// True if the cluster is known to refuse requests whose values it does not have.
-    pub fn lists_uploads(&self) -> bool {
-        self.shared.lists_uploads.load(Ordering::Relaxed)
     }
 
     /// Arguments and results up to this size in bytes travel in the log.
@@ -176,7 +169,7 @@ impl Shared {
         &self,
         upload: &Upload,
         (purpose, lease): (Purpose, Lease),
-        patience: impl Fn() -> Duration,
+        patience: Duration,
     ) -> Result<()> {
         let Upload { blob, content } = upload;
         let (clock, mut problem) = (Clock::start(), String::new());
@@ -186,10 +179,7 @@ impl Shared {
             for address in self.peers.candidates() {
                 let sent = self.put(&address, upload, (purpose, lease)).boxed();
                 match self.peers.transfer(&address, sent).await {
-                    Ok(receipt) => {
-                        self.lists_uploads.store(receipt.is_listed, Ordering::Relaxed);
-                        return Ok(());
-                    }
+                    Ok(_) => return Ok(()),
                     Err(TransferError::Denied(Denial::TooLarge { limit, setting })) => {
                         let (what, size) = ("a value of the call".to_owned(), content.len());
                         return Err(Error::PayloadTooLarge {
@@ -228,7 +218,7 @@ impl Shared {
                 }
             }
             self.peers.dialler().check_expiry()?;
-            if clock.now() >= answered.after(patience()) {
+            if clock.now() >= answered.after(patience) {
                 return Err(Error::NoQuorum {
                     detail: format!("waited for the arguments; {problem}"),
                 });
@@ -277,7 +267,7 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
                 }
             }
             shared.peers.dialler().check_expiry()?;
-            // Below feature level 3 no leader declares a value lost.
+            // No node has had the value for long, so the leader's verdict need not be awaited.
             if clock.now().since(doubted) > PATIENCE {
                 return Err(Error::ValueLost { task: task.into() });
             }

@@ -16,7 +16,6 @@ use crate::proto::{self, StatusResponse, TaskState};
 use bytes::Bytes;
 use hustings_core::client::{check_name, hash_of};
 use hustings_core::error::{Error, Result};
-use hustings_core::feature::Feature;
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::Position;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +31,7 @@ const PAGE: u32 = 10_000;
 const RETRIED: usize = 10_000;
 /// Pause between two attempts of one request.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
-/// Longest wait until a new cluster has its feature level, and the time between checks.
+/// Longest wait until the founders of a new cluster have joined, and the time between checks.
 const GATHERING: Duration = Duration::from_secs(3);
 const GATHERING_CHECK: Duration = Duration::from_millis(5);
 /// Extra wait for a leader that the other nodes hear. Its late answers raise the limit for it meanwhile.
@@ -80,7 +79,7 @@ impl Client {
         .await
     }
 
-    /// Asks all nodes. If one leads a new cluster, waits at most `patience` until that has its feature level.
+    /// Asks all nodes. If one leads a new cluster, waits at most `patience` until its founders have joined.
     async fn ask_all(&self, patience: Duration) -> (Option<Respondent>, Vec<Respondent>, String) {
         let clock = Clock::start();
         let (began, peers) = (clock.now(), &self.shared.peers);
@@ -146,13 +145,12 @@ impl Client {
         &self,
         state: Option<TaskState>,
         only: &TaskFilter,
-        (mut limit, newest_first): (u32, bool),
+        (limit, newest_first): (u32, bool),
         timeout: Duration,
     ) -> Result<proto::ListTasksResponse> {
         if limit == 0 || limit > MAX_LISTED {
             return Err(Error::config("limit", format!("{limit} is outside 1 to {MAX_LISTED}")));
         }
-        self.check_filter([&only.client, &only.limit_key, &only.text_id], timeout).await?;
         let state = state.unwrap_or(TaskState::Unspecified).into();
         let (clock, mut total) = (Clock::start(), 0);
         let began = clock.now();
@@ -169,16 +167,8 @@ impl Client {
                 let live = matches!(last.state(), TaskState::Pending | TaskState::Assigned);
                 (request.after, request.after_finished) = (last.task_id.clone(), !live);
                 request.after_accepted_ms = page.last_accepted_ms;
-                if newest_first && page.last_accepted_ms == 0 {
-                    // An earlier release lists the oldest first.
-                    limit = MAX_LISTED;
-                }
             }
-            let is_selected = |task: &proto::TaskInfo| {
-                TaskId::from_bytes(&task.task_id)
-                    .is_some_and(|id| only.selects(id, &task.function_name, &task.key))
-            };
-            for task in page.tasks.into_iter().filter(is_selected) {
+            for task in page.tasks {
                 let place = tasks.len();
                 let place = tasks.get(&task.task_id).map_or(place, |(place, _)| *place);
                 tasks.insert(task.task_id.clone(), (place, task));
@@ -189,16 +179,6 @@ impl Client {
                 let tasks = tasks.into_iter().map(|(_, task)| task).collect();
                 return Ok(proto::ListTasksResponse { tasks, total, last_accepted_ms: 0 });
             }
-        }
-    }
-
-    /// A node of an earlier release ignores these filters, or drops them when it forwards the request.
-    async fn check_filter(&self, names: [&str; 3], timeout: Duration) -> Result<()> {
-        match names {
-            ["", "", ""] => Ok(()),
-            ["", "", _] => self.check_level("text_id", Feature::TextIds, timeout).await,
-            ["", _, _] => self.check_level("limit_key", Feature::Clients, timeout).await,
-            _ => self.check_level("client", Feature::Clients, timeout).await,
         }
     }
 
@@ -225,7 +205,6 @@ impl Client {
         }
         let clock = Clock::start();
         let began = clock.now();
-        self.check_filter([&filter.client, &filter.limit_key, &filter.text_id], timeout).await?;
         let mut tasks: Vec<proto::FailedTask> = Vec::new();
         let filter = Some(filter);
         let mut request = proto::ListFailedRequest { filter, whole, ..Default::default() };
@@ -256,13 +235,6 @@ impl Client {
         let mut retried: Vec<proto::Retried> = Vec::new();
         let mut rest = filter.task_ids.clone();
         let request_id = wire::id_bytes(lock(&self.shared.identity).task_id());
-        self.check_filter([&filter.client, &filter.limit_key, &filter.text_id], timeout).await?;
-        if force || current_options {
-            let what = if force { "force" } else { "current_options" };
-            self.check_level(what, Feature::ForcedResumes, timeout).await?;
-        } else if resume {
-            self.check_level("resume", Feature::Journal, timeout).await?;
-        }
         loop {
             let batch = rest.split_off(rest.len().min(RETRIED));
             let request = proto::RetryRequest {

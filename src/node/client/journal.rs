@@ -7,7 +7,6 @@ use crate::net::describe;
 use crate::platform::lock;
 use crate::proto;
 use hustings_core::error::{Error, Result};
-use hustings_core::feature::Feature;
 use hustings_core::ids::TaskId;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
@@ -48,31 +47,10 @@ impl Client {
         let finished = answer.missed || (answer.finished && calls.into_inner() == 1);
         Ok(proto::SendSignalResponse { finished, ..answer })
     }
-
-    /// Fails below the feature level of journals, where a leader of an older release would ignore `what`.
-    pub(crate) async fn check_level(
-        &self,
-        what: &str,
-        feature: Feature,
-        timeout: Duration,
-    ) -> Result<()> {
-        match self.wait_leader(timeout).await?.feature_level {
-            level if feature.exists_at(level) => Ok(()),
-            _ => Err(below_level(what, feature)),
-        }
-    }
-}
-
-fn below_level(what: &str, feature: Feature) -> Error {
-    Error::config(
-        what,
-        format!("it needs feature level {}: all nodes must run this release", feature.level()),
-    )
 }
 
 fn write_refused(what: &str, address: &str, status: &tonic::Status) -> Attempt {
     match status.code() {
-        tonic::Code::Unimplemented => below_level(what, Feature::Journal).into(),
         tonic::Code::ResourceExhausted if !is_passing(status) => {
             Error::QueueFull { detail: describe(status), retry_after: RETRY_AFTER }.into()
         }

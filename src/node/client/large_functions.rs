@@ -66,9 +66,4 @@ impl Client {
         self.shared.large_functions.keep(hash, upload);
         Ok(hash)
     }
-
-    /// True if this client has uploaded the function with this hash.
-    pub fn is_large_function(&self, hash: FunctionHash) -> bool {
-        self.shared.large_functions.get(hash).is_some()
-    }
 }

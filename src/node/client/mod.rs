@@ -168,8 +168,6 @@ struct Shared {
     parts: Arc<parts::Parts>,
     /// The cluster's `limits.payload_bytes`.
     payload_limit: AtomicUsize,
-    /// See [`Client::lists_uploads`].
-    lists_uploads: AtomicBool,
     /// Held while the values of a refused task are uploaded again.
     uploading_again: tokio::sync::Mutex<()>,
 }
@@ -209,7 +207,6 @@ impl Shared {
             parts: Arc::default(),
             store: blobs::StoreAccess::default(),
             payload_limit: AtomicUsize::new(Limits::default().payload_bytes as usize),
-            lists_uploads: AtomicBool::new(false),
             uploading_again: tokio::sync::Mutex::default(),
             options,
         })
@@ -224,22 +221,13 @@ impl Shared {
         if !status.external_store.is_empty() && self.options.door.is_none() {
             self.store.url.get_or_init(|| status.external_store.clone());
         }
-        self.note_listing(status);
         if status.payload_bytes > 0 {
             self.payload_limit.store(status.payload_bytes as usize, Ordering::Relaxed);
         }
     }
 
-    /// Remembers if the cluster refuses requests whose large values it does not have.
-    fn note_listing(&self, status: &StatusResponse) {
-        if status.store.is_some_and(|store| store.limit > 0) {
-            self.lists_uploads.store(true, Ordering::Relaxed);
-        }
-    }
-
     /// Remembers the state of the quorum if the asked node knows no leader.
     fn note_leader(&self, status: &StatusResponse) {
-        self.note_listing(status);
         let nobody = !found::leads(status) && status.leader_node == 0;
         lock(&self.contact).leaderless = nobody.then(|| found::quorum_of(std::iter::once(status)));
     }
@@ -322,7 +310,6 @@ impl Client {
     pub fn reopen(&self, addresses: &[String]) -> Result<Client> {
         let client = Client::connect_later(addresses, self.shared.options.clone())?;
         client.shared.payload_limit.store(self.payload_limit(), Ordering::Relaxed);
-        client.shared.lists_uploads.store(self.lists_uploads(), Ordering::Relaxed);
         Ok(client)
     }
 
@@ -330,7 +317,6 @@ impl Client {
     pub fn connect_later(addresses: &[String], options: ClientOptions) -> Result<Client> {
         let dialler = dialler(options.tls.as_deref())?;
         let shared = Shared::new(options, address::check_all(addresses)?, dialler)?;
-        shared.lists_uploads.store(true, Ordering::Relaxed);
         Ok(Client::start(Arc::new(shared), None))
     }
 

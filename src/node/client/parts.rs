@@ -2,16 +2,13 @@
 //! uses them. If it drops one all the same, the next task that needs it uploads it again.
 
 use super::blobs::Upload;
-use super::peers::STATUS_TIMEOUT;
 use super::{Client, Shared};
 use crate::platform::lock;
 use hustings_core::error::Result;
-use hustings_core::feature::{FIRST_LEVEL, Feature};
 use hustings_core::ids::BlobRef;
 use hustings_core::values::Lease;
 use hustings_core::values::uploads::Purpose;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -39,7 +36,6 @@ pub(super) struct Parts {
     /// Number of [`SharedPart`]s for each value. The cluster has not been told of those with none.
     uses: Mutex<BTreeMap<BlobRef, usize>>,
     dropped: Notify,
-    are_known: AtomicBool,
 }
 
 impl SharedPart {
@@ -64,52 +60,22 @@ impl Drop for SharedPart {
     }
 }
 
-/// Longest wait for the first leader of a new cluster.
-const NEW_CLUSTER: std::time::Duration = std::time::Duration::from_secs(5);
-
 impl Client {
-    /// Uploads a part to a majority of the voters. `None`: a node in the cluster is too old for shared parts.
-    pub async fn share(&self, upload: Upload) -> Result<Option<Arc<SharedPart>>> {
+    /// Uploads a part to a majority of the voters.
+    pub async fn share(&self, upload: Upload) -> Result<Arc<SharedPart>> {
         self.check_open()?;
-        if !self.is_at_level().await {
-            return Ok(None);
-        }
         self.put_blob(&upload, Purpose::Argument, CACHED).await?;
         *lock(&self.shared.parts.uses).entry(upload.blob).or_default() += 1;
-        Ok(Some(Arc::new(SharedPart {
+        Ok(Arc::new(SharedPart {
             upload,
             lease: CACHED,
             owner: Arc::downgrade(&self.shared.parts),
-        })))
+        }))
     }
 
     /// Uploads a part before its first task, unless the cluster has it.
     pub async fn put_part(&self, part: &SharedPart) -> Result<()> {
         self.put_blob(&part.upload, Purpose::Argument, part.lease).await
-    }
-
-    /// True if all nodes support shared parts. That never changes back.
-    async fn is_at_level(&self) -> bool {
-        let known = &self.shared.parts.are_known;
-        // Nested tasks and shared parts have the same feature level.
-        if known.load(Ordering::Relaxed)
-            || self.lists_uploads()
-            || self.shared.options.door.is_some()
-        {
-            return true;
-        }
-        let Some(address) = self.connected_to() else { return false };
-        let status = self.shared.peers.status(&address, STATUS_TIMEOUT).await;
-        let level = match status {
-            // A new cluster may not have its feature level yet.
-            Ok(status) if status.feature_level <= FIRST_LEVEL => {
-                self.wait_leader(NEW_CLUSTER).await.map_or(0, |leader| leader.feature_level)
-            }
-            status => status.map_or(0, |status| status.feature_level),
-        };
-        let knows = Feature::SharedParts.exists_at(level);
-        known.store(knows, Ordering::Relaxed);
-        knows
     }
 }
 

@@ -10,7 +10,7 @@ use crate::proto::backup_record::Record;
 use crate::proto::{self, StatusResponse};
 use crate::storage::backup::{Summary, Writer};
 use hustings_core::election::recovery::{Diagnosis, Standing, diagnose};
-use hustings_core::error::{Error, Result};
+use hustings_core::error::Result;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct Survey {
 
 impl Client {
     /// Asks the nodes at the given addresses, and all voters that they know. `lost` are names of voters that will not
-    /// return. Returns an error if a node is of a release that cannot answer.
+    /// return.
     pub async fn survey(&self, lost: &[String]) -> Result<Survey> {
         let peers = &self.shared.peers;
         let mut asked = BTreeSet::new();
@@ -42,13 +42,7 @@ impl Client {
             for (status, address) in answers.await {
                 let Ok(status) = status else { continue };
                 next.extend(voter_addresses(&status).filter(|voter| !asked.contains(voter)));
-                let Some(standing) = status.standing.map(Standing::from_proto) else {
-                    let problem = format!(
-                        "the node at {address} runs an earlier release; stop the voters, and give force-new-cluster \
-                         the data directory with the latest log"
-                    );
-                    return Err(Error::BelowLevel { problem });
-                };
+                let Some(standing) = status.standing.map(Standing::from_proto) else { continue };
                 if standings.values().all(|known| known.node != standing.node) {
                     standings.insert(address, standing);
                 }
@@ -102,14 +96,7 @@ impl Client {
         mut writer: Writer,
         timeout: Duration,
     ) -> Result<Summary, Attempt> {
-        let failed = |status: tonic::Status| match status.code() {
-            tonic::Code::Unimplemented => {
-                let problem =
-                    "the leader runs an earlier release, which takes no backups".to_owned();
-                Error::BelowLevel { problem }.into()
-            }
-            _ => refused("backup", leader, &status),
-        };
+        let failed = |status: tonic::Status| refused("backup", leader, &status);
         let silent = |_| Attempt::Again(format!("{leader} sent nothing for {timeout:?}"));
         let mut grpc = self.shared.peers.grpc(leader)?;
         let opened = tokio::time::timeout(timeout, grpc.backup(proto::BackupRequest {})).await;

@@ -9,9 +9,6 @@ use std::time::Duration;
 /// Prefix of the text of [`Error::Auth`].
 pub(super) const NOT_ADMITTED: &str = "not admitted: ";
 
-/// Calls whose absence is no `NoQuorumError`, which released programs expect of the others.
-const NEWER_CALLS: [&str; 2] = ["describe", "inspect"];
-
 /// The result of a failed attempt.
 pub(super) enum Attempt {
     /// Another attempt may succeed.
@@ -89,9 +86,6 @@ pub(super) fn from_status(what: &str, address: &str, status: &tonic::Status) -> 
     match status.code() {
         Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::OutOfRange => {
             Error::config(what, problem)
-        }
-        Code::Unimplemented if NEWER_CALLS.contains(&what) => {
-            Error::config(what, "the node that must answer runs an earlier release; upgrade it")
         }
         Code::DeadlineExceeded => Error::WaitTimeout { what: what.into(), waited: STATUS_TIMEOUT },
         Code::PermissionDenied | Code::Unauthenticated => {

@@ -5,7 +5,6 @@
 //! larger cluster leaves out the loads. So its cost does not grow with the members.
 
 use super::Shared;
-use super::found::own_id;
 use super::peers::STATUS_TIMEOUT;
 use crate::log::names;
 use crate::log::retention::{Outline, Retention, Row};
@@ -48,7 +47,6 @@ pub(super) struct Records {
 
 #[derive(Default)]
 struct Seen {
-    incarnation: u64,
     seq: u64,
     /// Loads are counted apart, since they may be fetched later.
     load_seq: u64,
@@ -110,12 +108,9 @@ impl Records {
         (next, rows)
     }
 
-    /// The last `seq` of a history. For earlier releases that is a node's id, and each incarnation counts anew.
-    fn last_seq(&mut self, history: u64, incarnation: u64, without_loads: bool) -> u64 {
+    /// The last `seq` of a history.
+    fn last_seq(&mut self, history: u64, without_loads: bool) -> u64 {
         let seen = self.seen.entry(history).or_default();
-        if incarnation > seen.incarnation {
-            *seen = Seen { incarnation, ..Seen::default() };
-        }
         if without_loads { seen.seq } else { seen.load_seq }
     }
 }
@@ -237,11 +232,7 @@ async fn follow_records(shared: &Shared, address: &str, status: &StatusResponse)
     let mut is_wanted = shared.is_history_wanted.receiver();
     let without_loads = leaves_out_loads(shared);
     let history_id = status.history_id;
-    let (history, incarnation) = match history_id {
-        0 => (own_id(status).0, status.me.as_ref().map_or(0, |me| me.incarnation)),
-        id => (id, 0),
-    };
-    let after_seq = lock(&shared.records).last_seq(history, incarnation, without_loads);
+    let after_seq = lock(&shared.records).last_seq(history_id, without_loads);
     let Ok(response) = grpc.watch(WatchRequest { after_seq, without_loads, history_id }).await
     else {
         return false;
@@ -256,7 +247,7 @@ async fn follow_records(shared: &Shared, address: &str, status: &StatusResponse)
         let mut records = lock(&shared.records);
         let is_behind = message.records.last().is_some_and(|row| row.seq < status.last_seq);
         records.earlier_messages += u64::from(is_behind);
-        message.records.into_iter().for_each(|row| records.push(history, row));
+        message.records.into_iter().for_each(|row| records.push(history_id, row));
         drop(records);
         if !is_behind {
             note_read(shared, address);
@@ -289,11 +280,11 @@ mod tests {
     #[test]
     fn a_node_that_was_started_again_begins_to_count_anew() {
         let mut records = Records::default();
-        assert_eq!(records.last_seq(1, 1, true), 0);
+        assert_eq!(records.last_seq(1, true), 0);
         records.push(1, row(1, 5));
-        assert_eq!(records.last_seq(1, 1, true), 5);
-        assert_eq!(records.last_seq(1, 2, true), 0);
-        records.push(1, row(1, 1));
+        assert_eq!(records.last_seq(1, true), 5);
+        assert_eq!(records.last_seq(2, true), 0);
+        records.push(2, row(1, 1));
         assert_eq!(records.after(0, 10).1.len(), 2);
     }
 

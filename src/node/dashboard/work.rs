@@ -8,7 +8,6 @@ use crate::net::task_filter::TaskFilter;
 use crate::runner::stack::own_frame;
 use futures::future::join_all;
 use hustings_core::error::{Error, Result};
-use hustings_core::feature::Feature;
 use hustings_core::ids::TaskId;
 use hustings_core::proto::{self as pb, StackKind};
 use hustings_core::task::{id_bytes, is_library_file};
@@ -66,12 +65,9 @@ pub(super) async fn nodes(client: &Client, timeout: Duration) -> Result<Value> {
     Ok(json!({ "nodes": join_all(answers).await }))
 }
 
-/// The counts by function, and the waits for signals. A leader of an earlier release has none.
+/// The counts by function, and the waits for signals.
 pub(super) async fn summary(client: &Client, (texts, timeout): (Texts, Duration)) -> Result<Value> {
-    let mut summary: pb::SummarizeResponse = match client.summarize(timeout).await {
-        Err(Error::Config { .. }) => Default::default(),
-        answer => answer?,
-    };
+    let mut summary = client.summarize(timeout).await?;
     summary.functions.sort_by_key(|it| it.failed == 0);
     let functions = summary.functions.iter().map(|it| {
         let class = it.last_error.split([':', ' ']).next();
@@ -203,9 +199,7 @@ pub(super) async fn search(
             .then(|| TaskFilter { key: text.to_owned(), ..all() }),
     );
     if !text.is_empty() {
-        if texts >= Texts::All
-            && client.check_level("text_id", Feature::TextIds, timeout).await.is_ok()
-        {
+        if texts >= Texts::All {
             filters.push(TaskFilter { text_id: text.to_owned(), ..all() });
         }
         let id_suffix = lower.replace('-', "");

@@ -5,7 +5,6 @@ use super::views::{self, Figures, Listed, LoopStatus, WorkerView};
 use hustings_core::conditions::Condition;
 use hustings_core::engine::Environment;
 use hustings_core::error::Error;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{TaskId, Term};
 use hustings_core::messages::Event;
 use hustings_core::proto as pb;
@@ -41,8 +40,6 @@ pub enum Request {
     Describe(Box<pb::DescribeRequest>, Sender<pb::DescribeResponse>),
     Explain(TaskId, Sender<Explanation>),
     Figures(Sender<Figures>),
-    /// True while this node leads a cluster whose feature level is about to rise.
-    IsGathering(Sender<bool>),
     /// The scheduler's term and its clock of the log.
     LogClock(Sender<(Term, LogClock)>),
     /// The time of that clock, in milliseconds since 1970.
@@ -136,10 +133,6 @@ impl TaskLoop {
                 reply(answer, explain(scheduler, &host.state(), now, task));
             }
             Request::Figures(answer) => reply(answer, views::figures(self)),
-            Request::IsGathering(answer) => {
-                reply(answer, scheduler.is_gathering(now, &host.state()));
-            }
-
             Request::LogClock(answer) => reply(answer, (scheduler.term(), scheduler.log_clock())),
             Request::Registries(answer) => reply(answer, scheduler.registries()),
             Request::LogTime(answer) => reply(answer, scheduler.log_ms(now)),
@@ -147,10 +140,7 @@ impl TaskLoop {
             Request::NodeRequests(answer) => {
                 let state = host.state();
                 let view = || (state.node_requests().clone(), scheduler.demand(now, &state));
-                reply(
-                    answer,
-                    (scheduler.leads() && state.supports(Feature::NodeRequests)).then(view),
-                );
+                reply(answer, scheduler.leads().then(view));
             }
             Request::RecordedCalls(task, answer) => {
                 let state = host.state();
@@ -174,7 +164,7 @@ impl TaskLoop {
             }
             Request::Running(answer) => reply(answer, self.engine.worker().running()),
             Request::RequestNodes(next) => {
-                if scheduler.leads() && host.state().supports(Feature::NodeRequests) {
+                if scheduler.leads() {
                     self.engine.propose(Command::RequestNodes(next));
                 }
             }

@@ -27,7 +27,6 @@ use hustings_core::MonotonicTime;
 use hustings_core::conditions::Condition;
 use hustings_core::config::Config;
 use hustings_core::engine::{Engine, EngineOptions, Environment};
-use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::messages::{
     Assignment, Effect, Ended, Event, FromClient, NodeStatus, Progress, ToWorker,
@@ -411,9 +410,7 @@ impl TaskLoop {
     fn log_failure(&self, record: &Record) {
         let Some(failure) = super::failures::describe(&self.host.state(), record) else { return };
         let worker = self.engine.scheduler().workers().get(&record.subject);
-        let logs_it = worker.is_some_and(|it| {
-            it.open && !it.lost && Feature::LoggedFailures.exists_at(it.member.level)
-        });
+        let logs_it = worker.is_some_and(|it| it.open && !it.lost);
         match logs_it && record.subject != self.me.id {
             true => self.links.send_failure(record.subject, failure),
             false => crate::log::failures::log(failure),

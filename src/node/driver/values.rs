@@ -29,24 +29,17 @@ impl TaskLoop {
                 let Some(command) = self.engine.finish_upload(stamp, lease, &holders) else {
                     return;
                 };
-                let lists_uploads = self.host.state.lock().lists_uploads();
-                let _ = answer.send(lists_uploads.then(|| {
-                    let (listed, listing) = oneshot::channel();
-                    self.store_answers.insert(stamp, listed);
-                    self.engine.propose(Command::Value(command));
-                    listing
-                }));
+                let (listed, listing) = oneshot::channel();
+                self.store_answers.insert(stamp, listed);
+                self.engine.propose(Command::Value(command));
+                let _ = answer.send(listing);
             }
             ValueRequest::Bypass(stamp) => self.engine.bypass_upload(stamp),
             ValueRequest::End(stamp) => {
                 self.engine.end_upload(stamp);
                 self.store_answers.remove(&stamp);
             }
-            ValueRequest::Propose(command) => {
-                if self.host.state.lock().lists_uploads() {
-                    self.engine.propose(Command::Value(command));
-                }
-            }
+            ValueRequest::Propose(command) => self.engine.propose(Command::Value(command)),
         }
     }
 

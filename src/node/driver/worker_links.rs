@@ -11,7 +11,6 @@ use crate::raft::Replica;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::OptionFuture;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, NodeId, Term};
 use hustings_core::messages::{Ended, Event, NodeStatus, ToLeader, ToWorker};
 use hustings_core::round_trips::{LONGEST_EXCHANGE, Limit};
@@ -266,9 +265,9 @@ async fn serve(link: &Link, patience: &mut Duration, instructions: &mut Queue) -
 
 /// Splits a message that is too long, as that of a task with many inputs may be.
 fn split(request: pb::AssignTaskRequest, link: &Link) -> Vec<pb::AssignTaskRequest> {
-    let Link { speaker, member, .. } = link;
+    let Link { speaker, .. } = link;
     let is_long = !request.assignments.is_empty() && request.encoded_len() > speaker.message_bytes;
-    if !is_long || !Feature::ListedValues.exists_at(member.knows()) {
+    if !is_long {
         return vec![request];
     }
     let (mut rest, mut pieces) = (Bytes::from(request.encode_to_vec()), Vec::new());

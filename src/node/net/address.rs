@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 /// Maximum number of addresses for one client.
 pub(crate) const MAX_ADDRESSES: usize = 1_000;
 
-/// The end of a relayed address. No name in `.invalid` resolves (RFC 6761), so earlier releases reach nobody there.
+/// The end of a relayed address. No name in `.invalid` resolves (RFC 6761).
 const RELAYED: &str = ".relayed.invalid:1";
 
 /// The address of a worker that has no inbound port. Its own address may be that of another node, behind another NAT.

@@ -92,13 +92,8 @@ impl BlobPeer<'_> {
             let offer = pb::PutRequest { head: Some(head), piece: Bytes::new() };
             match connection.service.put(stream::iter([offer])).await {
                 Ok(receipt) => Ok(Some(receipt.into_inner())),
-                // No error, so that the content takes the same connection. An older node reads an offer as a blob
-                // without content and refuses it.
-                Err(status)
-                    if matches!(status.code(), Code::FailedPrecondition | Code::DataLoss) =>
-                {
-                    Ok(None)
-                }
+                // No error, so that the content takes the same connection.
+                Err(status) if status.code() == Code::FailedPrecondition => Ok(None),
                 Err(status) => Err(status),
             }
         };

@@ -7,8 +7,8 @@ use crate::proto::blob_service_client::BlobServiceClient;
 use crate::proto::share_request::Request;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
 use tonic::transport::Channel;
-use tonic::{Code, Streaming};
 
 type ShareStream = (mpsc::Sender<pb::ShareRequest>, Streaming<pb::ShareResponse>);
 
@@ -19,8 +19,6 @@ pub struct BlobConnection {
     pub(super) progress: Progress,
     /// Here only while it owes no response, so that none is taken for that of another request.
     stream: Option<ShareStream>,
-    /// True if the node does not know `Share`.
-    is_old: bool,
 }
 
 impl BlobConnection {
@@ -29,7 +27,6 @@ impl BlobConnection {
             service: BlobServiceClient::new(channel),
             progress: Progress::default(),
             stream: None,
-            is_old: false,
         }
     }
 
@@ -37,7 +34,6 @@ impl BlobConnection {
     pub async fn share(&mut self, request: Request) -> Option<pb::ShareResponse> {
         let (requests, mut responses) = match self.stream.take() {
             Some(stream) => stream,
-            None if self.is_old => return None,
             None => self.open().await?,
         };
         requests.send(pb::ShareRequest { request: Some(request) }).await.ok()?;
@@ -48,13 +44,7 @@ impl BlobConnection {
 
     async fn open(&mut self) -> Option<ShareStream> {
         let (requests, receiver) = mpsc::channel(1);
-        match self.service.share(ReceiverStream::new(receiver)).await {
-            Ok(responses) => Some((requests, responses.into_inner())),
-            Err(status) => {
-                // With TLS, a node denies the calls that it does not know.
-                self.is_old = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
-                None
-            }
-        }
+        let responses = self.service.share(ReceiverStream::new(receiver)).await.ok()?;
+        Some((requests, responses.into_inner()))
     }
 }

@@ -301,20 +301,10 @@ impl RaftTransport for GrpcRaftTransport {
     fn probe(&self, to: &Target) -> Reply<OwnDelays> {
         let message =
             proto::ProbeRequest { envelope: Some(self.envelope(to)), ..Default::default() };
-        let ask = |mut client: Peer, request| async move {
-            match client.probe(request).await {
-                // An earlier release does not know the call. Its refusal takes the same time.
-                Err(status)
-                    if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-                {
-                    Ok(tonic::Response::new(proto::ProbeResponse::default()))
-                }
-                answer => answer,
-            }
-        };
         let (paths, address) = (self.dialler.paths.clone(), to.address.clone());
-        let call = move |client, request| async move {
-            paths.measure(&address, Box::pin(ask(client, request))).await
+        let call = move |mut client: Peer, request| async move {
+            let probe = async move { client.probe(request).await };
+            paths.measure(&address, Box::pin(probe)).await
         };
         self.unary(to, message, LONGEST_EXCHANGE, call, |answer| {
             Some(wire_raft::probe_answer(answer))

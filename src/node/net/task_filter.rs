@@ -1,4 +1,4 @@
-//! Selects tasks. The leader does so, and the client again by function, key and id, since earlier releases do not.
+//! Selects the tasks of a list.
 
 use crate::proto as pb;
 use hustings_core::ids::TaskId;
@@ -13,7 +13,7 @@ pub struct TaskFilter {
     pub id_suffix: String,
     pub client: String,
     pub limit_key: String,
-    /// See [`has_part`]. Only the leader checks it.
+    /// See [`has_part`].
     pub text_id: String,
 }
 
@@ -47,7 +47,7 @@ impl TaskFilter {
             && digits.take(self.id_suffix.len()).map(Some).eq(wanted)
     }
 
-    /// The rest of [`TaskFilter::selects`], which only the leader checks.
+    /// Selects by the names of the client and of the limit.
     pub(crate) fn selects_names(&self, client: &str, limit_key: &str) -> bool {
         (self.client.is_empty() || self.client == client)
             && (self.limit_key.is_empty() || self.limit_key == limit_key)

@@ -36,7 +36,7 @@ pub enum StoreRequest {
 /// The object to read or to write. `None`: the value is not in the store, or needs no upload.
 pub type StoreAnswer = Transfer<Option<Object>>;
 
-/// The answer to a [`Put`]. `is_listed` is false for a copy, and below feature level 3.
+/// The answer to a [`Put`]. `is_listed` is false for a copy.
 pub use crate::proto::PutResponse as Receipt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -119,12 +119,6 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             retry_after_ms = retry_after.as_millis() as u32;
             (pb::Refusal::QueueFull, detail.clone())
         }
-        Refusal::BelowLevel { what, needs, level } => {
-            let remedy = "run a version that knows it on every node, see `hustings status`";
-            let text =
-                format!("{what} needs feature level {needs}, the cluster is at {level}: {remedy}");
-            (pb::Refusal::Invalid, text)
-        }
         Refusal::MissingValue => {
             let text = "a large value of the task is not stored; upload it and submit again";
             (pb::Refusal::MissingBlob, text.to_owned())

@@ -5,7 +5,6 @@ use super::Consensus;
 use crate::platform::{lock, spawn};
 use hustings_core::MonotonicTime;
 use hustings_core::election::{RaftRole, RaftView};
-use hustings_core::feature::Feature;
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::leadership::{Actions, Leadership, LeaseRecord, Situation};
 use hustings_core::round_trips::Limit;
@@ -127,26 +126,11 @@ impl Consensus {
     }
 
     async fn run_leadership(self: Arc<Self>) {
-        let mut below_level_since = None;
-        let mut has_warned = false;
         loop {
-            let Some((term, actions, level)) = self.tick_leadership() else {
-                below_level_since = None;
+            let Some((term, actions)) = self.tick_leadership() else {
                 self.leadership.wake.notified().await;
                 continue;
             };
-            let now = self.clock.now();
-            if !Feature::Leadership.exists_at(level)
-                && now.since(*below_level_since.get_or_insert(now))
-                    > self.quorum_limit(Limit::FEATURE_LEVEL)
-                && !std::mem::replace(&mut has_warned, true)
-            {
-                tracing::warn!(
-                    "this node leads, but gets no leadership: that needs feature level {}, and the cluster is at \
-                     {level}; run all voters, and all nodes with this release",
-                    Feature::Leadership.level()
-                );
-            }
             if actions.ask_voters {
                 self.news.notify_one();
             }
@@ -161,8 +145,8 @@ impl Consensus {
         }
     }
 
-    /// Returns this leader's term, what it has to do, and the feature level of its cluster.
-    fn tick_leadership(&self) -> Option<(Term, Actions, u32)> {
+    /// Returns this leader's term, and what it has to do.
+    fn tick_leadership(&self) -> Option<(Term, Actions)> {
         let term = Some(self.raft_view()).filter(|view| view.role == RaftRole::Leader)?.term;
         let length = self.config.election.leadership_lease;
         let length = self.quorum_limit(Limit::LEADERSHIP.at_least(length));
@@ -170,21 +154,14 @@ impl Consensus {
         let voters = self.voter_sets();
         let (is_current, before) = (self.applied().0 == term, self.held_leadership());
         // A renewal must not wait for the state, which long work may have locked.
-        let (lease, level) = match before {
-            Some(_) => (None, Feature::Leadership.level()),
-            None => {
-                let state = self.state.lock();
-                (Some(state.lease()), state.level())
-            }
-        };
-        let logged = lease.filter(|_| is_current && Feature::Leadership.exists_at(level));
+        let logged = (before.is_none() && is_current).then(|| self.state.lock().lease());
         let wall_ms = self.clock.today_us() / 1_000;
         let situation = Situation { term, logged, voters: &voters, length, claim_timeout, wall_ms };
         let actions = self.decisions().tick(self.clock.lease_time(), &situation)?;
         if self.held_leadership() != before {
             self.leadership.changed.notify_waiters();
         }
-        Some((term, actions, level))
+        Some((term, actions))
     }
 
     async fn claim(self: Arc<Self>, term: Term, claim: LeaseRecord) {

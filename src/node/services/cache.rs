@@ -4,7 +4,6 @@ use crate::driver::{DriverHandle, Request};
 use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
-use hustings_core::feature::Feature;
 use hustings_core::scheduler::LogClock;
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::ActiveTask;
@@ -61,16 +60,13 @@ pub(super) async fn clear(
     driver: &DriverHandle,
     name: String,
 ) -> Result<u64, Status> {
-    let (cache, began_ms, has_slices) = {
+    let (cache, began_ms) = {
         let state = state.lock();
-        (state.cache().clone(), state.clock_ms(), state.supports(Feature::CacheSlices))
+        (state.cache().clone(), state.clock_ms())
     };
     let keys: Vec<u128> = aside(|| { cache }.of(&name, 0).map(|(key, _)| key).collect());
-    for slice in keys.chunks(if has_slices { PER_COMMAND } else { usize::MAX }) {
-        let command = match has_slices {
-            true => Command::EvictCached(slice.to_vec()),
-            false => Command::ClearCache { name: name.clone() },
-        };
+    for slice in keys.chunks(PER_COMMAND) {
+        let command = Command::EvictCached(slice.to_vec());
         // Running tasks may store results again meanwhile.
         let is_cleared = |state: &State| {
             let mut left = slice.iter().filter_map(|key| state.cache().get(*key));
@@ -101,8 +97,7 @@ pub(super) async fn hold(
         let tasks = Vec::from_iter(chosen.map(|live| live.spec.id));
         match continues {
             true => tasks,
-            false if state.supports(Feature::HeldCalls) => state.holdable(&tasks, accepted),
-            false => Vec::new(),
+            false => state.holdable(&tasks, accepted),
         }
     });
     for slice in tasks.chunks(PER_COMMAND) {

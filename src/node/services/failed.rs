@@ -183,10 +183,6 @@ pub(crate) async fn retry(
     let (_, clock) = driver.ask(Request::LogClock).await.map_err(unavailable)?;
     let (plans, unknown) = {
         let state = state.lock();
-        if resume && !state.has_journals() {
-            let text = "resume needs feature level 4: all nodes must run this release";
-            return Err(Status::invalid_argument(text));
-        }
         let known = |id: &&TaskId| state.failures().get(**id).is_some();
         let unknown: Vec<TaskId> = filter.ids.iter().filter(|id| !known(id)).copied().collect();
         let all = state.failures().latest().map(|failed| &**failed);

@@ -14,7 +14,6 @@ use crate::platform::lock;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::raft::Replica;
 use futures::{Stream, StreamExt};
-use hustings_core::feature::FIRST_LEVEL;
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
 use std::sync::{Arc, Mutex};
@@ -27,8 +26,6 @@ use tonic::{Request, Response, Status, Streaming};
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a call waits until this node leads the term that the client expects, or until there is a later leader.
 const EXPECTED: Duration = Duration::from_millis(400);
-/// Time between checks whether a new cluster has its feature level.
-const GATHERING_CHECK: Duration = Duration::from_millis(2);
 /// One year; longer than any stream.
 const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
 /// How long a call waits for the answer of a leader that was replaced, as after a handover.
@@ -94,14 +91,14 @@ pub(crate) struct Forwarder {
 impl Forwarder {
     /// Decides which node serves a call. Waits for a leader if there is none.
     pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
-        let Some(leader) = self.other_leader(metadata).await? else { return Ok(self.here().await) };
+        let Some(leader) = self.other_leader(metadata).await? else { return Ok(Route::Here) };
         let channel = self.dialler.lazily(&self.endpoint(&leader)?);
         Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
     }
 
     /// Like [`Forwarder::route`], for short and frequent calls. They share one connection to each leader.
     pub(crate) async fn route_frequent(&self, metadata: &MetadataMap) -> Result<Route, Status> {
-        let Some(leader) = self.other_leader(metadata).await? else { return Ok(self.here().await) };
+        let Some(leader) = self.other_leader(metadata).await? else { return Ok(Route::Here) };
         let mut kept = lock(&self.kept);
         if let Some((address, way)) = &*kept
             && (address, way.node, way.term) == (&leader.address, leader.node, leader.term)
@@ -138,19 +135,6 @@ impl Forwarder {
         let endpoint =
             dialling::endpoint(&leader.address).map_err(|e| Status::internal(e.to_string()))?;
         Ok(endpoint.connect_timeout(CONNECT + self.dialler.way(&leader.address)))
-    }
-
-    /// Waits until a new cluster has its feature level, so that the first calls can use everything.
-    async fn here(&self) -> Route {
-        let risen = async {
-            while self.members.state.lock().level() == FIRST_LEVEL
-                && self.members.driver.ask(driver::Request::IsGathering).await.unwrap_or(false)
-            {
-                tokio::time::sleep(GATHERING_CHECK).await;
-            }
-        };
-        let _ = tokio::time::timeout(PATIENCE, risen).await;
-        Route::Here
     }
 
     /// Connects to the member with this client address. `None` if it is this node or no known member.

@@ -2,7 +2,6 @@
 
 mod workflow;
 
-use super::schedules::await_feature;
 use super::unavailable;
 use crate::driver::{DriverHandle, Request};
 use crate::net::wire;
@@ -11,7 +10,6 @@ use crate::raft::Consensus;
 use bytes::Bytes;
 use hustings_core::Convert;
 use hustings_core::config::Limits;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::ClusterState;
 use hustings_core::state::active::ActiveTask;
@@ -24,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
-/// Clients of feature level 2 send results up to this size in the log, whatever `limits.payload_bytes` is.
-const LEGACY_INLINE: u64 = 64 << 10;
+/// A client that has not heard `limits.payload_bytes` yet sends values up to its default in the log.
+const DEFAULT_INLINE: u64 = 64 << 10;
 
 /// How often a signal asks whether a new leader has the registries of the nodes.
 const REGISTRY_POLL: Duration = Duration::from_millis(10);
@@ -42,21 +40,18 @@ pub struct AttemptRequest {
 
 impl AttemptRequest {
     /// Reads and checks a request. `log_ms` is the time of the log's clock, from which a wait counts.
-    pub fn new(
-        request: pb::StepsRequest,
-        state: &ClusterState,
-        log_ms: u64,
-    ) -> Result<Self, Status> {
+    pub fn new(request: pb::StepsRequest, log_ms: u64) -> Result<Self, Status> {
         let (task, token) = (wire::task_id(&request.task_id)?, FencingToken(request.token));
         let change = match (request.workflow, request.store, request.blame) {
             (Some(change), ..) => workflow::change_in(change, log_ms)
                 .map(|change| Some(JournalChange::Workflow(token, change))),
-            (None, Some(entry), _) => entry_in(entry, state, log_ms)
-                .map(|entry| entry.map(|entry| JournalChange::Store(token, entry))),
-            (None, None, Some(blame)) if state.has_journals() => {
+            (None, Some(entry), _) => {
+                entry_in(entry, log_ms).map(|entry| Some(JournalChange::Store(token, entry)))
+            }
+            (None, None, Some(blame)) => {
                 Blame::from_proto(blame).map(|blame| Some(JournalChange::Blame(token, blame)))
             }
-            (None, None, _) => Ok(None),
+            (None, None, None) => Ok(None),
         };
         let from = match request.after_key.is_empty() {
             true => Ok(Key(request.from.into())),
@@ -166,34 +161,14 @@ fn too_many_steps() -> String {
     format!("a task has at most {MAX_STEPS} steps, sleeps and waits; do more in each step")
 }
 
-fn below_level(what: &str, feature: Feature) -> String {
-    let level = feature.level();
-    format!("{what} need feature level {level}: all nodes must run this release")
-}
-
-/// Reads an entry of an attempt. `None`: a cancellation that the cluster cannot store at its feature level.
-fn entry_in(
-    mut entry: pb::StepResult,
-    state: &ClusterState,
-    log_ms: u64,
-) -> Result<Option<Entry>, String> {
+/// Reads an entry of an attempt.
+fn entry_in(mut entry: pb::StepResult, log_ms: u64) -> Result<Entry, String> {
     check_word("name", &entry.name)?;
     entry.code_versions.clear();
-    if !state.supports(Feature::Steps) {
-        return Err(below_level("steps", Feature::Steps));
-    }
     if entry.number >= MAX_STEPS {
         return Err(too_many_steps());
     }
     count_from(log_ms, &mut entry)?;
-    if !state.has_journals() {
-        match entry.state() {
-            pb::EntryState::Unspecified => {}
-            pb::EntryState::Cancelled => return Ok(None),
-            _ => return Err(below_level("sleeps and waits", Feature::Journal)),
-        }
-        (entry.key, entry.position, entry.cancelled_ms) = (Bytes::new(), 0, 0);
-    }
     let entry = Entry::read(entry, Some(&Bytes::copy_from_slice))?;
     match entry.state {
         EntryState::Elapsed | EntryState::Signalled(_) => Err("state: nodes set this one".into()),
@@ -201,7 +176,7 @@ fn entry_in(
             Err("state: only workflows have this one".into())
         }
         _ if entry.key.is_number() && !entry.state.is_step() => Err("key: missing".into()),
-        _ => Ok(Some(Entry { order: 0, call: Bytes::new(), began_ms: 0, changed_ms: 0, ..entry })),
+        _ => Ok(Entry { order: 0, call: Bytes::new(), began_ms: 0, changed_ms: 0, ..entry }),
     }
 }
 
@@ -241,7 +216,7 @@ fn check_room(
     value: Option<&Payload>,
 ) -> Result<(), Status> {
     let size = value.map_or(0, |value| value.body.len() as u64);
-    let inline = limits.payload_bytes.max(LEGACY_INLINE);
+    let inline = limits.payload_bytes.max(DEFAULT_INLINE);
     if size > inline {
         return Err(invalid(format!("a value of more than {inline} bytes must be sent as a blob")));
     }
@@ -271,15 +246,11 @@ impl SignalRequest {
     ) -> Result<Self, Status> {
         let task = state.latest_run(state.joined_task(wire::task_id(&request.task_id)?));
         let signal = request.signal.ok_or_else(|| invalid("signal: missing".into()))?;
-        let has_own_id = signal.has_own_id && state.supports(Feature::Deploys);
-        let signal = pb::Signal { has_own_id, code_versions: Vec::new(), ..signal };
+        let signal = pb::Signal { code_versions: Vec::new(), ..signal };
         let signal = Signal::read(signal, Some(&Bytes::copy_from_slice)).map_err(invalid)?;
         check_word("name", &signal.name).map_err(invalid)?;
         if signal.value.codec == Codec::Pickle && !allow_pickle {
             return Err(invalid(PICKLE_REMEDY.to_owned()));
-        }
-        if !state.has_journals() {
-            return Err(invalid(below_level("signals", Feature::Journal)));
         }
         Ok(SignalRequest { task: state.receiver_of(task, &signal.name), signal })
     }
@@ -331,10 +302,6 @@ pub(super) async fn serve(
     // Each write of a workflow is checked by the log, so only its first answer must be current.
     let begins = request.workflow.as_ref().map(|change| change.begin.is_some());
     let is_read = begins.unwrap_or(request.store.is_none());
-    if begins.is_some() || !is_read {
-        // Whether the level suffices is checked with the request.
-        let _ = await_feature(&state, Feature::Steps).await;
-    }
     if begins.is_some() && !workflow::is_known(&state.lock(), &request) {
         consensus.confirm().await.map_err(unavailable)?;
     }
@@ -343,12 +310,8 @@ pub(super) async fn serve(
         true => 0,
         false => driver.ask(Request::LogTime).await.map_err(unavailable)?,
     };
-    let (request, change) = {
-        let state = state.lock();
-        let request = AttemptRequest::new(request, &state, log_ms)?;
-        let change = request.change(&state, limits, log_ms)?;
-        (request, change)
-    };
+    let request = AttemptRequest::new(request, log_ms)?;
+    let change = request.change(&state.lock(), limits, log_ms)?;
     match change {
         Some(change) => commit(driver, change).await?,
         None if is_read => consensus.confirm().await.map_err(unavailable)?,
@@ -365,11 +328,10 @@ pub(super) async fn signal(
     request: pb::SendSignalRequest,
 ) -> Result<pb::SendSignalResponse, Status> {
     let state = consensus.state();
-    let _ = await_feature(&state, Feature::Steps).await;
     // A leader that was replaced may not know the task.
     consensus.confirm().await.map_err(unavailable)?;
     let mut request = SignalRequest::new(request, &state.lock(), allow_pickle)?;
-    while state.lock().supports(Feature::Deploys) {
+    loop {
         let versions = driver.ask(|answer| Request::CodeVersions(request.task, answer)).await;
         if let Some(versions) = versions.map_err(unavailable)? {
             request.signal.code_versions = versions;

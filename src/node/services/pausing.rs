@@ -1,13 +1,11 @@
 //! Pauses and resumes a function, on the leader.
 
-use super::schedules::await_feature;
 use crate::driver::{DriverHandle, Request};
 use crate::platform::background::aside;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
 use hustings_core::client::check_name;
 use hustings_core::config::did_you_mean;
-use hustings_core::feature::Feature;
 use hustings_core::state::command::Command;
 use tonic::Status;
 
@@ -22,7 +20,6 @@ pub(super) async fn change(
 ) -> Result<(), Status> {
     let pb::PauseFunctionRequest { function_name: name, paused } = request;
     check_name(&name).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    await_feature(state, Feature::Pausing).await;
     let (is_known, live) = {
         let state = state.lock();
         (state.meaning(&name).is_some(), state.live().clone())
@@ -37,13 +34,6 @@ pub(super) async fn change(
 }
 
 fn check(state: &State, (name, is_known): (&str, bool), paused: bool) -> Result<(), String> {
-    let level = state.level();
-    if !Feature::Pausing.exists_at(level) {
-        return Err(format!(
-            "pausing needs feature level {}, the cluster is at {level}; upgrade all nodes",
-            Feature::Pausing.level()
-        ));
-    }
     if state.paused().contains(name) {
         return Ok(());
     }

@@ -1,11 +1,9 @@
 //! Ends an attempt on request, so that its task starts again without cost. On the leader.
 
-use super::schedules::await_feature;
 use crate::driver::{DriverHandle, Request};
 use crate::net::wire;
 use crate::proto as pb;
 use crate::raft::{Replica, State};
-use hustings_core::feature::Feature;
 use hustings_core::state::history::StepKind;
 use tonic::Status;
 
@@ -17,13 +15,6 @@ pub(super) async fn requeue(
 ) -> Result<pb::RequeueResponse, Status> {
     let (asked, attempt) = (wire::task_id(&request.task_id)?, request.attempt);
     let task = state.lock().joined_task(asked);
-    if !await_feature(state, Feature::Requeueing).await {
-        let (needed, level) = (Feature::Requeueing.level(), state.lock().level());
-        let text = format!(
-            "it needs feature level {needed}, the cluster is at {level}; upgrade all nodes"
-        );
-        return Err(Status::failed_precondition(text));
-    }
     let is_over = |state: &State| {
         state.live().get(&task).is_none_or(|live| live.attempt != attempt || live.holder.is_none())
     };

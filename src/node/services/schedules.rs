@@ -6,7 +6,6 @@ use crate::net::wire;
 use crate::proto as pb;
 use crate::proto::change_schedule_request::Change;
 use crate::raft::Replica;
-use hustings_core::feature::Feature;
 use hustings_core::scheduler::extensions::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::ClusterState;
 use hustings_core::state::schedules::Schedule;
@@ -16,8 +15,6 @@ use tonic::Status;
 
 /// Longest wait until a change is committed. Then the client sends it again, perhaps to the next leader.
 const WRITTEN: Duration = Duration::from_secs(2);
-/// Longest wait until a new cluster reaches the feature level that all its nodes support.
-const RISE: Duration = Duration::from_secs(2);
 
 /// Reads a client's change from its message.
 pub fn change_in(
@@ -49,20 +46,12 @@ pub async fn change(
     driver: &DriverHandle,
     change: ScheduleChange,
 ) -> Result<(), Status> {
-    // Whether the level suffices is checked with the change.
-    let _ = await_feature(state, Feature::Schedules).await;
     let asked = driver.ask(|answer| Request::ChangeSchedule(change.clone(), answer)).await;
     asked.map_err(unavailable)?.map_err(Status::invalid_argument)?;
     match state.wait(WRITTEN, |state| is_written(state, &change)).await {
         true => Ok(()),
         false => Err(Status::unavailable("the change of the schedule is not committed yet")),
     }
-}
-
-/// Waits a moment for a feature level; false if the cluster does not reach it. A new cluster starts at a low level and
-/// rises to that of its nodes.
-pub(super) async fn await_feature(state: &Replica, feature: Feature) -> bool {
-    state.wait(RISE, |state| state.supports(feature)).await
 }
 
 /// True once the state contains the change.

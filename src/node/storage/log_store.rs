@@ -396,8 +396,8 @@ mod tests {
     use crate::raft::state_machine::StateMachine;
     use crate::storage::leader_id::LeaderId;
     use crate::storage::raft_types::UNKNOWN_KIND;
-    use hustings_core::feature::LATEST_LEVEL;
     use hustings_core::state::command::{Batch, Command, Function, FunctionSource};
+    use hustings_core::state::levels::LATEST_LEVEL;
     use openraft::StorageError;
     use openraft::entry::RaftEntry;
     use openraft::testing::log::{StoreBuilder, Suite};

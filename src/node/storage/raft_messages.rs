@@ -7,8 +7,8 @@ use super::raft_types::{
 };
 use bytes::Bytes;
 use hustings_core::error::Error;
-use hustings_core::feature::LATEST_LEVEL;
 use hustings_core::proto as pb;
+use hustings_core::state::levels::LATEST_LEVEL;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,

@@ -2,9 +2,9 @@
 
 use crate::platform::async_runtime::Runtime;
 use bytes::Bytes;
-use hustings_core::feature::LATEST_LEVEL;
 use hustings_core::ids::{LogIndex, Term};
 use hustings_core::state::command::Batch;
+use hustings_core::state::levels::LATEST_LEVEL;
 use openraft::{EntryPayload, alias};
 use std::fmt;
 

@@ -36,15 +36,10 @@ async fn call<T>(
     answer
 }
 
-/// Uploads the values of a new task. A failed upload is left for later if the cluster will ask for the value.
+/// Uploads the values of a new task. A failed upload is left for later, when the cluster asks for the value.
 pub(super) async fn upload_first(world: &World, values: &[Upload]) {
-    let asks = |place: &Place| {
-        place.consensus.as_ref().is_some_and(|consensus| consensus.state().lock().lists_uploads())
-    };
     for value in values {
-        while !upload(world, value).await && !world.places().iter().any(asks) {
-            world.clock.sleep(RETRY).await;
-        }
+        upload(world, value).await;
     }
 }
 

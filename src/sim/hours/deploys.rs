@@ -13,7 +13,6 @@ use super::{Broken, HoursSim};
 use crate::machines::id_of;
 use crate::work::value;
 use hustings_core::MonotonicTime;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Assignment, Change};
 use hustings_core::registry::{Project, Registry};
@@ -129,9 +128,6 @@ impl HoursSim {
 
     /// Adds a call, and now and then a workflow, to the tasks that the client submits.
     pub(super) fn order_for_deploys(&mut self) {
-        if !self.cluster.state().supports(Feature::Deploys) {
-            return;
-        }
         let payload = [CALL, &[self.rng.below(1 << VERSIONS) as u8]].concat().into();
         let retries = self.rng.below(2) as u32;
         self.add_task(|spec| TaskSpec { payload, retries, backoff_ms: 500, ..spec });

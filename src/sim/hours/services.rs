@@ -10,7 +10,6 @@ use super::machines::SLOTS;
 use super::{Broken, HoursSim};
 use crate::machines::id_of;
 use bytes::Bytes;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Change, RequeueReason};
 use hustings_core::task::shares::{Share, Shares};
@@ -99,9 +98,6 @@ impl Services {
 impl HoursSim {
     /// Adds the tasks of some requests to those that the client submits.
     pub(super) fn order_requests(&mut self) {
-        if !self.cluster.state().supports(Feature::SharedRunners) {
-            return;
-        }
         let key =
             Box::new(DedupKey { key: "latest".to_owned(), on_duplicate: OnDuplicate::Replace });
         self.add_task(|task| TaskSpec { payload: LATEST.into(), dedup_key: Some(key), ..task });

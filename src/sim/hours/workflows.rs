@@ -175,7 +175,7 @@ impl HoursSim {
 
     /// The leader on this machine receives a change of a journal.
     pub(super) fn on_write(&mut self, machine: usize, command: Command) {
-        if self.node(machine).leads() && self.cluster.state_of(id_of(machine)).has_journals() {
+        if self.node(machine).leads() {
             self.cluster.propose(id_of(machine), command);
         }
     }

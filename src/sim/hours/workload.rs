@@ -4,7 +4,6 @@ use super::actions::{Action, Input};
 use super::strict_workflows;
 use super::{Broken, EPOCH_MS, HoursSim, clients, sweeps, workflows};
 use crate::machines::id_of;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::extensions::schedules::ScheduleChange;
@@ -109,10 +108,8 @@ impl HoursSim {
 
     /// Now and then the operator pauses the function until the next look.
     fn pause_or_resume(&mut self, leader: usize) {
-        let state = self.cluster.state();
-        let (is_possible, is_paused) =
-            (state.supports(Feature::Pausing), !state.paused().is_empty());
-        if is_paused || (is_possible && !self.workload.closed && self.once_in(PAUSES_ONE_IN)) {
+        let is_paused = !self.cluster.state().paused().is_empty();
+        if is_paused || (!self.workload.closed && self.once_in(PAUSES_ONE_IN)) {
             let command =
                 Command::PauseFunction { name: function().name.clone(), paused: !is_paused };
             self.send(leader, Input::Write(command));
@@ -205,9 +202,7 @@ impl HoursSim {
         (0..2).for_each(|_| self.new_cached_call());
         self.submit_until_accepted();
         let (tasks, latency) = (self.sweeps.unfinished(), self.latency());
-        if self.cluster.state().supports(Feature::HeldCalls) {
-            self.tell(leader, latency, Input::Write(Command::Hold { tasks, accepted }));
-        }
+        self.tell(leader, latency, Input::Write(Command::Hold { tasks, accepted }));
     }
 
     /// Now and then the held calls continue, as when a script asks for one by its id.
@@ -319,8 +314,7 @@ impl HoursSim {
             Refusal::NotLeader
             | Refusal::Unknown
             | Refusal::Gathering
-            | Refusal::QueueFull { .. }
-            | Refusal::BelowLevel { .. } => return,
+            | Refusal::QueueFull { .. } => return,
             // What it waits for was refused, or ended too long ago. An outcome may be gone before it is asked for.
             Refusal::UnknownInput { .. } | Refusal::IdExpired | Refusal::OutcomeDropped => {}
             other => self.find(Broken::Lost, format!("{task} is refused: {other:?}")),
@@ -388,7 +382,7 @@ impl HoursSim {
         }
         self.renew_lease(leader);
         for change in changes {
-            // Until the cluster has its feature level, schedules are refused.
+            // A refused change is left out, as by a client that gives up.
             let _ = self.cluster.change_schedule(id_of(leader), change);
         }
         self.react(leader);

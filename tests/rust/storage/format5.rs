@@ -1,4 +1,4 @@
-//! Tests the conversion of data directories in format 5, also with power cuts during the conversion. `tests/data` has
+//! Tests the conversion of data directories in format 5, also with power cuts during the conversion. `tests/stored` has
 //! the directories of three voters, written by a release, with and without a snapshot. Each contains 201 tasks that
 //! wait for a node that was away. `tests/python/node/test_data_dir.py` runs them.
 
@@ -19,12 +19,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-const SAVED: [&str; 2] = ["format5-log.tgz", "format5-snapshot.tgz"];
+const SAVED: [&str; 2] = ["data-format5-c06f5a2.tgz", "data-format5-snapshot-c06f5a2.tgz"];
 
 /// The disks of the three voters, and the expected result of each waiting task: three times its argument.
 fn saved(name: &str) -> ([SimulatedDisk; 3], BTreeMap<TaskId, u64>) {
     let scratch = Scratch::new();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name);
     let unpacked = std::process::Command::new("tar")
         .arg("xzf")
         .arg(archive)

@@ -4,7 +4,6 @@ use super::calendar::Plan;
 use super::schedules::ScheduleChange;
 use super::shared_machine::fit_to_nodes;
 use crate::MonotonicTime;
-use crate::feature::Feature;
 use crate::ids::FunctionHash;
 use crate::messages::Refusal;
 use crate::scheduler::Scheduler;
@@ -23,9 +22,6 @@ impl Scheduler {
         state: &ClusterState,
         change: ScheduleChange,
     ) -> Result<Vec<Command>, String> {
-        if !state.supports(Feature::Schedules) {
-            return Err("schedules need feature level 2: all nodes must run this release".into());
-        }
         let find = |name: &str| {
             state.schedules().get(name).ok_or_else(|| {
                 let known = state.schedules().keys().map(String::as_str);
@@ -33,33 +29,9 @@ impl Scheduler {
             })
         };
         match change {
-            ScheduleChange::Put(mut schedule, functions) => {
+            ScheduleChange::Put(schedule, functions) => {
                 schedule.check()?;
-                schedule.task.fit_to_level(state.level());
                 Plan::new(&schedule.pace, self.extensions.schedules.time_zones())?;
-                if schedule.task.has_blobs() && !state.lists_uploads() {
-                    return Err("arguments of a schedule over limits.payload_bytes need feature level 3: all nodes \
-                                must run this release"
-                        .into());
-                }
-                if schedule.task.bundle.is_some() && !state.supports(Feature::Bundles) {
-                    return Err(format!(
-                        "code that travels with its tasks needs feature level {}",
-                        Feature::Bundles.level()
-                    ));
-                }
-                if !schedule.task.bundle_data().is_empty() && !state.supports(Feature::BundleData) {
-                    return Err(format!(
-                        "large files= need feature level {}",
-                        Feature::BundleData.level()
-                    ));
-                }
-                if schedule.task.concurrency > 0 && !state.supports(Feature::SharedRunners) {
-                    return Err(format!(
-                        "concurrency= needs feature level {}",
-                        Feature::SharedRunners.level()
-                    ));
-                }
                 check_timeout(self.limits.get(), &schedule.task)
                     .map_err(|_| "its timeout is over limits.longest_timeout_s")?;
                 if schedule.task.blobs().any(|blob| state.lacks(blob)) {
@@ -82,7 +54,7 @@ impl Scheduler {
                 let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
                 let task =
                     Arc::new(TaskSpec { function: function.into(), ..(*schedule.task).clone() });
-                let task = self.with_concurrency(task, || state.supports(Feature::SharedRunners));
+                let task = self.with_concurrency(task);
                 let task = fit_to_nodes(state, self.limits.get(), without_unused_code(state, task));
                 let schedule = Arc::new(Schedule { task, ..schedule });
                 commands.push(Command::PutSchedule { schedule, due_ms });
@@ -104,11 +76,7 @@ impl Scheduler {
             ScheduleChange::Run(name, task) => {
                 find(&name)?;
                 let by_hand = Some(task);
-                let scheduled_for_ms = if state.has_journals() {
-                    self.extensions.schedules.wall_now(now, &self.log_clock)
-                } else {
-                    0
-                };
+                let scheduled_for_ms = self.extensions.schedules.wall_now(now, &self.log_clock);
                 let fire =
                     Fire { name, due_ms: 0, next_ms: 0, run: true, by_hand, scheduled_for_ms };
                 Ok(vec![Command::FireSchedule(fire)])

@@ -5,7 +5,6 @@
 
 use super::calendar::{Plan, TimeZones};
 use crate::MonotonicTime;
-use crate::feature::Feature;
 use crate::ids::{TaskId, Term};
 use crate::outbox::Outbox;
 use crate::record::{Record, RecordKind};
@@ -141,7 +140,7 @@ impl Schedules {
     /// Proposes the runs that are due, if the queue `has_room`.
     pub(crate) fn check(&mut self, view: View<'_>, term: Term, has_room: bool, out: &mut Outbox) {
         let View { now, state, workers, log_clock } = view;
-        let is_said = self.declared && state.supports(Feature::Schedules);
+        let is_said = self.declared;
         if is_said {
             self.declared = false;
             self.compare_declared(view, out);
@@ -176,14 +175,11 @@ impl Schedules {
                 // A run is proposed already, and the log will decide.
             } else if !Self::is_declared(workers, scheduled) || !has_room {
                 next = next.min(now.after(HELD_UP));
-            } else if let Some(mut fire) = self.turn(log_clock, name, scheduled, clock_ms) {
+            } else if let Some(fire) = self.turn(log_clock, name, scheduled, clock_ms) {
                 if let Some(last) = self.awaited_run(view, scheduled, &fire) {
                     self.awaited.insert(last);
                     next = next.min(now.after(HELD_UP));
                     continue;
-                }
-                if !state.has_journals() {
-                    fire.scheduled_for_ms = 0;
                 }
                 self.proposed.insert(name.clone(), scheduled.due_ms);
                 commands.push(Command::FireSchedule(fire));
@@ -309,11 +305,7 @@ impl Schedules {
             if known.is_none_or(|known_ms| known_ms < schedule.declared_ms)
                 && let Some(due_ms) = self.first_due(now, log_clock, &schedule.pace)
             {
-                let mut schedule = (*schedule).clone();
-                // Older voters could not read the entry, so its runs take whole slots until the next declaration.
-                if schedule.task.concurrency > 0 && !state.supports(Feature::SharedRunners) {
-                    Arc::make_mut(&mut Arc::make_mut(&mut schedule).task).concurrency = 0;
-                }
+                let schedule = (*schedule).clone();
                 commands.push(Command::PutSchedule { schedule, due_ms });
             }
         }

@@ -5,7 +5,6 @@
 //! is left out here is queued after the commit.
 
 use crate::MonotonicTime;
-use crate::feature::Feature;
 use crate::ids::{FencingToken, TaskId};
 use crate::scheduler::queue::Turn;
 use crate::scheduler::{Scheduler, Step};
@@ -23,7 +22,7 @@ impl Scheduler {
         (task, token): (TaskId, FencingToken),
         result: &Payload,
     ) {
-        let is_usable = step.state.supports(Feature::Successors) && !self.scan.is_running();
+        let is_usable = !self.scan.is_running();
         let live = step.task(task).filter(|live| is_usable && live.token() == token);
         let Some(live) = live else { return };
         let successors: Vec<TaskId> = step.state.dependents(task).take(MAX_LINKS + 1).collect();

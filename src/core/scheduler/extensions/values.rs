@@ -3,7 +3,6 @@
 use super::Extensions;
 use super::full_store::FullStore;
 use crate::MonotonicTime;
-use crate::feature::Feature;
 use crate::ids::{BlobRef, SessionId, TaskId};
 use crate::messages::{Finished, ToClient};
 use crate::outbox::Outbox;
@@ -164,9 +163,6 @@ impl ValueTracker {
         (self.next_check, self.delivered_bytes) = (now.after(CHECK_EVERY), 0);
         self.throttle(state, workers, limits.for_waiting_results(), pending);
         self.recall(view, limits.get().expires_by_time(), out);
-        if !state.lists_uploads() {
-            return;
-        }
         let delivered = self.take_delivered(now, state);
         let delivered = delivered.chunks(DELIVERED_PER_COMMAND).map(<[TaskId]>::to_vec);
         let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
@@ -251,13 +247,8 @@ impl Scheduler {
         nonce: u64,
     ) -> Result<Stamp, Denial> {
         let Scheduler { voters, limits, workers, extensions: Extensions { values, .. }, .. } = self;
-        let will_rise = state.supports(Feature::ListedValues)
-            || state
-                .next_level(voters.ids())
-                .is_some_and(|level| Feature::ListedValues.exists_at(level))
-            || voters.are_joining(now, state);
-        if will_rise && !state.lists_uploads() {
-            // The value would not be listed, and its task would be refused a moment later.
+        if !state.lists_uploads() {
+            // The first rules of a new cluster are on their way.
             return Err(Denial::Busy);
         }
         if voters.is_majority_full(workers) && !state.uses_store() {
@@ -269,7 +260,7 @@ impl Scheduler {
             Purpose::Result(Some(task)) => state.freed_by(task),
             Purpose::Result(None) | Purpose::Argument => 0,
         };
-        let store = (state.blobs(), state.lists_uploads() && !limits.is_overfull(), frees);
+        let store = (state.blobs(), !limits.is_overfull(), frees);
         let begun = values.uploads.begin(store, limits.get(), upload, stamp);
         if begun.is_err() {
             values.next_check = now;

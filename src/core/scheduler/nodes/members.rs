@@ -11,6 +11,7 @@ use crate::record::{Cause, Record, RecordKind};
 use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::command::{Command, Member};
+use crate::state::levels::OLDEST_LEVEL;
 
 impl Scheduler {
     /// Checks whether `newcomer` may join. It is refused if it was removed, if it does not support the feature level,
@@ -20,8 +21,9 @@ impl Scheduler {
         if state.is_expelled(newcomer.id) {
             return Some(Error::Removed { node: newcomer.name.clone() });
         }
-        if newcomer.knows() < state.level() {
-            return Some(Error::below_level(&newcomer.name, newcomer.knows(), state.level()));
+        let level = state.level().max(OLDEST_LEVEL);
+        if newcomer.knows() < level {
+            return Some(Error::below_level(&newcomer.name, newcomer.knows(), level));
         }
         if let Some(worker) = self.workers.get(&newcomer.id) {
             let (known, given) = (worker.member.incarnation, newcomer.incarnation);
@@ -192,7 +194,7 @@ mod tests {
 
     fn member(id: u64, name: &str, address: &str) -> Member {
         let (name, address) = (name.to_owned(), address.to_owned());
-        Member { id: NodeId(id), name, address, ..Member::default() }
+        Member { id: NodeId(id), name, address, level: OLDEST_LEVEL, ..Member::default() }
     }
 
     fn check(newcomer: &Member, lost: bool, max: f64, expected: Option<&str>) {
@@ -219,6 +221,8 @@ mod tests {
         check(&member(1, "b", "h:2"), false, 2.0, Some("is alive at h:1"));
         check(&member(1, "a", "h:2"), false, 2.0, Some("is alive at h:1"));
         check(&member(2, "b", "h:2"), false, 1.0, Some("limits.members"));
+        let outdated = Member { level: OLDEST_LEVEL - 1, ..member(2, "b", "h:2") };
+        check(&outdated, false, 2.0, Some("knows features up to level 18"));
         // The same node again, a new node at the same address, and the name of a node that is gone.
         check(&member(1, "a", "h:1"), false, 1.0, None);
         check(&member(2, "a", "h:1"), false, 2.0, None);

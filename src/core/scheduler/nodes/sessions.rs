@@ -3,14 +3,12 @@
 use super::workers::WorkerState;
 use crate::MonotonicTime;
 use crate::conditions::Kind;
-use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, NodeId, TaskId};
 use crate::messages::{Assignment, Ended, NodeStatus, ToWorker};
 use crate::record::{Record, RecordKind};
 use crate::registry::Registry;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::command::{Command, Failure, ReleaseCause, Report};
-use crate::task::{Marks, Retry};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -148,31 +146,14 @@ impl Scheduler {
                 }
                 self.pending.limited.note_begun(step.now, task, node);
                 self.note_end(step, node, &ended);
-                let Ended { mut report, output, progress, .. } = ended;
+                let Ended { report, output, progress, .. } = ended;
                 self.pass_on_progress(step, progress.map(|last| (task, token, *last)));
                 if has_successors && let Report::Value(result) = &report {
                     self.expect_success(step, (task, token), result);
                 }
-                if let Report::Failure(failure) = &mut report
-                    && !step.state.supports(Feature::RetryReports)
-                {
-                    // Voters of an older release do not know this field and would wait for a different time.
-                    failure.retry = Retry::default();
-                }
-                if !step.state.supports(Feature::CacheRecords) {
-                    report = report.with_reads(None);
-                }
-                if !step.state.supports(Feature::Cache) {
-                    report = report.marked(Marks::NONE);
-                }
                 commands.push(match report {
                     Report::NotLoaded(failure) => {
                         self.on_not_loaded(step, node, (task, token), failure)
-                    }
-                    Report::Stopped if !step.state.supports(Feature::RetryReports) => {
-                        self.to_workers.settle(node, task);
-                        let cause = ReleaseCause::HandedBack;
-                        Command::Release { task, replaces: token, cause }
                     }
                     report => Command::Complete { task, token, node, report, output },
                 });

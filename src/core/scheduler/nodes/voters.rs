@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(crate) struct Voters {
     ids: BTreeSet<NodeId>,
-    /// Until then a voter that has not joined yet may still register functions, and allow a higher feature level.
+    /// Until then a voter that has not joined yet may still register functions.
     awaited_until: MonotonicTime,
     /// All had joined an earlier leader, so the log has the names of their functions.
     were_known: bool,
@@ -37,9 +37,9 @@ impl Voters {
         &self.ids
     }
 
-    /// True while the leader waits for a voter to become a member.
+    /// True while the leader waits for a voter to become a member for the first time.
     pub(crate) fn are_joining(&self, now: MonotonicTime, state: &ClusterState) -> bool {
-        now < self.awaited_until && !self.are_members(state)
+        !self.were_known && now < self.awaited_until && !self.are_members(state)
     }
 
     /// True while the leader waits for the session of a voter. It waits for the first session without a limit, since

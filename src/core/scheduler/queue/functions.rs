@@ -91,8 +91,8 @@ impl ClientFunctions {
             idle.iter().map(|(h, at)| (*at, *h)).collect();
         by_age.sort_unstable();
         let excess = by_age.len().saturating_sub(limit);
-        // Older clients rely on functions stored as blobs to stay for `KEPT`, so these go earlier only if the store is
-        // full.
+        // A function that is stored as a blob is costly to send again, so it goes before `KEPT` only if the store
+        // is full.
         let is_stored = |hash| {
             let function = step.state.functions().get(hash);
             function.is_some_and(|f| matches!(f.source, FunctionSource::Stored(_)))
@@ -114,7 +114,7 @@ impl ClientFunctions {
 
 impl Scheduler {
     pub(crate) fn forget_functions(&mut self, step: &mut Step) {
-        let needs_room = self.extensions.values.take_was_full() && step.state.lists_uploads();
+        let needs_room = self.extensions.values.take_was_full();
         self.functions.check(step, self.config.limits.functions as usize, needs_room);
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::MonotonicTime;
 use crate::config::did_you_mean;
-use crate::feature::Feature;
 use crate::ids::{FencingToken, FunctionHash, SessionId, TaskId};
 use crate::messages::{Diagnosis, Effect, Finished, Progress, Refusal, ToClient};
 use crate::proto::DiagnosisKind;
@@ -26,7 +25,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const ROOM_FOR_CHILDREN: u64 = 10;
 
 /// Removes what a client has sent about its code, where that has no effect. A function that nodes registered runs with
-/// their code; `map` names a chunk of calls after their function. Older nodes would ignore the plain function.
+/// their code; `map` names a chunk of calls after their function.
 pub(crate) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
     let is_registered = || {
         let name = &spec.function.name;
@@ -34,9 +33,6 @@ pub(crate) fn without_unused_code(state: &ClusterState, mut spec: Arc<TaskSpec>)
     };
     if spec.bundle.is_some() && is_registered() {
         Arc::make_mut(&mut spec).bundle = None;
-    }
-    if spec.plain_function != FunctionHash(0) && !state.supports(Feature::Bundles) {
-        Arc::make_mut(&mut spec).plain_function = FunctionHash(0);
     }
     spec
 }
@@ -104,31 +100,18 @@ impl Scheduler {
             return Err(Refusal::IdExpired);
         }
         let (own_options, explicit) = (spec.own_options, spec.explicit);
-        let spec = self.with_declared(step, spec);
-        let spec = match spec.checksummed_result && !step.state.supports(Feature::ListedValues) {
-            true => Arc::new(TaskSpec { checksummed_result: false, ..(*spec).clone() }),
-            false => spec,
-        };
+        let spec = self.with_declared(spec);
         let mut spec = fit_to_nodes(step.state, limits, without_unused_code(step.state, spec));
         if spec.parent.is_some() {
             inherit_client(step.state, &mut spec);
             set_depth(step.state, &mut spec)?;
         }
-        spec.fit_to_level(step.state.level());
         check_timeout(self.limits.get(), &spec)?;
         if spec.has_blobs() {
             let (bytes, limit) = (distinct_bytes(spec.blobs()), limits.blobs_bytes);
             if bytes > limit {
                 return Err(Refusal::ValuesTooLarge { bytes, limit });
             }
-        }
-        if spec.level() > step.state.level() {
-            let (needs, level) = (spec.level(), step.state.level());
-            if self.is_gathering(step.now, step.state) {
-                return Err(Refusal::Gathering);
-            }
-            let what = spec.newest_option().unwrap_or_default();
-            return Err(Refusal::BelowLevel { what, needs, level });
         }
         let (tasks, bytes) = self.proposals.unfinished(step.state);
         let bytes = bytes + step.state.function_bytes() + brought_bytes;
@@ -174,25 +157,19 @@ impl Scheduler {
     }
 
     /// Adds what the declaration of a function says to a call by its name, whose submitter may not have seen it.
-    fn with_declared(&self, step: &Step, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
+    fn with_declared(&self, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
         let declared = self.declared(&spec.function);
         if spec.own_options || (!spec.workflow && declared.is_some_and(|own| own.0.workflow)) {
             spec = self.with_own_options(&spec);
         }
-        self.with_concurrency(spec, || {
-            step.state.supports(Feature::SharedRunners) || self.is_gathering(step.now, step.state)
-        })
+        self.with_concurrency(spec)
     }
 
-    pub(crate) fn with_concurrency(
-        &self,
-        mut spec: Arc<TaskSpec>,
-        is_supported: impl FnOnce() -> bool,
-    ) -> Arc<TaskSpec> {
+    pub(crate) fn with_concurrency(&self, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
         if let Some(own) =
             self.declared(&spec.function).filter(|own| own.0.is_coroutine && spec.concurrency == 0)
         {
-            let shares = !spec.explicit.has("concurrency") && is_supported();
+            let shares = !spec.explicit.has("concurrency");
             let spec = Arc::make_mut(&mut spec);
             (spec.is_coroutine, spec.concurrency) =
                 (true, if shares { own.0.concurrency } else { 0 });

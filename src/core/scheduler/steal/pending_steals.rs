@@ -220,7 +220,7 @@ impl Scheduler {
                         self.steals.end(task, thief);
                         self.steals.refuse(StealRefusal::ThiefGone);
                     }
-                    step.state.release_unstarted(task, replaces)
+                    Command::release_unstarted(task, replaces)
                 }
             });
         }

@@ -8,7 +8,7 @@ const SLICE: usize = 16;
 
 /// A leader without slots.
 fn bench() -> Bench {
-    Bench::latest(
+    Bench::of_nodes(
         EngineOptions { slice: SLICE, ..options() },
         1,
         &Member { slots: 0, ..Member::default() },
@@ -95,7 +95,7 @@ fn an_input_costs_the_same_however_many_others_its_task_has() {
         let inputs =
             (1..=count).chain([1]).map(|id| Input { position: 1, ..Input::of(TaskId(id)) });
         bench.submit(TaskSpec { inputs: inputs.collect(), ..spec(count + 1) });
-        bench.join_as(NodeId(2), Member { level: bench.state().level(), ..Member::default() });
+        bench.join_as(NodeId(2), Member::default());
         work::take();
         for id in 1..=count {
             assert_eq!(bench.state().blocked(), 1);
@@ -132,8 +132,7 @@ fn a_new_leader_assigns_before_its_scan_ends_and_keeps_priorities_and_limits() {
     bench.submit(limited(4_000));
     bench.submit(TaskSpec { priority: 9, ..spec(9_000) });
     bench.elect(NOON_MS);
-    bench
-        .join_as(NodeId(2), Member { slots: 8, level: bench.state().level(), ..Member::default() });
+    bench.join_as(NodeId(2), Member { slots: 8, ..Member::default() });
     bench.submit(limited(3_000));
     bench.submit(TaskSpec { priority: 4, ..spec(3_001) });
     bench.submit(spec(3_002));
@@ -149,8 +148,7 @@ fn a_new_leader_assigns_before_its_scan_ends_and_keeps_priorities_and_limits() {
 fn an_overdue_task_does_not_start_while_others_expire_before_it() {
     let mut bench = bench();
     (1..=200).for_each(|id| bench.submit(with_terms(id, 0, 1_000, 0)));
-    let member =
-        Member { id: NodeId(2), slots: 200, level: bench.state().level(), ..Member::default() };
+    let member = Member { id: NodeId(2), slots: 200, ..Member::default() };
     bench.tell(Event::JoinAsked { member });
     bench.cluster.now = bench.cluster.now.after(Duration::from_secs(1));
     bench.hear(NodeId(2), ToLeader::Inventory { incarnation: 0, held: vec![] });

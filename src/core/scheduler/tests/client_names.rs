@@ -1,15 +1,12 @@
 //! Tests which client a task has, what is kept of that, and the slots that each client uses.
 
 use super::*;
-use crate::feature::Feature;
 use crate::state::retries::{Plan, RetryRequest};
 use crate::task::{Client, Limit, Parent};
 
-const LEVEL: u32 = Feature::Clients.level();
-
-fn bench(slots: u32, level: u32) -> Bench {
+fn bench(slots: u32) -> Bench {
     let mut bench = Bench::new(0);
-    bench.join_as(LEADER, Member { slots, level, ..Member::default() });
+    bench.join_as(LEADER, Member { slots, ..Member::default() });
     bench
 }
 
@@ -30,7 +27,7 @@ fn with_parent(parent: u128, child: TaskSpec) -> TaskSpec {
 #[test]
 fn a_child_gets_the_client_of_its_parent_also_after_the_end_of_that() {
     for (parent, name) in [(of("a", 1), "a"), (spec(1), "session-00000001")] {
-        let mut bench = bench(4, LEVEL);
+        let mut bench = bench(4);
         bench.submit(parent);
         bench.submit(with_parent(1, spec(2)));
         bench.submit(with_parent(1, of("own", 3)));
@@ -45,7 +42,7 @@ fn a_child_gets_the_client_of_its_parent_also_after_the_end_of_that() {
 fn a_retry_keeps_the_client_although_it_has_another_session() {
     let run = TaskSpec { session: SessionId::default(), ..spec(1) };
     for (task, name) in [(of("a", 1), "a"), (run, "schedules")] {
-        let mut bench = bench(1, LEVEL);
+        let mut bench = bench(1);
         bench.submit(TaskSpec { retries: 0, ..task });
         bench.report(1, failure());
         let (session, failed) = (SessionId(7), bench.state().failures().get(TaskId(1)).unwrap());
@@ -57,37 +54,28 @@ fn a_retry_keeps_the_client_although_it_has_another_session() {
 }
 
 #[test]
-fn finished_tasks_keep_client_and_limit_from_their_level_on_and_share_them() {
-    for level in [LEVEL, LEVEL - 1] {
-        let mut bench = bench(4, level);
-        for (id, report) in [(1, value()), (2, failure())] {
-            let limit = Some(Limit { key: "k".into(), concurrent: 2, per_second: 0 }.into());
-            bench.submit(TaskSpec { limit, retries: 0, ..of("a", id) });
-            bench.report(id, report);
-        }
-        let mut snapshot = Vec::new();
-        bench.state().encode(&mut snapshot).unwrap();
-        let state = ClusterState::decode(&mut &snapshot[..]).unwrap();
-        assert!(state == *bench.state());
-        let (first, failed) = (state.done(TaskId(1)).unwrap(), state.failures().get(TaskId(2)));
-        for other in [state.done(TaskId(2)).unwrap(), &failed.unwrap().done] {
-            if level < LEVEL {
-                assert_eq!((&other.client, &other.limit_key), (&None, &None));
-                continue;
-            }
-            assert_eq!((&*other.client_name(), other.limit_key.as_deref()), ("a", Some("k")));
-            assert!(Arc::ptr_eq(first.client.as_ref().unwrap(), other.client.as_ref().unwrap()));
-            assert!(Arc::ptr_eq(
-                first.limit_key.as_ref().unwrap(),
-                other.limit_key.as_ref().unwrap()
-            ));
-        }
+fn finished_tasks_keep_client_and_limit_and_share_them() {
+    let mut bench = bench(4);
+    for (id, report) in [(1, value()), (2, failure())] {
+        let limit = Some(Limit { key: "k".into(), concurrent: 2, per_second: 0 }.into());
+        bench.submit(TaskSpec { limit, retries: 0, ..of("a", id) });
+        bench.report(id, report);
+    }
+    let mut snapshot = Vec::new();
+    bench.state().encode(&mut snapshot).unwrap();
+    let state = ClusterState::decode(&mut &snapshot[..]).unwrap();
+    assert!(state == *bench.state());
+    let (first, failed) = (state.done(TaskId(1)).unwrap(), state.failures().get(TaskId(2)));
+    for other in [state.done(TaskId(2)).unwrap(), &failed.unwrap().done] {
+        assert_eq!((&*other.client_name(), other.limit_key.as_deref()), ("a", Some("k")));
+        assert!(Arc::ptr_eq(first.client.as_ref().unwrap(), other.client.as_ref().unwrap()));
+        assert!(Arc::ptr_eq(first.limit_key.as_ref().unwrap(), other.limit_key.as_ref().unwrap()));
     }
 }
 
 #[test]
 fn only_running_attempts_use_slots_and_shared_calls_use_their_fraction() {
-    let mut bench = bench(4, LEVEL);
+    let mut bench = bench(4);
     let needs = Some(Arc::new(Needs { slots: 2, ..Needs::default() }));
     bench.submit(TaskSpec { needs, ..of("wide", 1) });
     (2..=4).for_each(|id| bench.submit(TaskSpec { concurrency: 4, ..of("shared", id) }));

@@ -6,7 +6,7 @@ use crate::work;
 
 fn bench(slots: u32, gpus: u64) -> Bench {
     let resources = BTreeMap::from_iter((gpus > 0).then(|| ("gpu".to_owned(), gpus * 1_000)));
-    Bench::latest(options(), 1, &Member { slots, resources, ..Member::default() })
+    Bench::of_nodes(options(), 1, &Member { slots, resources, ..Member::default() })
 }
 
 /// The client of a task is the thousands of its id.

@@ -31,7 +31,7 @@ impl Bench {
 }
 
 fn latest(options: EngineOptions) -> Bench {
-    Bench::latest(options, 1, &Member { slots: 1, ..Member::default() })
+    Bench::of_nodes(options, 1, &Member { slots: 1, ..Member::default() })
 }
 
 fn scheduled(pace: Pace, overlap: Overlap, declared_ms: u64) -> Bench {
@@ -125,7 +125,7 @@ fn a_schedule_that_finds_no_room_or_no_slot_says_so() {
 
 #[test]
 fn a_long_run_holds_up_no_other_schedule_while_new_clients_keep_coming() {
-    let mut bench = Bench::latest(options(), 1, &Member { slots: 2, ..Member::default() });
+    let mut bench = Bench::of_nodes(options(), 1, &Member { slots: 2, ..Member::default() });
     let submit = |bench: &mut Bench, id, session, name: &str| {
         let function = Function::new(name.into(), FunctionSource::Reference(format!("m:{name}")));
         let tasks = vec![TaskSpec::new(TaskId(id), SessionId(session), function.to_ref()).into()];
@@ -151,7 +151,7 @@ fn a_long_run_holds_up_no_other_schedule_while_new_clients_keep_coming() {
 
 #[test]
 fn a_node_whose_code_is_gone_gets_tasks_only_if_no_other_is_left() {
-    let mut bench = Bench::latest(options(), 2, &Member { slots: 1, ..Member::default() });
+    let mut bench = Bench::of_nodes(options(), 2, &Member { slots: 1, ..Member::default() });
     let report = |bench: &mut Bench, node, is_gone: bool| {
         let gone = is_gone.then(|| Condition::new(Kind::Code, "app.py", true, "gone".into()));
         let status = NodeStatus { conditions: Vec::from_iter(gone), ..NodeStatus::default() };

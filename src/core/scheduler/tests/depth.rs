@@ -6,7 +6,7 @@ use crate::task::{Limit, Parent};
 
 /// One slot, so the node holds two tasks.
 fn bench() -> Bench {
-    Bench::latest(options(), 1, &Member { slots: 1, ..Member::default() })
+    Bench::of_nodes(options(), 1, &Member { slots: 1, ..Member::default() })
 }
 
 fn child(id: u128, parent: u128, depth: u32) -> TaskSpec {
@@ -37,7 +37,7 @@ impl Bench {
 
 #[test]
 fn rounds_do_not_get_deeper_and_are_cancelled_with_their_unfinished_ancestor() {
-    let mut bench = Bench::latest(options(), 1, &Member { slots: 4, ..Member::default() });
+    let mut bench = Bench::of_nodes(options(), 1, &Member { slots: 4, ..Member::default() });
     bench.submit(spec(1));
     bench.submit_below(2, 1);
     for round in 2..200 {
@@ -106,7 +106,7 @@ fn rounds_go_on_while_a_client_keeps_the_queue_full() {
     let mut config = Config::default();
     config.limits.queued_tasks = 10;
     let options = EngineOptions::new(Arc::new(config));
-    let mut bench = Bench::latest(options, 1, &Member { slots: 4, ..Member::default() });
+    let mut bench = Bench::of_nodes(options, 1, &Member { slots: 4, ..Member::default() });
     bench.submit(spec(100));
     for round in 100..120 {
         (1..=12).for_each(|id| bench.submit(with_terms(id, HOUR_MS, 0, 0)));

@@ -1,7 +1,6 @@
 //! Tests which tasks the leader reports as stalled or deadlocked, and requests that only a whole machine meets.
 
 use super::*;
-use crate::feature::LATEST_LEVEL;
 use crate::proto::DiagnosisKind;
 use crate::task::{Limit, Parent};
 use crate::values::capacity::Capacity;
@@ -10,10 +9,7 @@ fn bench_with(config: Config) -> Bench {
     let mut bench = Bench::with(config, 0);
     let (resources, capacity) =
         (BTreeMap::from([("gpu".to_owned(), 2_000)]), Capacity::new(16 << 30, None));
-    bench.join_as(
-        LEADER,
-        Member { slots: 4, level: LATEST_LEVEL, resources, capacity, ..Member::default() },
-    );
+    bench.join_as(LEADER, Member { slots: 4, resources, capacity, ..Member::default() });
     bench
 }
 

@@ -17,7 +17,7 @@ fn bench() -> Bench {
     let mut config = Config::default();
     config.limits.blobs_bytes = 32 * MIB;
     let member = Member { slots: 4, resources: gpu(), ..Member::default() };
-    let mut bench = Bench::latest(EngineOptions::new(Arc::new(config)), 1, &member);
+    let mut bench = Bench::of_nodes(EngineOptions::new(Arc::new(config)), 1, &member);
     bench.submit(spec(FILLER));
     // It keeps the result from being evicted, and may end at any time.
     bench.submit(TaskSpec { timing: with_terms(0, HOUR_MS, 0, 0).timing, ..consumer(99, FILLER) });

@@ -12,7 +12,7 @@ pub(super) const MIB: u64 = 1 << 20;
 /// Two machines with one slot each.
 fn bench(config: Config) -> Bench {
     let options = EngineOptions::new(Arc::new(config));
-    Bench::latest(options, 2, &Member { slots: 1, ..Member::default() })
+    Bench::of_nodes(options, 2, &Member { slots: 1, ..Member::default() })
 }
 
 /// Lets the task end with a large result.
@@ -64,12 +64,8 @@ fn with_a_store_a_task_that_finds_no_idle_slot_waits_on_the_machine_of_its_input
 
 #[test]
 fn large_inputs_wait_for_a_node_that_holds_them_and_fail_on_any_if_none_does() {
-    let node = |memory| Member {
-        level: crate::feature::LATEST_LEVEL,
-        capacity: Capacity { memory, storage: 0 },
-        ..Member::default()
-    };
-    let mut bench = Bench::latest(options(), 1, &node(50 * MIB));
+    let node = |memory| Member { capacity: Capacity { memory, storage: 0 }, ..Member::default() };
+    let mut bench = Bench::of_nodes(options(), 1, &node(50 * MIB));
     bench.submit(spec(1));
     produce(&mut bench, 1, 60 * MIB);
     bench.submit(consumer(2, 1));

@@ -1,7 +1,6 @@
 //! Tests limits of keys, from submission to outcome and from one leader to the next.
 
 use super::*;
-use crate::feature::LATEST_LEVEL;
 use crate::task::Limit;
 
 fn limited(id: u128, key: &str, concurrent: u32, per_second: u64) -> TaskSpec {
@@ -13,7 +12,7 @@ fn limited(id: u128, key: &str, concurrent: u32, per_second: u64) -> TaskSpec {
 fn bench(nodes: u64) -> Bench {
     let mut bench = Bench::new(0);
     for id in 1..=nodes {
-        bench.join_as(NodeId(id), Member { slots: 4, level: LATEST_LEVEL, ..Member::default() });
+        bench.join_as(NodeId(id), Member { slots: 4, ..Member::default() });
     }
     bench
 }
@@ -95,7 +94,7 @@ fn a_rate_goes_on_under_the_next_leader_however_wrong_its_clock() {
 #[test]
 fn the_few_tasks_of_one_key_do_not_wait_for_the_many_of_another() {
     let mut bench = Bench::new(0);
-    bench.join_as(NodeId(1), Member { slots: 1, level: LATEST_LEVEL, ..Member::default() });
+    bench.join_as(NodeId(1), Member { slots: 1, ..Member::default() });
     for id in 1..=200 {
         bench.submit(limited(id, "large", 100, 0));
     }
@@ -152,19 +151,6 @@ fn a_copy_takes_a_place_that_nobody_waits_for() {
         }
         assert_eq!(bench.copy(1).is_some(), expected, "{concurrent} at once, {others} others");
     }
-}
-
-#[test]
-fn an_older_cluster_refuses_a_limit_by_name() {
-    let mut bench = Bench::new(1);
-    bench.submit(limited(1, "api", 1, 0));
-    let refused = bench.effects.iter().find_map(|effect| match effect {
-        Effect::ToClient { message: ToClient::Rejected { refusal, .. }, .. } => {
-            Some(refusal.clone())
-        }
-        _ => None,
-    });
-    assert_eq!(refused, Some(Refusal::BelowLevel { what: "limit=", needs: 2, level: 1 }));
 }
 
 #[test]

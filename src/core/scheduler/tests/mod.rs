@@ -13,6 +13,7 @@ mod diagnoses;
 mod full_store;
 mod identity;
 mod large_values;
+mod levels;
 mod limits;
 mod lone_tasks;
 mod needs;
@@ -49,6 +50,7 @@ use crate::state::command::{
     AssignCause, Batch, Codec, Command, DedupKey, Failure, Function, FunctionRef, FunctionSource,
     Member, OnDuplicate, Outcome, Payload, ReleaseCause, Report, TaskSpec, Timing,
 };
+use crate::state::levels::LATEST_LEVEL;
 use crate::state::needs::Needs;
 use crate::testing::{Notice, Proposal, TestCluster};
 use bytes::Bytes;
@@ -92,13 +94,10 @@ impl Bench {
         bench
     }
 
-    /// Nodes that know the latest feature level.
-    fn latest(options: EngineOptions, nodes: u64, like: &Member) -> Self {
+    /// Nodes that are all like one.
+    fn of_nodes(options: EngineOptions, nodes: u64, like: &Member) -> Self {
         let mut bench = Bench::with_options(options, 0);
-        (1..=nodes).for_each(|id| {
-            bench
-                .join_as(NodeId(id), Member { level: crate::feature::LATEST_LEVEL, ..like.clone() })
-        });
+        (1..=nodes).for_each(|id| bench.join_as(NodeId(id), like.clone()));
         bench
     }
 
@@ -142,7 +141,7 @@ impl Bench {
 
     fn join_as(&mut self, id: NodeId, like: Member) {
         let (name, address) = (format!("n{}", id.0), id.to_string());
-        let member = Member { id, name, address, ..like };
+        let member = Member { id, name, address, level: LATEST_LEVEL, ..like };
         self.tell(Event::JoinAsked { member });
         self.hear(id, ToLeader::Inventory { incarnation: 0, held: vec![] });
     }

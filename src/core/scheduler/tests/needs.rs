@@ -124,11 +124,11 @@ fn tasks_with_their_own_amounts_form_few_groups_and_take_exactly_what_they_need(
 fn no_task_waits_behind_a_larger_one_that_a_new_node_cannot_run() {
     let limit = crate::task::Limit { key: "lab".into(), concurrent: 8, per_second: 0 };
     for limit in [None, Some(Arc::new(limit))] {
-        let mut bench = Bench::latest(options(), 1, &with_gpus(1, 1));
+        let mut bench = Bench::of_nodes(options(), 1, &with_gpus(1, 1));
         for (id, amount) in [(1, 103), (2, 102), (3, 101)] {
             bench.submit(TaskSpec { limit: limit.clone(), ..needing_gpus(id, amount) });
         }
-        let latest = |member| Member { level: crate::feature::LATEST_LEVEL, ..member };
+        let latest = |member| Member { ..member };
         bench.join_as(NodeId(2), latest(with_gpus(1, 102)));
         bench.join_as(NodeId(3), latest(with_gpus(1, 101)));
         assert_eq!([1, 2, 3].map(|id| bench.holder(id)), [None, Some(NodeId(2)), Some(NodeId(3))]);

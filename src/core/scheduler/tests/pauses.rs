@@ -1,7 +1,6 @@
 //! Tests paused functions, nodes without slots, and the backlog that both cause.
 
 use super::*;
-use crate::feature::LATEST_LEVEL;
 use crate::state::command::AssignCause;
 use crate::task::Limit;
 
@@ -10,7 +9,7 @@ const NAME: &str = "f";
 
 fn bench(slots: u32) -> Bench {
     let mut bench = Bench::new(0);
-    bench.join_as(LEADER, Member { slots, level: LATEST_LEVEL, ..Member::default() });
+    bench.join_as(LEADER, Member { slots, ..Member::default() });
     bench
 }
 
@@ -71,7 +70,7 @@ fn a_node_without_slots_gets_no_task_and_the_backlog_says_what_waits() {
     );
     assert_eq!(Vec::from_iter(bench.leader().missing_functions(bench.state())), [(name, 2)]);
     let worker = NodeId(9);
-    bench.join_as(worker, Member { slots: 2, level: LATEST_LEVEL, ..Member::default() });
+    bench.join_as(worker, Member { slots: 2, ..Member::default() });
     assert_eq!([1, 2].map(|task| bench.holder(task)), [Some(worker); 2]);
     assert!(
         bench.leader().backlog(bench.state()).is_empty()

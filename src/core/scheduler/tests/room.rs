@@ -1,7 +1,6 @@
 //! Limits that follow the free space of the voters.
 
 use super::*;
-use crate::feature::LATEST_LEVEL;
 use crate::values::capacity::{Capacity, Room};
 
 const GIB: u64 = 1 << 30;
@@ -10,8 +9,7 @@ fn three_voters() -> Bench {
     let mut bench = Bench::new(0);
     let capacity = Capacity::new(64 * GIB, Some(16 * GIB));
     for id in 1..=3 {
-        let voter =
-            Member { voter: true, slots: 1, level: LATEST_LEVEL, capacity, ..Member::default() };
+        let voter = Member { voter: true, slots: 1, capacity, ..Member::default() };
         bench.join_as(NodeId(id), voter);
     }
     bench.tell(Event::VotersChanged { voters: (1..=3).map(NodeId).collect() });

@@ -1,11 +1,10 @@
 //! Tests calls that share slots, and calls that replace others.
 
 use super::*;
-use crate::feature::LATEST_LEVEL;
 
 fn bench(slots: u32) -> Bench {
     let mut bench = Bench::new(0);
-    bench.join_as(LEADER, Member { slots, level: LATEST_LEVEL, ..Member::default() });
+    bench.join_as(LEADER, Member { slots, ..Member::default() });
     bench
 }
 
@@ -21,7 +20,7 @@ fn a_node_gets_as_many_calls_as_its_slots_hold_under_any_leader() {
 
 #[test]
 fn a_task_that_waits_for_a_shared_slot_stays_while_other_nodes_only_start_calls() {
-    let mut bench = Bench::latest(options(), 2, &Member { slots: 1, ..Member::default() });
+    let mut bench = Bench::of_nodes(options(), 2, &Member { slots: 1, ..Member::default() });
     let call = |id| TaskSpec { concurrency: 2, ..spec(id) };
     (1..=4).for_each(|id| bench.submit(call(id)));
     bench.submit(spec(5));

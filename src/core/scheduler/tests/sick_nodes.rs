@@ -7,7 +7,7 @@ use crate::scheduler::nodes::failing_nodes::SICK_AFTER;
 const SICK: NodeId = NodeId(2);
 
 fn bench(nodes: u64) -> Bench {
-    Bench::latest(options(), nodes, &Member::default())
+    Bench::of_nodes(options(), nodes, &Member::default())
 }
 
 impl Bench {
@@ -116,7 +116,7 @@ fn bad_inputs_do_not_hide_a_sick_node() {
 #[test]
 fn a_sick_node_runs_what_no_other_can() {
     let mut bench = bench(1);
-    bench.join_as(SICK, Member { slots: 2, level: bench.state().level(), ..Member::default() });
+    bench.join_as(SICK, Member { slots: 2, ..Member::default() });
     bench.work(10..40, 100, |node, _, _| node == SICK);
     assert_eq!(bench.subjects(RecordKind::NodeAvoided), [SICK]);
     let needs = Some(Arc::new(crate::state::needs::Needs { slots: 2, ..Default::default() }));
@@ -154,7 +154,7 @@ fn a_retry_is_not_stolen_back_and_waits_for_a_busy_node_only_for_a_while_under_a
 fn a_retry_that_holds_up_its_limit_is_named_and_waits_at_most_a_minute() {
     let mut bench = bench(1);
     (1..=2).for_each(|id| bench.submit(spec(id)));
-    bench.join_as(SICK, Member { level: crate::feature::LATEST_LEVEL, ..Member::default() });
+    bench.join_as(SICK, Member::default());
     let limit =
         Some(Arc::new(crate::task::Limit { key: "api".into(), concurrent: 1, per_second: 0 }));
     (3..=4).for_each(|id| {
@@ -179,7 +179,7 @@ fn a_retry_that_holds_up_its_limit_is_named_and_waits_at_most_a_minute() {
 fn bad_inputs_do_not_hold_up_a_limit_until_many_fail_in_a_row() {
     let mut bench = bench(1);
     (1..=2).for_each(|id| bench.submit(spec(id)));
-    bench.join_as(SICK, Member { level: crate::feature::LATEST_LEVEL, ..Member::default() });
+    bench.join_as(SICK, Member::default());
     let limit =
         Some(Arc::new(crate::task::Limit { key: "api".into(), concurrent: 1, per_second: 0 }));
     let limited =

@@ -5,11 +5,11 @@ use super::*;
 const WORKER: NodeId = NodeId(2);
 const LEASE_MS: u64 = 3_000;
 
-/// One worker, on which task 1 has run for `age_ms`.
+/// One worker, on which task 1 has run for `age_ms`. The task has no retries that a loss could spend.
 fn running_for(config: Config, age_ms: u64) -> Bench {
     let mut bench = Bench::with(config, 0);
     bench.join(WORKER);
-    bench.submit(spec(1));
+    bench.submit(TaskSpec { retries: 0, ..spec(1) });
     bench.run(WORKER, 1);
     bench.pass(age_ms);
     bench

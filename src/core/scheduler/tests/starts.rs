@@ -6,7 +6,7 @@ use crate::task::Limit;
 #[test]
 fn attempts_that_have_not_started_keep_their_turns_under_any_leader() {
     for (per_second, turns, window_ms) in [(5_000, 5, 1_000), (2_500, 3, 1_200), (500, 1, 2_000)] {
-        let mut bench = Bench::latest(options(), 1, &Member { slots: 100, ..Member::default() });
+        let mut bench = Bench::of_nodes(options(), 1, &Member { slots: 100, ..Member::default() });
         let limit = Some(Arc::new(Limit { key: "api".into(), concurrent: 0, per_second }));
         (1..=30).for_each(|id| bench.submit(TaskSpec { limit: limit.clone(), ..spec(id) }));
         let running: Vec<_> = (1..=turns as u128).map(TaskId).collect();

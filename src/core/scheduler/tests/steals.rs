@@ -208,5 +208,5 @@ fn what_a_node_gave_up_is_not_sent_there_again_before_the_log_has_moved_it() {
         }
         _ => None,
     });
-    assert_eq!(again, Some(2));
+    assert_eq!(again, Some(1), "the first assignment never began");
 }

@@ -1,12 +1,11 @@
 //! Tests that a task is assigned in the entry that frees it, and only if that entry does.
 
 use super::*;
-use crate::feature::Feature;
 use crate::task::{Input, Limit};
 
-fn bench(level: u32) -> Bench {
+fn bench() -> Bench {
     let mut bench = Bench::new(0);
-    bench.join_as(LEADER, Member { slots: 64, level, ..Member::default() });
+    bench.join_as(LEADER, Member { slots: 64, ..Member::default() });
     bench
 }
 
@@ -39,25 +38,22 @@ fn succeed(bench: &mut Bench, id: u128) -> Vec<Command> {
 }
 
 #[test]
-fn a_link_takes_one_entry_from_its_feature_level_on() {
-    let first = Feature::Successors.level();
-    for (level, entries) in [(first - 1, 2), (first, 1)] {
-        for task in [link, limited, limited_link] {
-            let mut bench = bench(level);
-            (1..=11).for_each(|id| bench.submit(task(id)));
-            let before = bench.state().applied();
-            for id in 1..=10 {
-                bench.report(id, value());
-                assert_eq!(held(&bench), [id + 1]);
-            }
-            assert_eq!(bench.state().applied() - before, 10 * entries);
+fn a_link_takes_one_entry() {
+    for task in [link, limited, limited_link] {
+        let mut bench = bench();
+        (1..=11).for_each(|id| bench.submit(task(id)));
+        let before = bench.state().applied();
+        for id in 1..=10 {
+            bench.report(id, value());
+            assert_eq!(held(&bench), [id + 1]);
         }
+        assert_eq!(bench.state().applied() - before, 10);
     }
 }
 
 #[test]
 fn results_in_different_entries_free_their_successor_with_the_last() {
-    let mut bench = bench(Feature::Successors.level());
+    let mut bench = bench();
     [spec(1), spec(2), after(3, [1, 2])].into_iter().for_each(|task| bench.submit(task));
     let (first, last) = (succeed(&mut bench, 1), succeed(&mut bench, 2));
     assert_eq!((first.len(), last.len()), (1, 2));
@@ -69,7 +65,7 @@ fn results_in_different_entries_free_their_successor_with_the_last() {
 #[test]
 fn a_successor_waits_if_the_log_refuses_the_result() {
     for task in [link, limited, limited_link] {
-        let mut bench = bench(Feature::Successors.level());
+        let mut bench = bench();
         (1..=3).for_each(|id| bench.submit(task(id)));
         let (task, replaces) = bench.held(LEADER)[0];
         let release = Command::Release { task, replaces, cause: ReleaseCause::HandedBack };
@@ -86,7 +82,7 @@ fn a_successor_waits_if_the_log_refuses_the_result() {
 #[test]
 fn many_successors_take_an_entry_of_their_own() {
     for (count, entries) in [(32, 1), (33, 2)] {
-        let mut bench = bench(Feature::Successors.level());
+        let mut bench = bench();
         bench.submit(spec(100));
         (1..=count).for_each(|id| bench.submit(after(id, [100])));
         let before = bench.state().applied();

@@ -9,7 +9,7 @@ const NEW: u64 = 22;
 
 impl Bench {
     fn with_versions(versions: &[u64]) -> Self {
-        let mut bench = Bench::latest(options(), versions.len() as u64, &Member::default());
+        let mut bench = Bench::of_nodes(options(), versions.len() as u64, &Member::default());
         (1..).zip(versions).for_each(|(node, version)| bench.deploy(node, *version));
         bench
     }

@@ -8,12 +8,7 @@ fn gpus(amount: u64) -> BTreeMap<String, u64> {
 }
 
 fn node() -> Member {
-    Member {
-        slots: 4,
-        resources: gpus(4),
-        level: crate::feature::LATEST_LEVEL,
-        ..Member::default()
-    }
+    Member { slots: 4, resources: gpus(4), ..Member::default() }
 }
 
 /// The leader expects it to take `seconds`: 1, 10 or 100. The size of the arguments tells these kinds apart.
@@ -27,7 +22,7 @@ fn needing(task: TaskSpec, slots: u32, gpu: u64) -> TaskSpec {
 }
 
 fn bench(nodes: u64) -> Bench {
-    let mut bench = Bench::latest(options(), nodes, &node());
+    let mut bench = Bench::of_nodes(options(), nodes, &node());
     for seconds in [1, 10, 100] {
         let id = 9_000 + seconds as u128;
         bench.submit(taking(id, seconds));
@@ -200,7 +195,7 @@ fn the_children_of_a_parent_that_holds_a_reserved_resource_pass() {
 fn every_policy_keeps_a_wide_task_at_the_leader() {
     for placement in [Placement::Random, Placement::P2c, Placement::Window, Placement::Lpt] {
         let options = EngineOptions::new(Arc::new(Config { placement, ..Config::default() }));
-        let mut bench = Bench::latest(options, 1, &node());
+        let mut bench = Bench::of_nodes(options, 1, &node());
         bench.submit(spec(1));
         bench.submit(needing(spec(2), 4, 0));
         bench.submit(spec(3));

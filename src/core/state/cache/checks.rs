@@ -3,10 +3,10 @@
 //! Others may delete old objects. A task that has ended cannot run again, so the loss must be known before its end.
 
 use super::{key_of, released_key_of};
-use crate::feature::Feature;
 use crate::ids::{BlobRef, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
+use crate::state::replay_rules::ReplayRule;
 use crate::task::Payload;
 
 impl ClusterState {
@@ -24,7 +24,7 @@ impl ClusterState {
     pub(super) fn needs_check(&self, value: &Payload) -> bool {
         value.blob.is_some_and(|blob| self.blobs.object_of(blob).is_some())
             && self.uses_store()
-            && self.supports(Feature::StoreUpkeep)
+            && self.follows(ReplayRule::StoreUpkeep)
     }
 
     pub(super) fn await_object(&mut self, task: TaskId) {

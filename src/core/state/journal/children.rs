@@ -2,12 +2,12 @@
 
 use super::entry::Key;
 use super::{Child, Journal};
-use crate::feature::Feature;
 use crate::ids::TaskId;
 use crate::messages::Refusal;
 use crate::state::ClusterState;
 use crate::state::active::has_fingerprint;
 use crate::state::failures::FailedTask;
+use crate::state::replay_rules::ReplayRule;
 use crate::state::retention::End;
 use crate::task::TaskSpec;
 
@@ -40,13 +40,13 @@ impl ClusterState {
     /// False if the task must identify its children as earlier releases did, so that it finds those that are stored.
     pub fn has_children_by_value(&self, spec: &TaskSpec) -> bool {
         let allows = |journal: &Journal| journal.children_by_value || journal.children.is_empty();
-        self.supports(Feature::Workflows) && self.journal_of(spec).is_none_or(allows)
+        self.follows(ReplayRule::Workflows) && self.journal_of(spec).is_none_or(allows)
     }
 
     /// False if the run began below that feature level.
     pub fn has_stable_digests(&self, spec: &TaskSpec) -> bool {
         let is_open = |journal: &Journal| journal.children.is_empty() && journal.workflow.is_none();
-        self.supports(Feature::StableDigests)
+        self.follows(ReplayRule::StableDigests)
             && self
                 .journal_of(spec)
                 .is_none_or(|journal| journal.stable_digests || is_open(journal))

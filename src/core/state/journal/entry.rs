@@ -1,7 +1,6 @@
 //! The parts of a journal that attempts and clients write: entries, signals and blame.
 
 use super::workflow_change::WorkflowChange;
-use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::proto as pb;
 use crate::task::{Payload, id_bytes};
@@ -259,18 +258,6 @@ impl JournalChange {
             JournalChange::Blame(..) => None,
             JournalChange::Signal(signal) => signal.value.blob,
             JournalChange::Workflow(_, change) => change.entries.iter().find_map(Entry::blob),
-        }
-    }
-
-    /// The lowest feature level that every member must know.
-    pub fn level(&self) -> u32 {
-        match self {
-            JournalChange::Store(_, entry) if entry.key.is_number() => Feature::Steps.level(),
-            JournalChange::Workflow(..) => Feature::Workflows.level(),
-            JournalChange::Signal(it) if it.has_own_id || !it.code_versions.is_empty() => {
-                Feature::Deploys.level()
-            }
-            _ => Feature::Journal.level(),
         }
     }
 }

@@ -3,11 +3,11 @@
 use super::Journal;
 use super::entry::{JournalChange, Key, Signal};
 use super::table::Kept;
-use crate::feature::Feature;
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
+use crate::state::replay_rules::ReplayRule;
 use crate::state::retention::End;
 use crate::task::{Outcome, TaskSpec};
 
@@ -16,8 +16,8 @@ const DROP_PER_ENTRY: usize = 4_096;
 
 impl ClusterState {
     /// True once the cluster has the feature level of journals.
-    pub fn has_journals(&self) -> bool {
-        self.supports(Feature::Journal)
+    pub(in crate::state) fn has_journals(&self) -> bool {
+        self.follows(ReplayRule::Journal)
     }
 
     /// The journal of a task, if it has one.
@@ -58,7 +58,7 @@ impl ClusterState {
         if token.is_some_and(|token| live.attempt_of(token).is_none()) {
             return;
         }
-        let at_ms = if self.supports(Feature::Workflows) { self.clock_ms } else { 0 };
+        let at_ms = if self.follows(ReplayRule::Workflows) { self.clock_ms } else { 0 };
         let (id, now_ms, blobs) = (live.spec.journal(), self.clock_ms, &mut self.blobs);
         self.journals.begin(id, task);
         self.journals.change(id, |journal| match change {
@@ -158,7 +158,7 @@ impl ClusterState {
         let Some(lineage) = spec.lineage.as_deref() else { return };
         let journal = self.journals.get(lineage.journal);
         let Some(journal) = journal.filter(|journal| journal.failed_ms.is_some()) else { return };
-        let keeps_copies = self.supports(Feature::Deploys);
+        let keeps_copies = self.follows(ReplayRule::Deploys);
         let (failed, blobs) = (journal.owner, &mut self.blobs);
         let children: Vec<TaskId> = journal.children.values().map(|child| child.task).collect();
         let has_failed =

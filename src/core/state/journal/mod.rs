@@ -87,7 +87,7 @@ pub struct Journal {
     workflow: Option<Box<Workflow>>,
     /// See [`crate::task::Parent::is_by_value`]. It holds for all children or for none.
     children_by_value: bool,
-    /// See [`crate::feature::Feature::StableDigests`]. A run keeps the digests that it began with.
+    /// Its digests do not depend on the version of Python or of a library. A run keeps the digests that it began with.
     stable_digests: bool,
     predecessors: Option<Box<Predecessors>>,
 }

@@ -40,7 +40,7 @@ pub struct Workflow {
     pub(super) has_compensated: bool,
     /// The calls of handlers after the failure. Empty if not even force can resume the workflow.
     pub(super) handler_calls: Vec<Key>,
-    /// The feature level at which the run began; 0: below `Feature::RunLevels`.
+    /// The feature level at which the run began; 0: below level 16.
     pub level: u32,
     /// When it was cancelled; 0: it was not.
     pub(super) cancelled_ms: u64,

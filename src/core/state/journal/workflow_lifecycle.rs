@@ -3,11 +3,11 @@
 use super::Journal;
 use super::workflow::Workflow;
 use super::workflow_change::WorkflowChange;
-use crate::feature::Feature;
 use crate::ids::{FencingToken, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
+use crate::state::replay_rules::ReplayRule;
 use crate::task::Declaration;
 use crate::task::TaskSpec;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl ClusterState {
 
     /// The time to write into an entry.
     pub(super) fn call_time_ms(&self) -> u64 {
-        if self.supports(Feature::CallTimes) { self.clock_ms } else { 0 }
+        if self.follows(ReplayRule::CallTimes) { self.clock_ms } else { 0 }
     }
 
     pub(super) fn change_workflow(
@@ -66,7 +66,7 @@ impl ClusterState {
             self.link_child(id, key, (0, 0), self.joined_task(child));
         }
         let at_ms = self.call_time_ms();
-        let can_force = self.supports(Feature::ForcedResumes);
+        let can_force = self.follows(ReplayRule::ForcedResumes);
         let (journals, blobs) = (&mut self.journals, &mut self.blobs);
         journals.change(id, |journal| {
             change.unread.iter().for_each(|key| journal.return_signal(*key, blobs));
@@ -99,8 +99,8 @@ impl ClusterState {
 
     /// A task that was submitted by name gets the retries of its function here, and keeps them through deploys.
     fn begin_workflow(&mut self, task: TaskId, declared: &Declaration) {
-        let level = if self.supports(Feature::RunLevels) { self.level() } else { 0 };
-        let stable_digests = self.supports(Feature::StableDigests);
+        let level = if self.follows(ReplayRule::RunLevels) { self.level() } else { 0 };
+        let stable_digests = self.follows(ReplayRule::StableDigests);
         let Some(live) = self.live.get_mut(&task) else { return };
         let id = live.spec.journal();
         if !self.journals.get(id).is_none_or(Journal::is_unused) {

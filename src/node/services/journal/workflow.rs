@@ -5,7 +5,6 @@ use crate::proto as pb;
 use bytes::Bytes;
 use hustings_core::Convert;
 use hustings_core::config::Limits;
-use hustings_core::feature::Feature;
 use hustings_core::ids::{FunctionHash, TaskId};
 use hustings_core::state::ClusterState;
 use hustings_core::state::journal::entry::{Entry, EntryState, Key};
@@ -67,8 +66,7 @@ impl AttemptRequest {
     ) -> Result<Option<WorkflowChange>, Status> {
         let journal = self.journal(state).or_else(|| state.finishing(self.task, self.token));
         if change.begin.is_some() {
-            let is_new =
-                state.supports(Feature::Workflows) && journal.is_none_or(Journal::is_unused);
+            let is_new = journal.is_none_or(Journal::is_unused);
             return Ok(is_new.then(|| change.clone()));
         }
         let Some(journal) = journal.filter(|journal| journal.workflow().is_some()) else {

@@ -4,13 +4,13 @@ mod workflows;
 
 use super::Journal;
 use super::entry::{Blame, Entry, EntryState, JournalChange, Key, NEVER_MS, Signal};
-use crate::feature::Feature;
 use crate::ids::{BlobId, BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::{Change, Refusal};
 use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
 use crate::state::command::{
     AssignCause, Codec, Command, Failure, Member, Payload, ReleaseCause, Report, Rules, TaskSpec,
 };
+use crate::state::replay_rules::ReplayRule;
 use crate::state::retries::{Plan, RetryRequest};
 use crate::task::{GivenId, Parent, Retry};
 use bytes::Bytes;
@@ -27,11 +27,11 @@ fn running(retries: u32, journal_bytes: u64) -> Log {
         log.say(Command::Admit(Member {
             id,
             slots: 1,
-            level: crate::feature::LATEST_LEVEL,
+            level: crate::state::levels::LATEST_LEVEL,
             ..Member::default()
         }));
     }
-    log.say(Command::Raise { level: Feature::Journal.level() });
+    log.say(Command::Raise { level: ReplayRule::Journal.level() });
     log.say(Command::Adopt(Rules {
         failures: 100,
         failure_bytes: 1 << 20,

@@ -9,7 +9,7 @@ use crate::task::Declaration;
 const WAITING: EntryState = EntryState::Waiting { until_ms: NEVER_MS };
 
 fn begun(mut log: Log) -> Log {
-    log.say(Command::Raise { level: Feature::Workflows.level() });
+    log.say(Command::Raise { level: ReplayRule::Workflows.level() });
     log.change(WorkflowChange {
         begin: Some(
             Declaration::new(crate::proto::TaskSpec { retries: 3, ..Default::default() }).unwrap(),
@@ -70,7 +70,7 @@ impl Log {
 #[test]
 fn force_passes_over_the_calls_of_handlers_from_its_level_on() {
     let [charge, ship, alert] = [1, 2, 3].map(Key);
-    let level = Feature::ForcedResumes.level();
+    let level = ReplayRule::ForcedResumes.level();
     for (at, force) in [(level - 1, true), (level, false), (level, true)] {
         let mut log = workflow();
         log.say(Command::Raise { level: at });
@@ -91,7 +91,6 @@ fn force_passes_over_the_calls_of_handlers_from_its_level_on() {
             log.state.plan_retries(&[log.state.failures().get(TASK).unwrap()], request).remove(0);
         assert_eq!(matches!(plan, Plan::Refused(_)), at < level || !force);
         let Plan::Submit(spec) = plan else { continue };
-        assert_eq!(spec.level(), level);
         log.submit(&spec, Some(A));
         let journal = log.state.journal_of(&spec).unwrap();
         let positions = [charge, ship, alert].map(|key| journal.get(key).map(|it| it.position));
@@ -230,7 +229,7 @@ fn an_unread_signal_is_given_back_once() {
 
 #[test]
 fn a_resume_keeps_a_copy_of_each_failed_call_from_its_level_on() {
-    let level = Feature::Deploys.level();
+    let level = ReplayRule::Deploys.level();
     for (at, resume, copies) in [(level - 1, true, 0), (level, true, 1), (level, false, 0)] {
         let mut log = workflow();
         log.say(Command::Raise { level: at });
@@ -250,7 +249,7 @@ fn a_resume_keeps_a_copy_of_each_failed_call_from_its_level_on() {
 #[test]
 fn the_retry_of_a_step_finds_its_child_and_runs_only_a_failed_one_again() {
     let mut log = workflow();
-    log.say(Command::Raise { level: Feature::Deploys.level() });
+    log.say(Command::Raise { level: ReplayRule::Deploys.level() });
     assert_eq!(log.submit_child_after(0), Ok(Some(CHILD)));
     log.end(CHILD, failure());
     assert_eq!(log.submit_child_after(0), Ok(None), "the step was only interrupted");
@@ -264,7 +263,7 @@ fn the_retry_of_a_step_finds_its_child_and_runs_only_a_failed_one_again() {
 #[test]
 fn a_wait_gets_the_code_versions_of_its_signal_and_an_own_id_outlasts_the_task() {
     let mut log = workflow();
-    log.say(Command::Raise { level: Feature::Deploys.level() });
+    log.say(Command::Raise { level: ReplayRule::Deploys.level() });
     for (id, has_own_id) in [(1, true), (2, false)] {
         let signal = Signal::new(Key(id), "go", payload("1"));
         let signal = Signal { has_own_id, code_versions: [7].into(), ..signal };
