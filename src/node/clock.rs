@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// The first moment of every clock. It is not 0, so that subtracting a duration does not underflow.
 pub const START: MonotonicTime = MonotonicTime(1_000_000);
 /// Stands for "never" in sleeps.
-const NEVER: Duration = Duration::from_secs(365 * 86_400);
+const NEVER: Duration = Duration::from_hours(365 * 24);
 /// Start of the wall clock in a simulation: 1 January 2026.
 const IMAGINED_EPOCH_US: u64 = 1_767_225_600_000_000;
 /// A smaller difference between the machine's clocks is not taken for a suspend.

@@ -13,7 +13,7 @@ const HEALING_SUSPICIONS: u32 = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Once the cluster serves, every accepted task must have its outcome within this time. It is long enough for the
 /// leases of lost nodes to expire and for the longest task to run several times.
-const DRAINING: Duration = Duration::from_secs(180);
+const DRAINING: Duration = Duration::from_mins(3);
 
 /// G16: if a majority of voters is up and connected, there is soon a leader, writes are acknowledged, and all nodes
 /// catch up.

@@ -31,7 +31,7 @@ const NODE: NodeId = NodeId(1);
 /// More slots than a test has tasks.
 const SLOTS: u32 = 1_000_000;
 /// Ten years, so that advancing the clock neither expires the lease of the node nor the ids.
-const LONG: Duration = Duration::from_secs(10 * 365 * 86_400);
+const LONG: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// An attempt to run, with its function and arguments.
 pub struct Attempt {

@@ -83,7 +83,7 @@ use world::{NetworkModel, Row, Seen, World};
 
 /// Voters of one simulation. Textbooks use more than a live cluster may have.
 pub const MAX_VOTERS: usize = 9;
-pub(crate) const MAX_DURATION: Duration = Duration::from_secs(366 * 86_400);
+pub(crate) const MAX_DURATION: Duration = Duration::from_hours(366 * 24);
 /// Longest delay of one message.
 const LONGEST_WAY: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -156,7 +156,7 @@ impl Default for Spec {
         Spec {
             nodes: 5,
             seed: 0,
-            duration: Duration::from_secs(60),
+            duration: Duration::from_mins(1),
             config: Config::default(),
             loads: Vec::new(),
             score_fn: None,

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// A voter that started within this time may have had a copy before, and may still be fetching it.
 const CATCHING_UP: Duration = Duration::from_secs(20);
 /// After the last task, all voters must have exactly the listed values within this time.
-const SETTLING: Duration = Duration::from_secs(60);
+const SETTLING: Duration = Duration::from_mins(1);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Counts of the transfers of large values in a run.

@@ -32,7 +32,7 @@ const EARLY_LOOKS: u32 = 20;
 const EARLY_LOOK: Duration = Duration::from_micros(100);
 const EARLY_ENTRIES: u64 = 20;
 /// For the bug `LeaseOnWallClock`: the step of the wall clock, and the mean number of readings between two steps.
-const WALL_STEP: Duration = Duration::from_secs(3_600);
+const WALL_STEP: Duration = Duration::from_hours(1);
 const WALL_STEP_ONE_IN: u64 = 80;
 
 /// State that all clients share.

@@ -32,7 +32,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 const LIMIT: usize = 64 << 10;
 /// Longer steps count as hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Starts this binary as a runner; see [`child`].
 pub fn own_argv() -> Vec<OsString> {

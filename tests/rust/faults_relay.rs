@@ -141,7 +141,7 @@ async fn a_black_hole_is_noticed_by_keep_alive_and_is_no_evidence() {
     let (_cluster, relay, target, peers) = behind_a_relay().await;
     relay.swallows.store(true, SeqCst);
     let answer = peers.poll(&target, question(), Duration::from_millis(50)).await;
-    assert!(matches!(answer, Err(PeerError::Unreachable { .. })), "{answer:?}");
+    std::assert_matches!(answer, Err(PeerError::Unreachable { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -101,7 +101,7 @@ fn commit(tasks: usize) {
         crash: 0.0,
         cancel: 0.0,
         again: 0.0,
-        connection: Duration::from_secs(3_600),
+        connection: Duration::from_hours(1),
         ..Work::default()
     };
     let duration = Duration::from_secs_f64(seconds);

@@ -61,7 +61,7 @@ fn in_a_chain_a_voter_with_a_majority_around_it_leads() {
         || spec(5, 18.0, script.clone()),
         |run| {
             let found = changes(run);
-            assert!(matches!(found[..], [.., ("n2" | "n3" | "n4", _)]), "{found:?}");
+            std::assert_matches!(found[..], [.., ("n2" | "n3" | "n4", _)]);
             assert!(found.len() <= 2 && reigns_after(run, 8.0).is_empty(), "{:#?}", run.reigns);
             format!("{found:?}")
         },

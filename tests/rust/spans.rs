@@ -202,7 +202,7 @@ async fn a_node_that_stops_sends_its_last_spans_and_one_without_collector_works_
     // No collector listens at this address.
     let deaf = Cluster::found(1, |name, cpu| traced(name, cpu, "http://127.0.0.1:9")).await;
     let client = deaf.client().await;
-    assert!(matches!(outcome(submit(&client, "1", Some(CALLER))).await, Outcome::Value(_)));
+    std::assert_matches!(outcome(submit(&client, "1", Some(CALLER))).await, Outcome::Value(_));
     client.close().await;
     let bad = traced("bad", 0.5, "127.0.0.1:4317");
     let refused = Node::bind(bad).await.err().map(|error| error.to_string()).unwrap_or_default();

@@ -210,7 +210,7 @@ async fn threads_that_were_given_up_are_bounded() {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("there is room again");
+    tokio::time::timeout(Duration::from_mins(1), ended).await.expect("there is room again");
 }
 
 #[tokio::test]

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Older handovers no longer lengthen the cool-down.
-const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_mins(10);
 
 /// How long after its election a leader may hand over early, unless it replaced a lost leader.
 const EARLY: Duration = Duration::from_secs(30);
 
 /// How long a voter that did not take over is not asked again.
-const MUTED_FOR: Duration = Duration::from_secs(60);
+const MUTED_FOR: Duration = Duration::from_mins(1);
 /// Failed voters that are remembered. A Raft group has fewer.
 const MAX_MUTED: usize = 64;
 

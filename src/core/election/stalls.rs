@@ -23,7 +23,7 @@ pub const CHECK_EVERY: Duration = Duration::from_millis(250);
 const CHECKS_PER_TEST: u32 = 4;
 const CHECKS_PER_RETEST: u32 = 2;
 /// How long a voter ranks last after it gave way. The time doubles with each repetition, at most [`DOUBLINGS`] times.
-const PENALTY: Duration = Duration::from_secs(60);
+const PENALTY: Duration = Duration::from_mins(1);
 const DOUBLINGS: u32 = 6;
 
 /// What a stalled leader cannot do.
@@ -433,7 +433,7 @@ mod tests {
 
     #[test]
     fn a_fault_that_the_others_have_too_moves_nothing() {
-        let calls_fail_for = Duration::from_secs(60);
+        let calls_fail_for = Duration::from_mins(1);
         let cannot_call = |voter| StallReport { calls_fail_for, ..connected(voter) };
         assert!(gives_way(3, |voter| Some((cannot_call(voter), LOG))));
         let no_calls = |voter| StallReport { answer_calls: BTreeSet::new(), ..cannot_call(voter) };

@@ -22,7 +22,7 @@ const WARM_SAMPLES: u32 = 10;
 const PEAK_KEPT: f64 = 1.0 - 1.0 / 3_000.0;
 /// The bound is at least this many times the longest recent gap.
 const PEAK_FACTOR: f64 = 2.0;
-const DOUBLED_FOR: Duration = Duration::from_secs(60);
+const DOUBLED_FOR: Duration = Duration::from_mins(1);
 /// Interval of ticks of a follower whose leader has been silent for a while.
 pub(crate) const TICK: Duration = Duration::from_millis(5);
 /// Length of the grace period, in heartbeats. A node that was late suspects nobody before it has read the waiting

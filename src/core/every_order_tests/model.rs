@@ -23,7 +23,7 @@ const SESSION: SessionId = SessionId(1);
 /// The leader is no worker.
 const LEADER: NodeId = NodeId(9);
 /// Longer than any run, so that no regular timer fires.
-const NEVER: Duration = Duration::from_secs(3_600);
+const NEVER: Duration = Duration::from_hours(1);
 
 /// The history of the path that led to a state.
 #[derive(Debug, Default)]

@@ -149,16 +149,16 @@ impl Log {
 fn a_task_runs_once_and_has_one_outcome() {
     let mut log = Log::new();
     let changes = log.submit(&spec(1, 0), Some(A));
-    assert!(matches!(
+    std::assert_matches!(
         changes[..],
         [Change::Submitted { .. }, Change::Assigned { to: A, attempt: 1, .. }]
-    ));
+    );
     let token = log.token(1);
     let changes = log.complete(1, token, A, value("4"));
     let [Change::Finished { finished, from: Some(A), .. }] = &changes[..] else {
         panic!("{changes:?}")
     };
-    assert!(matches!(finished.outcome, Outcome::Value(_)));
+    std::assert_matches!(finished.outcome, Outcome::Value(_));
     assert!(log.state.live().is_empty());
     assert_eq!(log.state.counters().succeeded, 1);
 }
@@ -197,15 +197,18 @@ fn a_replaced_attempt_is_refused_and_counted_and_a_repeated_one_is_not() {
     let new = log.token(1);
     assert!(new > old, "fencing tokens only grow");
     let changes = log.complete(1, old, A, value("stale"));
-    assert!(matches!(changes[..], [Change::LateCompletion { node: A, .. }]));
+    std::assert_matches!(changes[..], [Change::LateCompletion { node: A, .. }]);
     let changes = log.complete(1, new, B, value("fresh"));
-    assert!(matches!(changes[..], [Change::Finished { .. }]));
+    std::assert_matches!(changes[..], [Change::Finished { .. }]);
     // The same report again is a repetition. The report of the old attempt is still late.
-    assert!(matches!(
+    std::assert_matches!(
         log.complete(1, new, B, value("fresh"))[..],
         [Change::Repeated { node: B, .. }]
-    ));
-    assert!(matches!(log.complete(1, old, A, value("stale"))[..], [Change::LateCompletion { .. }]));
+    );
+    std::assert_matches!(
+        log.complete(1, old, A, value("stale"))[..],
+        [Change::LateCompletion { .. }]
+    );
     assert_eq!(log.state.counters().late_completions, 2);
     let outcome = &log.state.outcome(TaskId(1)).unwrap().outcome;
     assert_eq!(outcome, &Outcome::Value(Payload::inline(Codec::Json, Bytes::from("fresh"))));
@@ -220,7 +223,7 @@ fn the_same_id_joins_and_another_payload_conflicts_before_and_after_the_end() {
     for _ in 0..2 {
         let void = |change: &Change| matches!(change, Change::AssignmentVoid { to: B, .. });
         let changes = log.submit(&task, Some(B));
-        assert!(matches!(&changes[..], [Change::Joined { .. }, place] if void(place)));
+        std::assert_matches!(&changes[..], [Change::Joined { .. }, place] if void(place));
         let changes = log.submit(&other, Some(B));
         let [Change::Refused { refusal: Refusal::Conflict, .. }, place] = &changes[..] else {
             panic!("{changes:?}");
@@ -252,7 +255,7 @@ fn failures_use_up_retries_with_doubling_waits() {
     }
     let token = log.token(1);
     let changes = log.complete(1, token, A, failure());
-    assert!(matches!(&changes[..], [Change::Finished { finished, .. }] if finished.attempts == 3));
+    std::assert_matches!(&changes[..], [Change::Finished { finished, .. }] if finished.attempts == 3);
 }
 
 #[test]
@@ -273,9 +276,7 @@ fn crashes_have_a_budget_of_their_own_and_steals_and_hand_backs_are_free() {
         match &changes[..] {
             [Change::Requeued { reason: RequeueReason::Crashed, .. }] if !last => {}
             [Change::Finished { finished, .. }] if last => {
-                assert!(
-                    matches!(&finished.outcome, Outcome::Lost(text) if text.contains("signal 11"))
-                );
+                std::assert_matches!(&finished.outcome, Outcome::Lost(text) if text.contains("signal 11"));
                 return;
             }
             other => panic!("{other:?}"),
@@ -295,12 +296,12 @@ fn an_assignment_is_void_for_strangers_and_for_replaced_attempts() {
         cause: AssignCause::Stolen,
         replaces: FencingToken(1),
     };
-    assert!(matches!(log.say(stale)[..], [Change::AssignmentVoid { to: B, .. }]));
+    std::assert_matches!(log.say(stale)[..], [Change::AssignmentVoid { to: B, .. }]);
     let replaces = log.token(1);
     let stranger =
         Command::Assign { task: TaskId(1), to: NodeId(7), cause: AssignCause::Stolen, replaces };
-    assert!(matches!(log.say(stranger)[..], [Change::AssignmentVoid { .. }]));
-    assert!(matches!(log.submit(&spec(2, 0), Some(NodeId(7)))[..], [Change::Submitted { .. }]));
+    std::assert_matches!(log.say(stranger)[..], [Change::AssignmentVoid { .. }]);
+    std::assert_matches!(log.submit(&spec(2, 0), Some(NodeId(7)))[..], [Change::Submitted { .. }]);
 }
 
 #[test]

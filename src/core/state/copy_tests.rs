@@ -46,9 +46,9 @@ fn the_first_outcome_counts_and_names_the_loser() {
         assert_eq!((finished.node, *from, *won, finished.attempts), (node, Some(node), token, 2));
         assert_eq!(loser.map(|loser| (loser.node, loser.token)), Some((other, late)));
         let again = log.complete(1, token, node, value("1"));
-        assert!(matches!(again[..], [Change::Repeated { .. }]));
+        std::assert_matches!(again[..], [Change::Repeated { .. }]);
         let changes = log.complete(1, late, other, value("2"));
-        assert!(matches!(changes[..], [Change::LateCompletion { .. }]));
+        std::assert_matches!(changes[..], [Change::LateCompletion { .. }]);
         let counters = log.state.counters();
         let counts = (counters.copies, counters.copies_first, counters.succeeded);
         assert_eq!(counts, (1, u64::from(copy_wins), 1));
@@ -66,13 +66,16 @@ fn an_attempt_that_fails_leaves_its_twin_as_the_retry_and_without_retries_decide
             panic!("{changes:?}")
         };
         assert_eq!((from, log.token(1)), (node, stays));
-        assert!(matches!(log.complete(1, token, node, failure())[..], [Change::Repeated { .. }]));
+        std::assert_matches!(
+            log.complete(1, token, node, failure())[..],
+            [Change::Repeated { .. }]
+        );
         log.complete(1, stays, other, failure());
         assert!(matches!(outcome(&log), Some(Outcome::Failure(_))), "one retry, two failures");
     }
     let (mut log, _, second) = copied(0);
     log.complete(1, second, B, failure());
-    assert!(matches!(outcome(&log), Some(Outcome::Failure(_))));
+    std::assert_matches!(outcome(&log), Some(Outcome::Failure(_)));
 }
 
 #[test]
@@ -93,7 +96,7 @@ fn a_node_that_is_lost_or_hands_back_leaves_the_twin_and_crashes_are_counted() {
     assert_eq!(outcome(&log), None);
     let last = log.token(1);
     log.complete(1, last, A, Report::Crashed("bang".into()));
-    assert!(matches!(outcome(&log), Some(Outcome::Lost(text)) if text.contains("3 times")));
+    std::assert_matches!(outcome(&log), Some(Outcome::Lost(text)) if text.contains("3 times"));
     let story = &log.state.retention().get(TaskId(1)).unwrap().story;
     let copies = story.steps.iter().filter(|step| step.kind == StepKind::Copied).count();
     assert_eq!(copies, 3);
@@ -112,5 +115,5 @@ fn a_copy_is_void_beside_nothing_beside_another_and_where_one_runs() {
     log.say(Command::Cancel { task: TaskId(1) });
     let mut log = Log::new();
     log.submit(&spec(1, 0), None);
-    assert!(matches!(log.say(copy(B, FencingToken(0)))[..], [Change::AssignmentVoid { .. }]));
+    std::assert_matches!(log.say(copy(B, FencingToken(0)))[..], [Change::AssignmentVoid { .. }]);
 }

@@ -356,7 +356,7 @@ mod tests {
         assert!(log.state.outcome(TaskId(1)).is_none(), "the outcome is gone");
         log.submit(&after(3, &[1], true), None);
         let end = log.state.outcome(TaskId(3)).map(|done| done.outcome.clone());
-        assert!(matches!(end, Some(Outcome::Failure(_))), "{end:?}");
+        std::assert_matches!(end, Some(Outcome::Failure(_)));
     }
 
     #[test]

@@ -99,7 +99,7 @@ fn a_deadline_ends_a_task_wherever_it_is_and_its_late_report_is_refused() {
     let [Change::Finished { from: Some(A), .. }] = changes[..] else { panic!("{changes:?}") };
     assert_eq!(log.say(expire(ExpireCause::Deadline)), [], "one outcome");
     let late = log.complete(1, token, A, value("4"));
-    assert!(matches!(late[..], [Change::LateCompletion { .. }]), "{late:?}");
+    std::assert_matches!(late[..], [Change::LateCompletion { .. }]);
     assert_eq!(outcome_of(&log), Outcome::PastDeadline(2_000));
 }
 
@@ -146,7 +146,7 @@ fn a_joined_submission_is_the_other_task_however_often_it_comes() {
     }
     // The key is free again. A new id is a new task.
     let changes = log.submit(&with_key(3, OnDuplicate::Join), None);
-    assert!(matches!(changes[..], [Change::Submitted { .. }]), "{changes:?}");
+    std::assert_matches!(changes[..], [Change::Submitted { .. }]);
     assert_eq!(log.state.holder_of("k"), Some(TaskId(3)));
     // The joined id is remembered after the outcome is forgotten, so it never becomes a new task.
     log.now_ms += 60_001;
@@ -158,7 +158,7 @@ fn a_joined_submission_is_the_other_task_however_often_it_comes() {
     let other =
         Arc::new(TaskSpec { payload: "[7]".into(), ..(*with_key(2, OnDuplicate::Join)).clone() });
     let changes = log.submit(&other, None);
-    assert!(matches!(changes[..], [Change::Refused { refusal: Refusal::Conflict, .. }]));
+    std::assert_matches!(changes[..], [Change::Refused { refusal: Refusal::Conflict, .. }]);
 }
 
 #[test]
@@ -222,17 +222,17 @@ fn an_id_is_remembered_for_as_long_as_it_is_accepted() {
     log.say(Command::Cancel { task: TaskId(9) });
     assert!(log.state.outcome(TaskId(first)).is_none());
     let again = log.submit(&spec(first, 0), None);
-    assert!(matches!(again[..], [Change::Refused { refusal: Refusal::OutcomeDropped, .. }]));
+    std::assert_matches!(again[..], [Change::Refused { refusal: Refusal::OutcomeDropped, .. }]);
     // When the id is forgotten too, ids of its age and older are refused.
     log.now_ms += 3_600_000;
     log.say(Command::Cancel { task: TaskId(9) });
     assert_eq!(log.state.retention().remembered(), 0);
     for id in [first, dated(100_000_000 - 1, 5), dated(0, 5)] {
         let changes = log.submit(&spec(id, 0), None);
-        assert!(matches!(changes[..], [Change::Refused { refusal: Refusal::IdExpired, .. }]));
+        std::assert_matches!(changes[..], [Change::Refused { refusal: Refusal::IdExpired, .. }]);
     }
     let changes = log.submit(&spec(dated(100_000_000, 0), 0), None);
-    assert!(matches!(changes[..], [Change::Submitted { .. }]), "{changes:?}");
+    std::assert_matches!(changes[..], [Change::Submitted { .. }]);
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn a_failure_may_say_when_the_next_attempt_begins_or_that_there_is_none() {
     assert_eq!(log.state.live()[&FIRST].ready_ms, log.now_ms + 86_400_000);
     place(&mut log);
     let changes = log.complete(1, log.token(1), A, failing(Retry::Never));
-    assert!(matches!(outcome(&changes), Outcome::Failure(told) if told.retry == Retry::default()));
+    std::assert_matches!(outcome(&changes), Outcome::Failure(told) if told.retry == Retry::default());
 }
 
 #[test]

@@ -370,7 +370,7 @@ mod tests {
         log.now_ms += 5;
         assert!(assign(&mut log, 2, B, AssignCause::Placed), "it waits no more for the old rate");
         let changes = log.submit(&limited(4, &slow), None);
-        assert!(matches!(changes[0], Change::LimitChanged { changes: 2, .. }));
+        std::assert_matches!(changes[0], Change::LimitChanged { changes: 2, .. });
         log.submit(&limited(2, &limit("k", 9, 0)), None);
         assert_eq!(known(&log).limit, slow, "a task that is known changes nothing");
     }
@@ -407,6 +407,6 @@ mod tests {
         assert_eq!(session, SessionId(9));
         let Refusal::QueueFull { detail, .. } = refusal else { panic!("{refusal:?}") };
         assert!(detail.contains("100000 keys") && detail.contains("use fewer"), "{detail}");
-        assert!(matches!(submit(most + 2, 1), Some(Change::Submitted { .. })));
+        std::assert_matches!(submit(most + 2, 1), Some(Change::Submitted { .. }));
     }
 }

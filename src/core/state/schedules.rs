@@ -322,9 +322,9 @@ mod tests {
         let mut log = Log::new();
         put(&mut log, &schedule(Overlap::Allow, 0));
         let due_ms = log.state.schedules()["report"].due_ms;
-        assert!(matches!(fire(&mut log, due_ms)[..], [Change::Submitted { .. }]));
+        std::assert_matches!(fire(&mut log, due_ms)[..], [Change::Submitted { .. }]);
         assert_eq!(fire(&mut log, due_ms), [], "another leader proposed the same");
-        assert!(matches!(fire(&mut log, due_ms + 60_000)[..], [Change::Submitted { .. }]));
+        std::assert_matches!(fire(&mut log, due_ms + 60_000)[..], [Change::Submitted { .. }]);
         let ids: Vec<_> = log.state.live().keys().map(|id| id.time_ms()).collect();
         assert_eq!(ids, [Some(log.now_ms); 2]);
         assert_eq!(log.state.schedules()["report"].runs, 2);

@@ -12,7 +12,7 @@ use crate::rng::SeededRng;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 
 fn blob(number: u8, size: u64) -> BlobRef {
     BlobRef { id: BlobId([number; 32]), size }
@@ -172,13 +172,13 @@ fn arguments_stop_at_the_limit_and_results_have_headroom() {
         Uploads::default().begin((table, true, 0), &limits, (blob, purpose), stamp(1))
     };
     assert_eq!(begin(&table, blob(3, 100), Purpose::Argument), Ok(()));
-    assert!(matches!(begin(&table, blob(3, 101), Purpose::Argument), Err(Denial::Full(_))));
+    std::assert_matches!(begin(&table, blob(3, 101), Purpose::Argument), Err(Denial::Full(_)));
     assert_eq!(begin(&table, blob(3, 600), Purpose::Result(None)), Ok(()));
     let too_large = Denial::TooLarge { limit: 600, setting: "limits.blob_bytes" };
     assert_eq!(begin(&table, blob(3, 601), Purpose::Result(None)), Err(too_large));
     table.hold(blob(3, 200), Use::Work);
     assert_eq!(begin(&table, blob(4, 150), Purpose::Result(None)), Ok(()));
-    assert!(matches!(begin(&table, blob(4, 151), Purpose::Result(None)), Err(Denial::Full(_))));
+    std::assert_matches!(begin(&table, blob(4, 151), Purpose::Result(None)), Err(Denial::Full(_)));
     assert_eq!(begin(&table, blob(3, 200), Purpose::Argument), Ok(()), "it takes no more room");
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// fails. A single failure may precede a long transfer.
 const LASTING: Duration = Duration::from_secs(2);
 /// A task without a request for this long has left the node.
-const FORGOTTEN: Duration = Duration::from_secs(60);
+const FORGOTTEN: Duration = Duration::from_mins(1);
 /// Tasks in one status.
 const MAX_REPORTED: usize = 128;
 

@@ -22,11 +22,11 @@ const ROUND: Duration = Duration::from_millis(500);
 const FOLLOWER_ROUND: Duration = Duration::from_millis(50);
 const WATCH_EVERY: Duration = Duration::from_secs(3);
 /// Rules that expire old objects count in days.
-const REFRESH_EVERY: Duration = Duration::from_secs(60);
+const REFRESH_EVERY: Duration = Duration::from_mins(1);
 /// The time between two listings doubles from the first to the last of these. Most orphans appear just after the loss
 /// of a leader or of a writer.
 const FIRST_LISTING: Duration = Duration::from_secs(5);
-const LAST_LISTING: Duration = Duration::from_secs(600);
+const LAST_LISTING: Duration = Duration::from_mins(10);
 
 impl Values {
     /// Runs until the task loop ends.

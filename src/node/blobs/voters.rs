@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 /// Maximum number of copies on their way to one voter. Each has a connection of its own.
 const COPIES_AT_ONCE: usize = 16;
 /// For so long a replaced leader is asked for values last, since it may be frozen.
-pub(super) const FORMER_LEADER_AVOIDED: Duration = Duration::from_secs(60);
+pub(super) const FORMER_LEADER_AVOIDED: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(super) struct Voter {

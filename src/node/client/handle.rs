@@ -518,7 +518,7 @@ mod tests {
                 .unwrap();
             let waiter = std::thread::spawn({
                 let handle = handle.clone();
-                move || handle.wait_answered(Duration::from_secs(60))
+                move || handle.wait_answered(Duration::from_mins(1))
             });
             assert_eq!(calls.load(Ordering::SeqCst), u32::from(early));
             handle.accept(None);
@@ -535,7 +535,7 @@ mod tests {
         let handle = Arc::new(Handle::new(TaskId(1), true));
         let waiter = std::thread::spawn({
             let handle = handle.clone();
-            move || handle.wait(Duration::from_secs(60))
+            move || handle.wait(Duration::from_mins(1))
         });
         handle.settle(Settled::cancelled());
         assert!(waiter.join().unwrap());

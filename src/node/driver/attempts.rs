@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Shortest time between two log messages about the same function that cannot be loaded, and the maximum number of such
 /// messages to remember.
-const LOADING_LOGGED: Duration = Duration::from_secs(60);
+const LOADING_LOGGED: Duration = Duration::from_mins(1);
 const MAX_LOGGED: usize = 64;
 
 pub(super) struct Attempts {

@@ -5,9 +5,9 @@ use hustings_core::conditions::Condition;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const LOG_AGAIN: Duration = Duration::from_secs(86_400);
+const LOG_AGAIN: Duration = Duration::from_hours(24);
 /// A condition that returns within this time is not new, so that a value near its threshold does not fill the log.
-const REMEMBERED: Duration = Duration::from_secs(600);
+const REMEMBERED: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
 pub(crate) struct ConditionLog {

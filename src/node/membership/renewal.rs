@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The certificate is checked this many times in its remaining time, with pauses between these two.
 const CHECKS: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 /// Time between checks for a new certificate after the old one has expired.
 const EXPIRED_PAUSE: Duration = Duration::from_secs(1);
 

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 /// Time between checks whether a cut link is open again.
 pub(crate) const RECHECK: Duration = Duration::from_millis(20);
 /// How long an answer over a cut link is held back. The caller has given up long before.
-pub(crate) const HELD: Duration = Duration::from_secs(60);
+pub(crate) const HELD: Duration = Duration::from_mins(1);
 /// Maximum number of delayed requests whose sender no longer waits. Further ones are lost.
 const LATE: usize = 1_024;
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Maximum number of faulty directions. Half of it is enough to cut a cluster of 100 nodes in two.
 pub(crate) const MAX_RULES: usize = 10_000;
 /// Longest delay of one message.
-pub(crate) const MAX_DELAY: Duration = Duration::from_secs(60);
+pub(crate) const MAX_DELAY: Duration = Duration::from_mins(1);
 
 /// The fault of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

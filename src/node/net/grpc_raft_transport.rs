@@ -39,7 +39,7 @@ const STREAM_WINDOW: u32 = 4 << 20;
 /// Maximum number of channels. Beyond it, the first one in the map is closed; it reopens when it is needed.
 const MAX_CHANNELS: usize = 256;
 /// Longest time without progress of a snapshot. After its last byte, the receiver has to install it.
-const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
+const SNAPSHOT_STALL: Duration = Duration::from_mins(1);
 
 type Peer = PeerServiceClient<Channel>;
 

@@ -28,7 +28,7 @@ const RECEIPT_EVERY: Duration = Duration::from_millis(250);
 /// A read of this size is part of a transfer. Heartbeats and pings are smaller.
 const BULK: usize = 1 << 10;
 /// The time limit of hyper's pings, which it applies even while bytes arrive. [`Silence`] takes its place.
-pub(crate) const NO_PING_TIMEOUT: Duration = Duration::from_secs(86_400);
+pub(crate) const NO_PING_TIMEOUT: Duration = Duration::from_hours(24);
 
 pub(super) type Writer<'a> = Pin<&'a mut (dyn AsyncWrite + Unpin)>;
 

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A new voter that answers is given up after this time without progress.
-const STALLED: Duration = Duration::from_secs(60);
+const STALLED: Duration = Duration::from_mins(1);
 /// Checks within one time limit.
 const LOOKS: u32 = 10;
 /// Least time limit for the commit of a new configuration. Afterwards it is unknown whether it will be committed.

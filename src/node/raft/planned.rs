@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for the callbacks, for a change without a timeout of its own.
-pub const CALLBACKS_TIMEOUT: Duration = Duration::from_secs(60);
+pub const CALLBACKS_TIMEOUT: Duration = Duration::from_mins(1);
 /// The same for a client that does not say how long it waits. Those of earlier releases wait for 5 s.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const CHECK_EVERY: Duration = Duration::from_millis(5);

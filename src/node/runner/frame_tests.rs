@@ -162,7 +162,7 @@ fn a_long_frame_is_refused_before_it_is_held() {
     let mut out = vec![1];
     let frame =
         Frame::Done { seq: 0, result: RunResult::Value { codec: Codec::Json, body: &body } };
-    assert!(matches!(encode(&frame, LIMIT, &mut out), Err(FrameError::TooLong { .. })));
+    std::assert_matches!(encode(&frame, LIMIT, &mut out), Err(FrameError::TooLong { .. }));
     assert_eq!(out, [1]);
 }
 

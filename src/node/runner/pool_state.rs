@@ -45,13 +45,13 @@ const KILL_AFTER: Duration = Duration::from_secs(1);
 /// After a cancellation, a function may first end by itself for this long; `_runner/alarm.py` has the same time.
 const CANCEL_AFTER: Duration = Duration::from_millis(500);
 /// Longest time to load the function of an attempt with a timeout, including its module or script.
-const LOAD_LIMIT: Duration = Duration::from_secs(600);
+const LOAD_LIMIT: Duration = Duration::from_mins(10);
 /// Shorter loads are not recorded, since each task may have a function of its own.
 const RECORDED_LOAD: Duration = Duration::from_millis(10);
 /// Longest time until a runner is ready; a cold disk can be slow.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Longest time until a runner is ready if it first imports an application.
-const SET_UP_LIMIT: Duration = Duration::from_secs(300);
+const SET_UP_LIMIT: Duration = Duration::from_mins(5);
 
 enum Timer {
     Start(RunnerId),

@@ -150,7 +150,7 @@ async fn no_more_is_held_than_the_bounds_say() {
 #[tokio::test]
 async fn a_reader_that_waits_is_woken_by_an_item_and_by_the_end() {
     let bench = Bench::new();
-    let long = Duration::from_secs(60);
+    let long = Duration::from_mins(1);
     let mut outflow = Outflow::new(&bench.streams, &bench.runner);
     let opened = async {
         outflow.wait(SEQ, 0, Some(ATTEMPT)).expect("it runs that");

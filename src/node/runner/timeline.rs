@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const MAX_SPANS: usize = 1_000;
 /// Older spans are not reported.
-const WINDOW: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_mins(1);
 /// Attempts share a span of at most this length, unless their runner was idle for `GAP`.
 const MERGED: Duration = Duration::from_secs(1);
 const GAP: Duration = Duration::from_millis(50);

@@ -48,7 +48,7 @@ type Leader = ClientServiceClient<Channel>;
 /// Maximum number of records in one Watch message.
 const RECORDS_PER_MESSAGE: usize = 1_024;
 /// Longest wait for the next leader in one call.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_mins(1);
 /// Maximum number of tasks in one ListTasks answer.
 const MAX_LISTED: u32 = 10_000;
 

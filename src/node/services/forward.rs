@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a call waits until this node leads the term that the client expects, or until there is a later leader.
 const EXPECTED: Duration = Duration::from_millis(400);
 /// One year; longer than any stream.
-const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
+const FOR_EVER: Duration = Duration::from_hours(365 * 24);
 /// How long a call waits for the answer of a leader that was replaced, as after a handover.
 const LAST_ANSWER: Duration = Duration::from_secs(1);
 /// Connection timeout for a nearby leader.

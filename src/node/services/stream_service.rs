@@ -12,7 +12,7 @@ use std::time::Duration;
 use tonic::Status;
 
 /// Longest wait for an item in one call.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_mins(1);
 
 /// Returns the available items; waits for the first one if there is none.
 pub(crate) async fn pull(

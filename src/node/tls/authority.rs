@@ -21,7 +21,7 @@ use std::time::Duration;
 /// Validity of an authority in days.
 const AUTHORITY_DAYS: u64 = 3_650;
 const MAX_DAYS: u64 = 3_650;
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 /// Maximum number of hosts in one certificate.
 const MAX_HOSTS: usize = 32;
 /// Size of an encoded public key in bytes: one byte for the format, then a point of the curve P-256.

@@ -5,7 +5,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use std::time::Duration;
 
 /// Certificates are valid from this much before they are issued, for machines whose clocks are slow.
-pub(super) const CLOCK_SKEW: Duration = Duration::from_secs(300);
+pub(super) const CLOCK_SKEW: Duration = Duration::from_mins(5);
 /// Prefix of the alternative name that has the id of a worker's token.
 pub(super) const TOKEN: &str = "hustings-token://";
 

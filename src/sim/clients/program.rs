@@ -276,7 +276,7 @@ impl Program {
 /// The time until a program's next task.
 fn pause(work: &Work, chance: &mut SeededRng) -> Duration {
     if work.per_s <= 0.0 {
-        return Duration::from_secs(3_600);
+        return Duration::from_hours(1);
     }
     exponential(chance, Duration::from_secs_f64(work.clients as f64 / work.per_s))
 }

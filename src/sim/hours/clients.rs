@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Mean time between two clients, and how long each stays.
-const VISITS: Duration = Duration::from_secs(3_600);
-const STAY: Duration = Duration::from_secs(120);
+const VISITS: Duration = Duration::from_hours(1);
+const STAY: Duration = Duration::from_mins(2);
 const TASKS: usize = 3;
 const PREFIX: &str = "visitor";
 

@@ -34,7 +34,7 @@ const CHILD: &[u8] = b"child of a step";
 /// Each deploy has a new version, which takes the same calls as that of so many deploys before.
 const VERSIONS: u64 = 3;
 /// Mean time between the restarts of two machines.
-const NEXT_MACHINE: Duration = Duration::from_secs(180);
+const NEXT_MACHINE: Duration = Duration::from_mins(3);
 /// Mean time of a restart, and of an attempt.
 const TAKES: Duration = Duration::from_secs(3);
 const STEP_ATTEMPTS: u32 = 3;
@@ -43,7 +43,7 @@ const MAX_SUBMISSIONS: u32 = 20;
 /// A round knows all signals of the one before, so only the third one needs the ids of their sender.
 const LAST_ROUND: u8 = 2;
 const SIGNAL: &str = "paid";
-const REPEAT: Duration = Duration::from_secs(60);
+const REPEAT: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(super) struct Deploys {

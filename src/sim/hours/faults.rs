@@ -6,8 +6,8 @@ use crate::machines::id_of;
 use std::time::Duration;
 
 /// Mean time between two blackouts, and their length.
-const BLACKOUTS: Duration = Duration::from_secs(15 * 3_600);
-const BLACKOUT: Duration = Duration::from_secs(3_600);
+const BLACKOUTS: Duration = Duration::from_hours(15);
+const BLACKOUT: Duration = Duration::from_hours(1);
 
 impl HoursSim {
     pub(super) fn plan_fault(&mut self, machine: usize) {

@@ -61,9 +61,9 @@ use workload::Workload;
 
 /// Virtual hours of one run.
 pub(crate) const MAX_HOURS: f64 = 10_000.0;
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 /// After the last hour everything is repaired, and all tasks must end within this time.
-const DRAINING: Duration = Duration::from_secs(6 * 3_600);
+const DRAINING: Duration = Duration::from_hours(6);
 /// Findings that one run keeps.
 const MAX_FINDINGS: usize = 100;
 /// 1 January 2026, when the wall clocks start.
@@ -261,12 +261,12 @@ impl HoursSim {
     /// No more schedules and orders: all tasks must end, since nothing fails any more.
     fn drain(&mut self) {
         // The runs that were missed are made up for first.
-        self.pass_until(self.cluster.now.after(Duration::from_secs(600)));
+        self.pass_until(self.cluster.now.after(Duration::from_mins(10)));
         self.workload.close();
         let limit = self.cluster.now.after(DRAINING);
         while self.cluster.now < limit && !self.is_drained() {
             self.restart_if_over();
-            self.pass_until(self.cluster.now.after(Duration::from_secs(60)));
+            self.pass_until(self.cluster.now.after(Duration::from_mins(1)));
         }
         if !self.is_drained() {
             let left = self.left();

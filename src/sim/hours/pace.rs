@@ -35,11 +35,11 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) const DENSE: Pace = Pace {
-        worker_lease: Duration::from_secs(60),
+        worker_lease: Duration::from_mins(1),
         orders: Duration::from_secs(90),
-        looks: Duration::from_secs(60),
-        calm: Duration::from_secs(900),
-        deploys: Duration::from_secs(1_800),
+        looks: Duration::from_mins(1),
+        calm: Duration::from_mins(15),
+        deploys: Duration::from_mins(30),
         strike_one_in: 40,
         skipped_schedules: 0,
         leaders: None,

@@ -18,7 +18,7 @@ pub(super) const PAYLOAD: &[u8] = b"alerting";
 const CHARGE: Key = Key(1 << 127);
 const ALERT: Key = Key(CHARGE.0 + 1);
 /// Mean time until the operator acts. Outcomes may expire sooner.
-const REACTION: Duration = Duration::from_secs(900);
+const REACTION: Duration = Duration::from_mins(15);
 
 impl HoursSim {
     pub(super) fn new_alerting_workflow(&mut self) {

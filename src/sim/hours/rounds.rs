@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The arguments of a round, before a byte with the number of its chain.
 pub(super) const PAYLOAD: &[u8] = b"round";
 /// The delay of each round.
-pub(super) const PERIOD: Duration = Duration::from_secs(2 * 3_600);
+pub(super) const PERIOD: Duration = Duration::from_hours(2);
 
 #[derive(Clone, Copy)]
 struct Chain {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 pub(super) const SESSION: SessionId = SessionId(2);
 /// Shorter than usual, so that the state stays small.
-pub(super) const UNREAD_TTL: Duration = Duration::from_secs(3_600);
+pub(super) const UNREAD_TTL: Duration = Duration::from_hours(1);
 
 #[derive(Default)]
 pub(super) struct Sweeps {

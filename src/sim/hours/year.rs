@@ -111,7 +111,7 @@ mod tests {
     use super::super::rounds::PERIOD;
     use super::*;
 
-    const SHORT_MONTH: Duration = Duration::from_secs(12 * 3_600);
+    const SHORT_MONTH: Duration = Duration::from_hours(12);
 
     fn check(month: Duration, leaders: Leaders, seed: u64) -> YearRun {
         let year = run(&YearSpec { month, leaders, seed, bug: None });

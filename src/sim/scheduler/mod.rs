@@ -60,7 +60,7 @@ const REFUSALS: Duration = Duration::from_millis(20);
 /// More than the work that a machine holds in advance for each slot.
 const WINDOW: Duration = Duration::from_millis(100);
 /// Longest run: this many times the lower bound, but at least this duration.
-const PATIENCE: (u32, Duration) = (100, Duration::from_secs(600));
+const PATIENCE: (u32, Duration) = (100, Duration::from_mins(10));
 
 /// The result of one run.
 #[derive(Debug, Default)]

@@ -142,7 +142,7 @@ impl Workload {
     pub fn check(&self) -> Result<()> {
         let bound = |field: &str, problem: String| Err(Error::config(field, problem));
         within("workload.tasks", self.tasks, 1..=MAX_TASKS)?;
-        let (least, most) = (Duration::from_micros(10), Duration::from_secs(3_600));
+        let (least, most) = (Duration::from_micros(10), Duration::from_hours(1));
         if self.mean < least || self.mean > most {
             let problem = format!("{:?} is out of bounds; it must lie in [10 us, 1 h]", self.mean);
             return bound("workload.mean_s", problem);

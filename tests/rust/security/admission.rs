@@ -112,7 +112,7 @@ async fn a_node_is_trusted_at_any_address_but_only_as_the_node_of_its_certificat
     let ca = authority(&place);
     let folder = place.at("far");
     let hosts = vec!["10.9.9.9".to_owned(), "far.example".to_owned()];
-    let lasts = Duration::from_secs(3_600);
+    let lasts = Duration::from_hours(1);
     let subject = Subject { role: Role::Peer, name: "far".into(), hosts, lasts, token: None };
     ca.issue(&subject, &folder).unwrap();
     let node = alone(&folder, "far").await;

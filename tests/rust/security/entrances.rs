@@ -32,7 +32,7 @@ async fn serves_clients_apart(cluster: Cluster, tls: Option<&Path>) {
     assert!(cluster.nodes.iter().all(|n| !doors.contains(n.address())), "{doors:?}");
 
     let wrong = Client::connect(&[leader.address().to_owned()], with(tls)).await.err().unwrap();
-    assert!(matches!(wrong, Error::Auth { .. }), "{wrong:?}");
+    std::assert_matches!(wrong, Error::Auth { .. });
     let place = format!("clients reach this node at {}", leader.client_address());
     assert!(wrong.to_string().contains(&place), "{wrong}");
 

@@ -13,7 +13,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LIFE: Duration = Duration::from_secs(15 * 60);
+const LIFE: Duration = Duration::from_mins(15);
 
 fn subject(name: &str) -> Subject {
     Subject::new(Role::Peer, name, &["127.0.0.1".to_owned()], 30).unwrap()

@@ -45,7 +45,7 @@ pub fn authority(place: &Place) -> Authority {
 
 /// Issues a certificate for one hour, in a folder with its name.
 pub fn issue(ca: &Authority, place: &Place, role: Role, name: &str) -> PathBuf {
-    issue_for(ca, &place.at(name), role, name, Duration::from_secs(3_600))
+    issue_for(ca, &place.at(name), role, name, Duration::from_hours(1))
 }
 
 pub fn issue_for(

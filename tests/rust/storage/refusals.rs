@@ -97,7 +97,7 @@ async fn files_that_are_missing_or_belong_to_another_directory_are_named() {
     check(&changed(&|d| d.set_file("identity", other.file("identity"))), &["another data dir"]);
     let newer = String::from_utf8(whole.file("identity")).unwrap().replace("format 6", "format 7");
     let error = changed(&|d| d.set_file("identity", newer.clone().into_bytes()));
-    assert!(matches!(error, Error::Storage { .. }), "{error:?}");
+    std::assert_matches!(error, Error::Storage { .. });
     check(&error, &["format 7", "knows 5 and 6", "version that wrote it, or a later one"]);
     assert!(open(&whole).is_ok());
 }

@@ -314,7 +314,7 @@ fn what_a_task_needs_is_no_preference() {
         for _ in 0..20 {
             assert_eq!(field.choose("f", Some(eu()), &mut rng), Some(3));
             let got = field.choose("f", Some(gpu()), &mut rng);
-            assert!(matches!(got, Some(3 | 4)), "{got:?}");
+            std::assert_matches!(got, Some(3 | 4));
         }
         let big = Needs { slots: 3, ..Needs::default() };
         assert_eq!(field.choose("f", Some(big), &mut rng), None);

@@ -32,7 +32,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const MOVE_GAIN: u64 = 2;
 /// A task that has passed may never end, or wait for one that is kept out. So a reservation that only such tasks delay
 /// is made anew: after this time, and not before it has lasted `RENEWAL_GROWTH` times as long as without them.
-const MIN_RENEWAL: Duration = Duration::from_secs(60);
+const MIN_RENEWAL: Duration = Duration::from_mins(1);
 const RENEWAL_GROWTH: u32 = 3;
 
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest time between two checks of the schedules and readings of the wall clock.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const LOOK_AGAIN: Duration = Duration::from_mins(1);
 /// When to check a schedule again that no node declares, or for which the queue has no space.
 const HELD_UP: Duration = Duration::from_secs(1);
 /// A run that is later than this counts as missed.

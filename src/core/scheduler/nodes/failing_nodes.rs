@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// How long a node is skipped at first. Doubles with each further try, up to [`LONGEST`].
 const FIRST: Duration = Duration::from_secs(1);
-pub(crate) const LONGEST: Duration = Duration::from_secs(60);
+pub(crate) const LONGEST: Duration = Duration::from_mins(1);
 /// A sick node that gets no probe for this long is forgiven: its function is not in use.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(3_600);
+const FORGIVEN_AFTER: Duration = Duration::from_hours(1);
 /// A node is sick once so many tasks that it failed without a success in between have succeeded elsewhere.
 pub(crate) const SICK_AFTER: u32 = 5;
 /// Functions that are remembered. If there are more, all are forgotten and tried again.

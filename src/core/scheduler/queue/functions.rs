@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an unused function is kept.
-const KEPT: Duration = Duration::from_secs(600);
+const KEPT: Duration = Duration::from_mins(10);
 /// Interval of checks. It grows with the number of functions, by one interval for each `LOOKS`.
 const LOOK: Duration = Duration::from_secs(15);
 const LOOKS: usize = 10_000;

@@ -86,7 +86,7 @@ fn the_next_task_takes_the_place_of_an_ended_one_in_the_same_entry() {
     };
     let assigned: Vec<_> = commands.iter().filter_map(assigned).collect();
     assert_eq!(assigned, [(TaskId(3), NodeId(1))], "{commands:?}");
-    assert!(matches!(commands[0], Command::Complete { task: TaskId(1), .. }), "{commands:?}");
+    std::assert_matches!(commands[0], Command::Complete { task: TaskId(1), .. });
     bench.commit(commands);
     assert_eq!((bench.holder(3), bench.holder(4)), (Some(NodeId(1)), None));
     assert!(bench.outcome(1).is_some());
@@ -99,8 +99,8 @@ fn a_lost_node_loses_also_what_ended_there_before_the_log_says_so() {
     let broken = Event::SessionBroken { node: NodeId(1), refused: true };
     let commands = proposed_at_the_end(&mut bench, TaskId(1), Some(broken));
     // If the first command does not enter the log, the second one queues the task again.
-    assert!(matches!(commands[0], Command::Complete { task: TaskId(1), .. }), "{commands:?}");
-    assert!(matches!(commands[1], Command::Release { task: TaskId(1), .. }), "{commands:?}");
+    std::assert_matches!(commands[0], Command::Complete { task: TaskId(1), .. });
+    std::assert_matches!(commands[1], Command::Release { task: TaskId(1), .. });
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_failed_proposal_of_an_earlier_term_is_not_repeated() {
     let token = bench.state().live()[&task].token();
     let commands =
         bench.propose(Event::FromWorker { node, message: ToLeader::Released(vec![task]) });
-    assert!(matches!(commands[..], [Command::Release { .. }]), "{commands:?}");
+    std::assert_matches!(commands[..], [Command::Release { .. }]);
     // The same node leads again, and finds the attempt assigned. So it may run by now.
     bench.elect(NOON_MS);
     bench.tell(Event::ProposalEnded { term: 1, commands, is_committed: false });

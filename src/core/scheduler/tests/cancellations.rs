@@ -43,7 +43,7 @@ fn the_node_says_what_has_started_although_no_status_did() {
     bench.hear(NODE, ToLeader::Kept(ids(&[1])));
     assert_eq!(bench.answer(7), Some(ids(&[3, 2])));
     bench.report(1, value());
-    assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Value(_)));
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn a_retry_keeps_the_client_although_it_has_another_session() {
         let request =
             RetryRequest { nonce: 1, session, resume: false, force: false, is_named: true };
         let plans = bench.state().plan_retries(&[failed], request);
-        assert!(matches!(&plans[..], [(_, Plan::Submit(retry))] if retry.client_name() == name));
+        std::assert_matches!(&plans[..], [(_, Plan::Submit(retry))] if retry.client_name() == name);
     }
 }
 

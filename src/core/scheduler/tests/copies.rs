@@ -32,7 +32,7 @@ fn one_that_takes_too_long_gets_a_copy_and_the_first_to_end_counts() {
         progress: None,
     }];
     bench.hear(copy, ToLeader::Reports(reports));
-    assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Value(_)));
     assert!(
         bench.said(&Effect::ToWorker { node: first, message: ToWorker::Kill(vec![TaskId(1)]) })
     );
@@ -109,7 +109,7 @@ fn a_copy_survives_its_leader_and_the_node_beside_which_it_runs() {
     assert_eq!((bench.holder(1), bench.copy(1)), (Some(copy), None));
     bench.pass(10_000);
     bench.report(1, value());
-    assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Value(_)));
     assert_eq!(bench.state().counters().reassigned, 0);
 }
 

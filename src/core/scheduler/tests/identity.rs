@@ -105,7 +105,7 @@ fn a_name_nobody_registered_is_refused_once_every_voter_was_heard_or_had_its_tim
     assert_eq!(refused(&bench, 1), Some(Refusal::Gathering));
     bench.join(NodeId(2));
     ask(&mut bench, 2);
-    assert!(matches!(refused(&bench, 2), Some(Refusal::UnknownFunction { .. })));
+    std::assert_matches!(refused(&bench, 2), Some(Refusal::UnknownFunction { .. }));
     // In another cluster one of the voters never joins.
     let voters = BTreeSet::from([NodeId(1), NodeId(9)]);
     bench.tell(Event::VotersChanged { voters });
@@ -114,7 +114,7 @@ fn a_name_nobody_registered_is_refused_once_every_voter_was_heard_or_had_its_tim
     assert_eq!(refused(&bench, 3), Some(Refusal::Gathering));
     bench.pass(Config::default().limits.worker_lease.as_millis() as u64);
     ask(&mut bench, 4);
-    assert!(matches!(refused(&bench, 4), Some(Refusal::UnknownFunction { .. })));
+    std::assert_matches!(refused(&bench, 4), Some(Refusal::UnknownFunction { .. }));
     // While no node has a session, the leader knows nothing of their functions.
     for node in [1, 2] {
         bench.tell(Event::SessionBroken { node: NodeId(node), refused: false });

@@ -24,7 +24,7 @@ pub(super) fn produce(bench: &mut Bench, id: u128, size: u64) {
     let store = ValueCommand::Store { blob, stamp, lease: Lease::PATIENT, object };
     bench.commit(vec![Command::Value(store)]);
     bench.report(id, Report::Value(Payload::large(Codec::Json, Bytes::new(), blob)));
-    assert!(matches!(bench.outcome(id), Some(Outcome::Value(_))));
+    std::assert_matches!(bench.outcome(id), Some(Outcome::Value(_)));
 }
 
 pub(super) fn consumer(id: u128, input: u128) -> TaskSpec {

@@ -161,7 +161,7 @@ fn an_import_that_fails_on_a_node_costs_the_task_nothing() {
     bench.pass(1_000);
     assert!(bench.holder(1).is_some());
     bench.report(1, value());
-    assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Value(_)));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_clients_function_that_no_node_can_load_fails_its_task() {
 #[test]
 fn slow_failures_to_load_do_not_pass_a_task_between_nodes_for_ever() {
     let mut config = Config::default();
-    config.limits.worker_lease = Duration::from_secs(3_600);
+    config.limits.worker_lease = Duration::from_hours(1);
     let mut bench = Bench::with(config, 2);
     for node in 1..=2 {
         bench.register(node, &[], true);
@@ -203,7 +203,7 @@ fn slow_failures_to_load_do_not_pass_a_task_between_nodes_for_ever() {
             bench.report(1, not_loaded("no module"));
         }
     }
-    assert!(matches!(bench.outcome(1), Some(Outcome::Failure(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Failure(_)));
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn only_the_crashes_of_a_call_that_ran_alone_count() {
         assert_eq!(bench.outcome(1), None);
         bench.report(1, Report::Crashed("died".into()));
     }
-    assert!(matches!(bench.outcome(1), Some(Outcome::Lost(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Lost(_)));
 }
 
 #[test]

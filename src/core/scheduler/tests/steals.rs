@@ -14,7 +14,7 @@ fn the_leader_learns_what_tasks_take_and_streams_short_ones() {
     let held = bench.leader().workers()[&NodeId(1)].holds.len();
     assert_eq!(held, 5, "5 ms of tasks of 1 ms");
     // The reported time is limited by the time for which the node held the task.
-    let took = Duration::from_secs(3_600);
+    let took = Duration::from_hours(1);
     let holder = bench.state().live()[&TaskId(2)].holder.unwrap();
     let (token, output) = (holder.token, Bytes::new());
     let ended = Ended { task: TaskId(2), token, report: value(), output, took, progress: None };

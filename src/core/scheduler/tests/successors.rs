@@ -70,7 +70,7 @@ fn a_successor_waits_if_the_log_refuses_the_result() {
         let (task, replaces) = bench.held(LEADER)[0];
         let release = Command::Release { task, replaces, cause: ReleaseCause::HandedBack };
         let commands = [vec![release], succeed(&mut bench, 1)].concat();
-        assert!(matches!(commands[2], Command::AssignAfter { .. }));
+        std::assert_matches!(commands[2], Command::AssignAfter { .. });
         bench.commit(commands);
         for id in 1..=3 {
             assert_eq!(held(&bench), [id]);

@@ -76,7 +76,7 @@ fn an_assigned_task_expires_only_if_its_node_says_that_it_has_not_started() {
     bench.pass(10_000);
     assert_eq!(bench.outcome(1), None);
     bench.report(1, value());
-    assert!(matches!(bench.outcome(1), Some(Outcome::Value(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Value(_)));
 }
 
 #[test]

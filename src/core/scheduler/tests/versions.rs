@@ -79,7 +79,7 @@ fn a_refused_call_follows_a_deploy_and_fails_after_a_rollback() {
     let mut bench = Bench::with_refused_call();
     bench.deploy(3, OLD);
     bench.report(1, refusal());
-    assert!(matches!(bench.outcome(1), Some(Outcome::Failure(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Failure(_)));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn the_child_of_a_workflow_outlasts_a_rollback_of_the_code_that_submitted_it() {
     bench.deploy(2, NEW);
     assert_eq!(bench.holder(1), Some(NodeId(2)));
     bench.report(1, refusal());
-    assert!(matches!(bench.outcome(1), Some(Outcome::Failure(_))));
+    std::assert_matches!(bench.outcome(1), Some(Outcome::Failure(_)));
 }
 
 #[test]

@@ -15,7 +15,7 @@ const USAGE_SPAN: Duration = Duration::ZERO;
 /// Throttling comes in bursts, so it is measured over the same time as pressure.
 const THROTTLE_SPAN: Duration = Duration::from_secs(2);
 /// Time between searches for the groups, since a process may be moved while it runs.
-const REDISCOVER: Duration = Duration::from_secs(60);
+const REDISCOVER: Duration = Duration::from_mins(1);
 /// Maximum depth of a group.
 const MAX_DEPTH: usize = 32;
 /// Version 1 reports "no limit" as a number near 2^63.

@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn the_number_of_readings_is_bounded() {
-        let mut window = Window::new(Duration::from_secs(3_600));
+        let mut window = Window::new(Duration::from_hours(1));
         for n in 0..10_000 {
             window.push(ms(n), n as f64);
         }
