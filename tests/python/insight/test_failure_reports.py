@@ -13,6 +13,7 @@ import pytest
 
 import hustings as hs
 import stuck_tasks
+from clusters import connected
 from harness import eventually, run_command
 from processes import Group, Spec
 
@@ -21,7 +22,7 @@ from processes import Group, Spec
 def test_sentry_and_the_log_of_its_node_get_the_last_failure_once(tmp_path):
     events = tmp_path / "events"
     spec = Spec(tmp_path, 1, 1, ["sentry_app"], environment={"SENTRY_EVENTS": str(events)})
-    with Group(spec) as group, hs.Cluster.connect(group.voters[0].place) as cluster:
+    with Group(spec) as group, connected(*group.places) as cluster:
         leader, worker = group
         cluster.drain(leader.name)
         failing = cluster.options(retries=1, backoff=0.01)
