@@ -13,7 +13,7 @@ import threading
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "common"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "harness"))
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests" / "support"))
 
 from bench_run import require_optimised, save
@@ -24,7 +24,7 @@ from hustings import certs
 from hustings._platform.usage import cpu_seconds
 from processes import Group, Spec, free_ports
 
-COMMON = Path(__file__).parents[1] / "common"
+HARNESS = Path(__file__).parents[1] / "harness"
 WARM_UP = 1_000
 WAYS = ("plain", "counted", "scraped", "tls")
 
@@ -61,7 +61,7 @@ def measure(way: str, tasks: int, folder: Path) -> tuple[float, float, list[floa
     """Microseconds of processor time per task, the nodes' and the client's, and how long scrapes
     took."""
     ports = free_ports(3) if way in ("counted", "scraped") else []
-    group = Group(Spec(folder, disk=False, tasks=["rig"], profile="ci", cwd=COMMON))
+    group = Group(Spec(folder, disk=False, tasks=["rig"], profile="ci", cwd=HARNESS))
     for node, port in zip(group.nodes, ports, strict=False):
         node.command += ["--metrics", f"127.0.0.1:{port}"]
     tls = None

@@ -55,7 +55,7 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-sys.path[:0] = [str(HERE), str(HERE.parent / "common"), str(HERE.parents[1] / "tests" / "support")]
+sys.path[:0] = [str(HERE), str(HERE.parent / "harness"), str(HERE.parents[1] / "tests" / "support")]
 # A peer's environment has no hustings, so it reads processor times with the build that is measured.
 if (spec := importlib.util.find_spec("hustings")) and spec.origin:
     os.environ["PEERS_HUSTINGS"] = str(Path(spec.origin).parents[1])

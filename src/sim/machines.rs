@@ -2,6 +2,7 @@
 
 use hustings_core::ids::NodeId;
 use hustings_core::state::command::Member;
+use hustings_core::state::levels::LATEST_LEVEL;
 use hustings_core::testing::TestCluster;
 
 /// Events number their machines from 0.
@@ -16,7 +17,8 @@ pub(crate) fn machine_of(node: NodeId) -> usize {
 /// A machine as a member, named by `prefix` and its id.
 pub(crate) fn member(machine: usize, prefix: char, slots: u32) -> Member {
     let name = format!("{prefix}{}", machine + 1);
-    Member { id: id_of(machine), address: format!("{name}:1"), name, slots, ..Member::default() }
+    let (id, address) = (id_of(machine), format!("{name}:1"));
+    Member { id, address, name, slots, level: LATEST_LEVEL, ..Member::default() }
 }
 
 /// A node asks to join until the log has it as it is since its last start, also if a leader speaks to it already.

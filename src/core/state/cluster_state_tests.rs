@@ -255,7 +255,10 @@ fn failures_use_up_retries_with_doubling_waits() {
     }
     let token = log.token(1);
     let changes = log.complete(1, token, A, failure());
-    std::assert_matches!(&changes[..], [Change::Finished { finished, .. }] if finished.attempts == 3);
+    std::assert_matches!(
+        &changes[..],
+        [Change::Finished { finished, .. }] if finished.attempts == 3
+    );
 }
 
 #[test]
@@ -276,7 +279,10 @@ fn crashes_have_a_budget_of_their_own_and_steals_and_hand_backs_are_free() {
         match &changes[..] {
             [Change::Requeued { reason: RequeueReason::Crashed, .. }] if !last => {}
             [Change::Finished { finished, .. }] if last => {
-                std::assert_matches!(&finished.outcome, Outcome::Lost(text) if text.contains("signal 11"));
+                std::assert_matches!(
+                    &finished.outcome,
+                    Outcome::Lost(text) if text.contains("signal 11")
+                );
                 return;
             }
             other => panic!("{other:?}"),

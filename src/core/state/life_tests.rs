@@ -373,7 +373,10 @@ fn a_failure_may_say_when_the_next_attempt_begins_or_that_there_is_none() {
     assert_eq!(log.state.live()[&FIRST].ready_ms, log.now_ms + 86_400_000);
     place(&mut log);
     let changes = log.complete(1, log.token(1), A, failing(Retry::Never));
-    std::assert_matches!(outcome(&changes), Outcome::Failure(told) if told.retry == Retry::default());
+    std::assert_matches!(
+        outcome(&changes),
+        Outcome::Failure(told) if told.retry == Retry::default()
+    );
 }
 
 #[test]

@@ -39,7 +39,8 @@ use hustings_core::ids::Term;
 use hustings_core::messages::Event;
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::rng::SeededRng;
-use hustings_core::state::command::Report;
+use hustings_core::state::command::{Batch, Command, Report};
+use hustings_core::state::levels::LATEST_LEVEL;
 use hustings_core::testing::{Delivery, Notice, TestCluster, TestNode};
 use hustings_node::clock::START;
 use machines::Machine;
@@ -143,6 +144,9 @@ impl<'a> SchedulerSim<'a> {
             spec,
             meter,
         };
+        // The run is of a cluster that serves already, so no seed spends a draw on the entry that raises its level.
+        let commands = vec![Command::Raise { level: LATEST_LEVEL }];
+        sim.cluster.state_mut().apply(1, &Batch { at_ms: 0, commands });
         sim.agenda.add(START, Action::Elected);
         let late = START.after(OPENING + LATE);
         for machine in 0..spec.machines {

@@ -240,6 +240,7 @@ impl ClientService for Service {
             leader_node: state.leader.map_or(0, |l| l as u64 + 1),
             leader_address: state.leader.map(|l| state.addresses[l].clone()).unwrap_or_default(),
             leader_ready: leads,
+            history_id: self.index as u64 + 1,
             members: (0..state.addresses.len())
                 .map(|i| MemberStatus { member: Some(member(i)), ..MemberStatus::default() })
                 .collect(),

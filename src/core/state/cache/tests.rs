@@ -160,7 +160,10 @@ fn a_hit_waits_for_the_check_of_its_object_and_is_computed_if_that_is_lost() {
     assert_eq!(Vec::from_iter(log.state.awaited_objects()), awaited);
     log.say(Command::Value(ValueCommand::Lose { blob: blob_of(2), stamp: Stamp::default() }));
     let changes = log.say(Command::Value(ValueCommand::Checked([11, 12, 13].map(TaskId).into())));
-    std::assert_matches!(report_of(&log, 11), Report::Value(value) if value.blob == Some(blob_of(1)));
+    std::assert_matches!(
+        report_of(&log, 11),
+        Report::Value(value) if value.blob == Some(blob_of(1))
+    );
     assert!(changes.contains(&Change::Unblocked { task: TaskId(12) }));
     assert_eq!(log.state.awaited_objects().count(), 0);
 }
