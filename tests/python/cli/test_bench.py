@@ -16,7 +16,9 @@ from hustings._core import OPTIMISED
 from hustings.cli.bench import OpenLoop, percentiles
 
 
-@pytest.mark.parametrize("module", ["_platform.usage", "cli.bench", "bench_tasks", "cli.plain_copy"])
+@pytest.mark.parametrize(
+    "module", ["_platform.usage", "cli.bench", "bench_tasks", "cli.plain_copy"]
+)
 def test_the_examples_in_the_docstrings_hold(module: str) -> None:
     done = doctest.testmod(importlib.import_module(f"hustings.{module}"))
     assert done.attempted > 0
