@@ -115,7 +115,7 @@ fn with_expiry(spec: Spec) -> Spec {
 
 #[test]
 fn cached_calls_end_although_the_external_store_fills_up_and_loses_old_objects() {
-    let seeds = std::env::var("STORE_SEEDS").map_or(2, |count| count.parse().unwrap());
+    let seeds = std::env::var("STORE_SEEDS").map_or(3, |count| count.parse().unwrap());
     let (mut overflows, mut objects, mut markers) = (0, 0, 0);
     for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
     {

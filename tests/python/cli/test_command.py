@@ -62,7 +62,7 @@ def test_config_show_lists_every_knob() -> None:
         (("node", "--listen", "0.0.0.0:7400"), "loopback"),
         (("node", "--voters", "3", "--join", "127.0.0.1:1"), "1 addresses for voters=3"),
         (("node", "--tasks", "no_such_module"), "no_such_module"),
-        (("node", "--tasks", "rows"), "no @hustings.task"),
+        (("node", "--tasks", "colorsys"), "no @hustings.task"),
         (("node", "--position", "here"), "X,Y"),
         (("config", "show", "--profile", "moon"), "moon"),
         (("top", "--interval", "0", "--connect", "127.0.0.1:1"), "--interval 0: give 0.1 to 3600"),
