@@ -548,7 +548,7 @@ fn check_offer(options: &NodeOptions) -> Result<()> {
         checked.map_err(|problem| {
             // `Error::config` adds the field name; the problem has it already.
             let problem =
-                problem.strip_prefix(&format!("{field}: ")).unwrap_or(&problem).to_owned();
+                problem.trim_prefix(&format!("{field}: ")).to_owned();
             Error::config(field, problem)
         })?;
     }

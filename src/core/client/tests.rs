@@ -284,7 +284,7 @@ fn a_new_connection_follows_all_futures_in_bounded_steps() {
     }
 }
 
-/// The large result of `ID`, from a leader that `recalls` or from an older one.
+/// The large result of `ID`, from a leader that `recalls` or from one that does not.
 fn large_outcome(recalls: bool) -> Event {
     let blob = Some(BlobRef { id: crate::ids::BlobId([1; 32]), size: 1 << 20 });
     let value = Payload { blob, ..Payload::inline(Codec::Json, Bytes::new()) };
@@ -340,7 +340,7 @@ fn a_new_leader_learns_of_a_deferred_download_until_its_future_is_dropped() {
 }
 
 #[test]
-fn a_download_stops_when_its_future_is_passed_on_unless_the_leader_is_older() {
+fn a_download_stops_when_its_future_is_passed_on_if_the_leader_recalls() {
     for recalls in [true, false] {
         let mut session = connected();
         let future = session.follow(ID).unwrap();

@@ -69,12 +69,7 @@ impl BlobPeer<'_> {
         }
         let content = content.ok_or(TransferError::NeedsContent)?;
         let put = async move |connection: &mut BlobConnection| {
-            // An earlier release sends no receipts.
-            let progress = connection.progress.clone();
-            let rest = pieces(content).map(move |piece| {
-                progress.mark();
-                pb::PutRequest { head: None, piece }
-            });
+            let rest = pieces(content).map(|piece| pb::PutRequest { head: None, piece });
             let first = pb::PutRequest { head: Some(head), piece: Bytes::new() };
             connection.service.put(stream::iter(std::iter::once(first).chain(rest))).await
         };

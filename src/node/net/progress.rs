@@ -7,7 +7,7 @@
 //!   sender ── bytes ──▶ receiver ── an empty frame every 250 ms ──▶ sender
 //! ```
 //!
-//! HTTP/2 demands that frames of unknown type are ignored, so other programs and earlier releases are not disturbed.
+//! HTTP/2 demands that frames of unknown type are ignored, so other programs are not disturbed.
 
 use crate::platform::lock;
 use futures::task::AtomicWaker;

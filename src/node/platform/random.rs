@@ -3,7 +3,6 @@
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
@@ -61,17 +60,17 @@ fn unseeded() -> u64 {
 pub struct Randomness;
 
 impl TryRng for Randomness {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok((random_u64() >> 32) as u32)
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(random_u64())
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         for chunk in bytes.chunks_mut(8) {
             let random = random_u64().to_le_bytes();
             chunk.copy_from_slice(&random[..chunk.len()]);

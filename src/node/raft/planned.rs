@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Longest wait for the callbacks, for a change without a timeout of its own.
 pub const CALLBACKS_TIMEOUT: Duration = Duration::from_mins(1);
-/// The same for a client that does not say how long it waits. Those of earlier releases wait for 5 s.
+/// The same for a client that does not say how long it waits.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 

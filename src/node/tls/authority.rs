@@ -41,7 +41,7 @@ pub struct Authority {
 pub struct Subject {
     pub role: Role,
     pub name: String,
-    /// A node's IP addresses or DNS names, without a port. Only earlier releases check them.
+    /// A node's IP addresses or DNS names, without a port. Only other gRPC clients check them.
     pub hosts: Vec<String>,
     /// Validity. 0 is only useful in tests.
     pub lasts: Duration,

@@ -95,7 +95,7 @@ pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Resul
         subject.name
     );
     if subject.role == Role::Worker {
-        // Earlier releases would give a node's certificate for this token. They refuse a record without a name.
+        // The stored record of a token for workers has no name, so that it can never give a node's certificate.
         record = record.replace(&format!("\nname {}\n", subject.name), "\n");
         record.push_str(&format!("workers {}\n", subject.lasts.as_secs()));
     }
