@@ -15,7 +15,7 @@ MEASURE := $(PEERS)/installed/bin/python
 BESIDE := $(MEASURE) benches/peers/peers.py --out $(OUT)
 
 ALL := tasks tiny kill failover slow leadership values machines workflows coroutines cache footprint
-.PHONY: all $(ALL) peers release builds check memory election sim makespan fairness policies runners ssh
+.PHONY: all $(ALL) release builds page check sim makespan fairness policies runners
 
 all: $(ALL)
 
@@ -30,11 +30,11 @@ tiny: $(INSTALLED) $(PEERS)/ray/.done  ## a map of tiny calls beside joblib; a s
 
 kill: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery)  ## what the same systems lose when a process is killed
 	$(call debian,redis-server,redis-server)
-	$(BESIDE) kill --systems hustings,pool,ray,dask,celery
+	$(BESIDE) kill
 
 failover: $(INSTALLED)  ## leaders are killed, frozen and cut off, beside plain Raft
 	$(MEASURE) benches/elections/full_failover.py
-	$(MEASURE) benches/elections/election.py --sections kill,freeze,partition --trials 20 --out $(OUT)
+	$(MEASURE) benches/elections/election.py --out $(OUT)
 
 slow: $(INSTALLED) $(PEERS)/etcd/bin/etcd  ## failover with slow disks, proxies and throttled voters, beside etcd; the chart
 	$(call debian,strace,strace)
@@ -43,7 +43,7 @@ slow: $(INSTALLED) $(PEERS)/etcd/bin/etcd  ## failover with slow disks, proxies 
 
 leadership: $(INSTALLED)  ## from the SIGKILL of a leadership's holder to its successor, beside etcd
 	$(call debian,etcd,etcd-server etcd-client)
-	$(MEASURE) benches/elections/leadership.py takeover
+	$(MEASURE) benches/elections/leadership.py
 
 values: $(INSTALLED) $(PEERS)/ray/.done  ## large values beside Ray
 	for section in chain distinct; do $(BESIDE) $$section --systems hustings-local,hustings-pickle,ray --rounds 3; done
@@ -54,7 +54,7 @@ machines: $(INSTALLED) $(TOOLS)/.installed  ## a broadcast, and a pipeline with 
 
 workflows: $(INSTALLED) $(PEERS)/dbos/.done  ## steps a second beside DBOS on PostgreSQL
 	$(call debian,pg_ctlcluster,postgresql)
-	$(MEASURE) benches/workflows/workflows.py steps --dbos $(PEERS)/dbos/bin/python --rounds 3
+	$(MEASURE) benches/workflows/workflows.py --dbos $(PEERS)/dbos/bin/python --rounds 3
 
 coroutines: $(INSTALLED) $(PEERS)/coroutines/.done  ## tasks that wait, beside TaskIQ and SAQ on Redis
 	$(call debian,redis-server,redis-server)
@@ -69,11 +69,6 @@ footprint: $(INSTALLED)  ## import, --help, first result, idle memory and proces
 
 # --- only by name ---
 
-peers: $(INSTALLED) $(patsubst %,$(PEERS)/%/.done,ray dask celery taskiq nats hyperqueue)  ## more work and more systems; names those that are missing
-	$(BESIDE) pace --systems hustings,hustings-disk,multiprocessing,pool,threads,dask,ray,celery,taskiq,nats
-	$(BESIDE) programs --systems hustings,pool,hyperqueue,dask,ray,nats
-	for section in payloads latency; do $(BESIDE) $$section --systems hustings,pool,dask,ray,nats; done
-
 release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## counts and times of empty and cached tasks beside earlier releases, which it builds; then tiny calls
 	$(MEASURE) -m pip install --quiet joblib
 	@# A bound that is missed does not hide the other figures.
@@ -83,8 +78,8 @@ release: $(INSTALLED) $(VENV)/.maturin $(PEERS)/ray/.done  ## counts and times o
 	$(MEASURE) benches/costs/release.py $$pythons || code=1; \
 	$(MEASURE) benches/costs/tiny_calls.py map stencil --rounds 5 --ray $(PEERS)/ray/bin/python && exit $$code
 
-builds: $(INSTALLED)  ## empty tasks and failover beside another build; BEFORE=PYTHON
-	$(BESIDE) builds --rounds 9 $(if $(BEFORE),--before $(BEFORE))
+builds: $(INSTALLED)  ## empty tasks and their round trip beside another build; BEFORE=PYTHON
+	$(BESIDE) tasks --systems hustings --rounds 9 $(if $(BEFORE),--before $(BEFORE))
 
 page: $(INSTALLED)  ## the cost of an open page with 900 000 tasks; needs chromium
 	$(MEASURE) -m pip install --quiet playwright
@@ -93,19 +88,11 @@ page: $(INSTALLED)  ## the cost of an open page with 900 000 tasks; needs chromi
 check: $(INSTALLED)  ## `hustings check` with 10 000 waiting workflows
 	$(MEASURE) benches/workflows/check.py
 
-memory: $(INSTALLED)  ## memory of voters with many kept or unread results, and with 100 000 sleeping tasks
-	for section in kept unread; do $(BESIDE) $$section; done
-	$(MEASURE) benches/workflows/workflows.py sleeping
-	$(MEASURE) benches/workflows/workflows.py sleeping --parents --tasks 10000
+sim: $(INSTALLED)  ## a simulated day of noise, and the simulator's speed
+	for section in calm speed; do $(MEASURE) benches/elections/simulated_elections.py $$section --out $(OUT); done
 
-election: $(INSTALLED)  ## every kind of failover at length, with pictures; 40 minutes
-	$(MEASURE) benches/elections/election.py --out $(OUT)
-
-sim: $(INSTALLED)  ## ten thousand simulated elections, a simulated day of noise, and the simulator's speed
-	for section in chaos winners calm speed places; do $(MEASURE) benches/elections/simulated_elections.py $$section --out $(OUT); done
-
-makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum, simulated and real; the leader's time
-	for section in simulated online real; do $(MEASURE) benches/scheduling/makespan.py $$section --out $(OUT); done
+makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum, simulated; the leader's time
+	for section in simulated online; do $(MEASURE) benches/scheduling/makespan.py $$section --out $(OUT); done
 	$(CARGO) bench --locked --bench leader
 
 fairness: $(INSTALLED)  ## the order of tasks, the shares of clients, the waits of wide tasks; the chart
@@ -116,11 +103,6 @@ policies: $(INSTALLED)  ## a placement policy in Python beside the built-in one,
 
 runners: $(INSTALLED)  ## seven ways to take a runner down: heartbeats, outcomes, replacement; needs root
 	$(MEASURE) benches/faults/runner_deaths.py --out $(OUT)
-
-ssh: $(INSTALLED) $(PEERS)/ssh/.done  ## the start of Cluster.ssh beside Dask's SSHCluster; needs root
-	$(call debian,sshd,openssh-server)
-	$(call debian,ip,iproute2)
-	$(MEASURE) benches/scale/ssh_start.py --dask $(PEERS)/ssh/bin/python
 
 $(INSTALLED): $(SOURCES) $(shell find python -name '*.py')
 	$(PYTHON) -m venv $(@D)
@@ -133,10 +115,7 @@ $(PEERS)/etcd/bin/etcd:
 PACKAGES_ray := ray numpy
 PACKAGES_dask := distributed numpy
 PACKAGES_celery := 'celery[redis]'
-PACKAGES_taskiq := taskiq taskiq-redis
 PACKAGES_coroutines := taskiq taskiq-redis saq hiredis
-PACKAGES_nats := nats-py
-PACKAGES_ssh := distributed asyncssh
 
 $(PEERS)/%/.done:
 	$(PYTHON) -m venv $(@D)

@@ -14,11 +14,12 @@ from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "harness"))
+sys.path.insert(0, str(Path(__file__).parents[2] / "tests" / "support"))
 
 from bench_run import require_optimised, save
-from rig import rss_mib
 
 from hustings._platform.usage import cpu_seconds
+from processes import rss_mib
 
 GOALS = {
     "wheel_mb": 12.0,

@@ -11,6 +11,8 @@ import itertools
 import os
 import re
 import statistics
+import struct
+import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
@@ -20,7 +22,6 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "harness"))
 
-import budget
 from bench_run import check_goals
 
 import hustings as hs
@@ -43,6 +44,8 @@ BOUNDS: dict[str, float] = {
 }
 """The nodes have the most room, since their counts depend on how many tasks share an entry."""
 TASKS, TRACED_TASKS, LONE_TASKS, ROUNDS = 4_000, 500, 100, 3
+COUNTS = "ALLOCATION_COUNTS"
+"""The environment variable that names the folder with the count of each process."""
 
 Counts = dict[str, float]
 
@@ -88,6 +91,26 @@ def runner_of(cluster: hs.Cluster, *, is_cached: bool) -> Callable[[int], None]:
     return run
 
 
+def restart_counted() -> None:
+    """Run this script again with ``counting.c`` and exit, unless that is loaded already."""
+    if COUNTS in os.environ:
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        library = Path(folder, "counting.so")
+        source = Path(__file__).with_name("counting.c")
+        build = ["cc", "-O2", "-fno-builtin", "-shared", "-fPIC", "-o", str(library), str(source)]
+        subprocess.run(build, check=True)
+        environment = {**os.environ, "LD_PRELOAD": str(library), COUNTS: folder}
+        # Only the C library's allocator can be counted.
+        environment |= {"HUSTINGS_MALLOC": "system", "PYTHONMALLOC": "malloc"}
+        sys.exit(subprocess.call([sys.executable, *sys.argv], env=environment))
+
+
+def allocations_of(pid: int) -> int:
+    """Return the allocations of a process since its start."""
+    return int(struct.unpack("L", Path(os.environ[COUNTS], str(pid)).read_bytes())[0])
+
+
 def allocations(cluster: hs.Cluster, run: Callable[[int], None]) -> Counts:
     """The least of some rounds, since heartbeats and the start of a runner only add to them."""
     run(TASKS)
@@ -99,7 +122,7 @@ def allocations(cluster: hs.Cluster, run: Callable[[int], None]) -> Counts:
     }
 
     def read() -> Counts:
-        return {kind: sum(budget.count(pid)[0] for pid in pids) for kind, pids in kinds.items()}
+        return {kind: sum(map(allocations_of, pids)) for kind, pids in kinds.items()}
 
     rounds = []
     for _ in range(ROUNDS):
@@ -154,7 +177,7 @@ def measure() -> Counts:
 
 def main() -> None:
     """Print the counts, and fail if one is over its bound."""
-    budget.restart_counted({"PYTHONMALLOC": "malloc"})
+    restart_counted()
     # Cached calls observe their working folder, where other programs may be busy.
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

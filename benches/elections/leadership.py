@@ -1,8 +1,6 @@
-"""How soon a leadership passes on after a SIGKILL, beside ``etcdctl lock``; and how long it lasts.
+"""How soon a leadership passes on after a SIGKILL, beside ``etcdctl lock``.
 
-    python benches/elections/leadership.py takeover      needs etcd and etcdctl; two minutes
-    python benches/elections/leadership.py busy          ten minutes with all cores busy
-
+Needs etcd and etcdctl, and takes two minutes.
 All settings are the defaults. etcd has three members, and its shortest lease of 2 s.
 """
 
@@ -10,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import os
 import random
 import signal
 import statistics
@@ -104,30 +101,13 @@ def takeover(folder: Path, kills: int) -> None:
     check_goals({"a leadership passes on no later than a lock of etcd": ratio <= 1})
 
 
-def busy(folder: Path, seconds: float) -> None:
-    """Count the leaderships while two processes for each core compute."""
-    with contextlib.ExitStack() as stack:
-        holders = stack.enter_context(Holders(folder))
-        for _ in range(2 * (os.cpu_count() or 1)):
-            stack.enter_context(running(sys.executable, "-c", "while True: pass"))
-        holders.wait_held(0)
-        time.sleep(seconds)
-        lengths = [f"{held.until - held.since:.0f} s" for held in holders.leaderships()]
-    print(f"{len(lengths)} leaderships: {', '.join(lengths)}")
-
-
 def main() -> None:
-    """Run the section that the command line names."""
+    """Compare the takeovers, and fail if ours is the slower."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("section", choices=("takeover", "busy"))
     parser.add_argument("--kills", type=int, default=12)
-    parser.add_argument("--seconds", type=float, default=600.0)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        if options.section == "takeover":
-            takeover(Path(folder), options.kills)
-        else:
-            busy(Path(folder), options.seconds)
+        takeover(Path(folder), options.kills)
 
 
 if __name__ == "__main__":

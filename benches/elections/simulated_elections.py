@@ -1,10 +1,7 @@
-"""Thousands of simulated elections: promises, winners, calm against quickness, speed.
+"""Simulated elections: calm against quickness, and the simulator's speed.
 
-    python simulated_elections.py chaos     # everything fails: promises and healing
-    python simulated_elections.py winners   # only leaders die: does the best survivor win?
     python simulated_elections.py calm      # a virtual day of noise, three policies
     python simulated_elections.py speed     # virtual seconds per second
-    python simulated_elections.py places    # an hour in a rack, a region, on continents
 
 Each prints a table and writes ``<section>.json`` (and, for ``calm``, a picture) into ``--out``.
 """
@@ -26,113 +23,10 @@ from bench_run import require_optimised, run_sweep
 import hustings as hs
 from hustings._base.random_failures import KINDS, SIMULATED_KINDS
 
-DAY_S = 86_400.0
-
 
 def percentile(values: list[float], share: float) -> float:
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(len(ordered) * share))] if ordered else float("nan")
-
-
-def figures(values: list[float]) -> dict[str, float]:
-    names = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
-    return {name: round(percentile(values, share) * 1e3, 2) for name, share in names.items()}
-
-
-def chaos(options: argparse.Namespace) -> dict[str, Any]:
-    """Every kind of fault, often, on 3, 5 and 7 voters; half of the runs spare a majority."""
-    result: dict[str, Any] = {}
-    total = 0
-    for nodes in (3, 5, 7):
-        changes = broken = unhealed = runs = 0
-        best: list[bool] = []
-        faults: dict[str, int] = {}
-        hours = 0.0
-        healed: list[float] = []
-        seed = 0
-        while changes < options.elections / 3:
-            simulation = hs.Simulation(
-                nodes,
-                idle=hs.loads.wandering(seed=seed),
-                reads_per_s=5,
-                failures=hs.RandomFailures(
-                    8,
-                    1.5,
-                    kinds=(*KINDS, *SIMULATED_KINDS),
-                    spare_majority=seed % 2 == 0,
-                ),
-            )
-            batch = range(seed * 1000, seed * 1000 + options.batch)
-            sweep = simulation.sweep(batch, seconds=120)
-            seed += 1
-            for outcome in sweep:
-                runs += 1
-                changes += len(outcome.changes)
-                broken += len(outcome.violations)
-                unhealed += outcome.healed_s is None
-                healed += [] if outcome.healed_s is None else [outcome.healed_s]
-                hours += outcome.duration_s / 3600
-                best += [c.best_won for c in outcome.failovers() if c.best_won is not None]
-                for kind, count in outcome.faults.items():
-                    faults[kind] = faults.get(kind, 0) + count
-            for which, violation in sweep.violations:
-                print(f"n={nodes} seed={which}: {violation}")
-        total += changes
-        result[f"n={nodes}"] = {
-            "runs": runs,
-            "virtual_hours": round(hours, 1),
-            "elections": changes,
-            "broken_promises": broken,
-            "not_healed": unhealed,
-            "healed_ms": figures(healed),
-            "failovers_judged": len(best),
-            "best_won": round(sum(best) / max(1, len(best)), 4),
-            "faults": faults,
-        }
-    result["elections"] = total
-    return result
-
-
-def winners(options: argparse.Namespace) -> dict[str, Any]:
-    """Leaders die and come back; the loads are a tenth apart and shuffled for every seed."""
-    result: dict[str, Any] = {}
-    for label, config in (("hustings", None), ("plain raft", hs.Config.raft())):
-        for nodes in (3, 5, 7):
-            kills = [(10.0 + 6 * i + 0.0137 * (i % 7), i) for i in range(options.kills)]
-            script: list[Any] = []
-            for at, _ in kills:
-                script.append((at, "kill", "leader"))
-                script += [(at + 2.5, "restart", f"n{n + 1}") for n in range(nodes)]
-            judged: list[bool] = []
-            gaps: list[float] = []
-            accepted: list[float] = []
-            more = broken = 0
-            for seed in range(options.batch):
-                levels = [0.2 + 0.1 * n for n in range(nodes)]
-                random.Random(seed).shuffle(levels)
-                outcome = hs.Simulation(
-                    nodes,
-                    idle=[hs.loads.constant(level) for level in levels],
-                    config=config,
-                    script=script,
-                    seed=seed,
-                ).run(seconds=10 + 6 * options.kills)
-                broken += len(outcome.violations)
-                for change in outcome.failovers():
-                    judged += [] if change.best_won is None else [change.best_won]
-                    gaps.append(change.duration_s or 0.0)
-                    accepted += [] if change.accepted_s is None else [change.accepted_s]
-                    more += change.terms > 1
-            result[f"{label} n={nodes}"] = {
-                "failovers": len(gaps),
-                "best_won": round(sum(judged) / max(1, len(judged)), 4),
-                "judged": len(judged),
-                "more_than_one_term": more,
-                "leader_ms": figures(gaps),
-                "accepted_ms": figures(accepted),
-                "broken_promises": broken,
-            }
-    return result
 
 
 # Only scores and handovers matter here; slow heartbeats make a virtual day affordable.
@@ -173,7 +67,6 @@ def walking(level: float, kind: dict[str, float], seed: int) -> hs.loads.LoadSou
 
 def calm(options: argparse.Namespace) -> dict[str, Any]:
     """Leader moves per hour without a reason, and the reaction to a leader that becomes busy."""
-    options.hours = options.hours or 24.0
     result: dict[str, Any] = {}
     logs: dict[str, Any] = {}
     reactions: dict[str, list[float]] = {}
@@ -250,89 +143,6 @@ def _reaction(make: Any, seed: int) -> float | None:
     return after[0].at_s - start
 
 
-def apart(groups: dict[str, int], ways_ms: dict[str, float]) -> dict[tuple[str, str], Any]:
-    """How long messages take between the nodes of ``groups``, one way; up to a tenth longer.
-
-    ``ways_ms`` names two groups, or one for the way within it: ``{"eu": 0.3, "eu us": 40}``."""
-    homes = [home for home, count in groups.items() for _ in range(count)]
-    ways = {}
-    for i, a in enumerate(homes):
-        for j, b in enumerate(homes[:i]):
-            way = ways_ms[a] if a == b else ways_ms.get(f"{a} {b}", ways_ms.get(f"{b} {a}", 0.0))
-            ways[f"n{i + 1}", f"n{j + 1}"] = (way / 1e3, way * 1.1 / 1e3)
-    return ways
-
-
-def maps() -> dict[str, tuple[int, dict[tuple[str, str], Any]]]:
-    """Voters, and the ways between them; the names give round trips."""
-    rtts = {f"{rtt} ms": rtt / 2 for rtt in (1, 10, 30, 80, 200, 300)}
-    even = {name: (3, apart({"x": 3}, {"x": way})) for name, way in rtts.items()}
-    continents = {"eu": 0.3, "us": 0.3, "ap": 0.3, "eu us": 45, "eu ap": 110, "us ap": 80}
-    return {
-        **even,
-        "one rack": (5, apart({"x": 5}, {"x": 0.1})),
-        "one region, three zones": (
-            5,
-            apart(
-                {"a": 2, "b": 2, "c": 1},
-                {"a": 0.1, "b": 0.1, "c": 0.1, "a b": 0.5, "a c": 0.7, "b c": 0.9},
-            ),
-        ),
-        "two continents, 90 ms": (5, apart({"eu": 3, "us": 2}, continents)),
-        "three continents, 90 to 220 ms": (7, apart({"eu": 3, "us": 2, "ap": 2}, continents)),
-        "one far voter, 300 ms": (5, apart({"x": 4, "far": 1}, {"x": 0.3, "x far": 150})),
-    }
-
-
-def _placed(name: str, profile: str, options: argparse.Namespace) -> dict[str, Any]:
-    """Calm hours, and leaders that die: each returns before the next one goes."""
-    nodes, ways = maps()[name]
-    make = getattr(hs.Config, profile)
-    calm: dict[str, Any] = {}
-    for label, writes, loss in (("idle", 0, 0.0), ("busy", 50, 0.0), ("busy, 1 % lost", 50, 0.01)):
-        run = hs.Simulation(
-            nodes, seed=1, config=make(), latency_s=ways, loss=loss, writes_per_s=writes, heal=False
-        ).run(seconds=options.hours * 3600)
-        assert not run.violations, run.violations
-        calm[label] = len(run.changes) - 1
-        assert writes == 0 or run.writes[1] > 0.99 * run.writes[0] - writes, run.writes
-    script: list[Any] = []
-    for kill in range(options.kills):
-        at = 20.0 + 20 * kill + 0.0137 * (kill % 7)
-        script += [
-            (at, "kill", "leader"),
-            *((at + 8, "restart", f"n{n + 1}") for n in range(nodes)),
-        ]
-    gaps: list[float] = []
-    accepted: list[float] = []
-    for seed in range(options.seeds):
-        run = hs.Simulation(
-            nodes, seed=seed, config=make(), latency_s=ways, writes_per_s=50, script=script
-        ).run(seconds=20 + 20 * options.kills)
-        assert not run.violations, run.violations
-        gaps += [change.duration_s or 0.0 for change in run.failovers()]
-        accepted += [c.accepted_s for c in run.failovers() if c.accepted_s is not None]
-    return {
-        "elections_in_calm": calm,
-        "failovers": len(gaps),
-        "leader_ms": figures(gaps),
-        "accepted_ms": figures(accepted),
-    }
-
-
-def places(options: argparse.Namespace) -> dict[str, Any]:
-    """Voters of every place, in both profiles, without a knob."""
-    options.hours = options.hours or 1.0
-    result: dict[str, Any] = {}
-    for name in maps():
-        if options.only not in name:
-            continue
-        for profile in options.profiles.split(","):
-            result[f"{name}, {profile}"] = row = _placed(name, profile, options)
-            print(f"{name}, {profile}: {row}", flush=True)
-    return result
-
-
 def speed(options: argparse.Namespace) -> dict[str, Any]:
     """Virtual seconds per second on one core, medians of five."""
     result: dict[str, Any] = {}
@@ -360,17 +170,11 @@ def speed(options: argparse.Namespace) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--elections", type=int, default=10_000, help="chaos: at least so many")
-    parser.add_argument("--batch", type=int, default=20, help="runs per batch, or seeds")
-    parser.add_argument("--kills", type=int, default=20, help="winners: per seed")
-    parser.add_argument("--hours", type=float, help="virtual; calm: 24, places: 1")
-    parser.add_argument("--only", default="", help="places: whose name contains this")
-    parser.add_argument("--seeds", type=int, default=5, help="places: runs in which leaders die")
-    parser.add_argument("--profiles", default="lan,wan", help="places: of the configuration")
+    parser.add_argument("--hours", type=float, default=24.0, help="calm: virtual")
     parser.add_argument("--naive-hours", type=float, default=1.0, help="calm: of one run, naive")
     parser.add_argument("--steps", type=int, default=40, help="calm: reactions measured")
     parser.add_argument("--seconds", type=float, default=120.0, help="speed: virtual, per run")
-    print(run_sweep(parser, "", chaos, winners, calm, speed, places))
+    print(run_sweep(parser, "", calm, speed))
 
 
 if __name__ == "__main__":

@@ -1,17 +1,15 @@
-"""Virtual hours of tasks under every fault: what is lost, what comes out twice, how fast.
+"""Virtual hours of tasks under every fault: what is lost, what comes out twice.
 
     python simulated_tasks.py storm --hours 1000   # every kind of fault, disks included
-    python simulated_tasks.py speed                # virtual seconds per second of one core
 
-``storm`` runs in all cores, prints a line a minute, and stops after ``--minutes``. Each section
-writes ``tasks_<section>.json`` into ``--out``.
+``storm`` runs in all cores, prints a line a minute, and stops after ``--minutes``. It writes
+``tasks_storm.json`` into ``--out``.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import statistics
 import sys
 import time
 from pathlib import Path
@@ -114,44 +112,20 @@ def storm(options: argparse.Namespace) -> dict[str, Any]:
     }
 
 
-def speed(options: argparse.Namespace) -> dict[str, Any]:
-    """Virtual seconds per second of one core, medians of three, without a fault."""
-    result: dict[str, Any] = {}
-    cases: dict[str, dict[str, Any]] = {
-        "elections": {"tasks_per_s": 0.0, "disk": True},
-        "tasks": {"tasks_per_s": options.tasks, "disk": True},
-        "tasks on disks": {"tasks_per_s": options.tasks, "disk": "simulated"},
-    }
-    for label, case in cases.items():
-        ratios = []
-        for seed in range(3):
-            simulation = hs.Simulation(
-                options.nodes, seed=seed, writes_per_s=0, config=hs.Config(election=SLOW), **case
-            )
-            began = time.process_time()
-            run = simulation.run(seconds=options.seconds)
-            ratios.append(run.duration_s / (time.process_time() - began))
-            if run.task_rows:
-                found = _core.check_history(run.task_rows, run.tasks.drained_s is not None)
-                assert not any(found[flaw] for flaw in FLAWS), found
-        result[label] = round(statistics.median(ratios))
-    return result
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--hours", type=float, default=1_000.0, help="storm: virtual, in all")
-    parser.add_argument("--minutes", type=float, default=25.0, help="storm: real, at most")
+    parser.add_argument("--hours", type=float, default=1_000.0, help="virtual, in all")
+    parser.add_argument("--minutes", type=float, default=25.0, help="real, at most")
     parser.add_argument("--seconds", type=float, default=1_200.0, help="virtual, per run")
-    parser.add_argument("--batch", type=int, default=8, help="storm: runs at a time")
-    parser.add_argument("--seed", type=int, default=0, help="storm: the first")
-    parser.add_argument("--memory", action="store_true", help="storm: voters without disks")
+    parser.add_argument("--batch", type=int, default=8, help="runs at a time")
+    parser.add_argument("--seed", type=int, default=0, help="the first")
+    parser.add_argument("--memory", action="store_true", help="voters without disks")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--tasks", type=float, default=0.2, help="a second")
-    parser.add_argument("--mtbf", type=float, default=100.0, help="storm: of each node, seconds")
-    parser.add_argument("--mttr", type=float, default=5.0, help="storm: seconds")
-    print(run_sweep(parser, "tasks_", storm, speed))
+    parser.add_argument("--mtbf", type=float, default=100.0, help="of each node, seconds")
+    parser.add_argument("--mttr", type=float, default=5.0, help="seconds")
+    print(run_sweep(parser, "tasks_", storm))
 
 
 if __name__ == "__main__":

@@ -26,10 +26,9 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "tests" / "support"))
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests" / "support" / "tasks"))
 
 from bench_run import check_goals, require_optimised, save
-from rig import rss_mib
 
 import hustings as hs
-from processes import PATIENCE_S, Group, NodeProcess, Spec, wait_until
+from processes import PATIENCE_S, Group, NodeProcess, Spec, rss_mib, wait_until
 
 TIMES = (1, 3, 10)
 LIMITS = {

@@ -1,4 +1,4 @@
-"""Bounds against regression for the default sections of ``peers.py``.
+"""Bounds against regression for the sections of ``peers.py``.
 
 Each ratio is about half as good as that in docs/performance.md, which leaves room for noise.
 """

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import statistics
 import time
 from typing import Any
@@ -16,7 +15,6 @@ CHAIN_MIB = 32
 DISTINCT_VALUES = 100
 REPEATS = 3
 """Timed repetitions in one round. An untimed one before them starts workers and imports modules."""
-FAILOVERS = 10
 
 
 def chain(system: System) -> dict[str, float]:
@@ -55,37 +53,6 @@ def distinct(system: System) -> dict[str, float]:
     system.gather(system.submit("noop", range(500)))
     once()
     return {"values_per_s": statistics.median(once() for _ in range(REPEATS))}
-
-
-def failover_ms(system: Any) -> float:
-    """Return the median time from a SIGKILL of hustings' leader to the next accepted task."""
-    from rig import LOOK_EVERY_S
-
-    from nemesis import Nemesis
-    from processes import wait_until
-
-    # A new cluster, because copying the state of the earlier tasks to each restarted voter is slow.
-    system.stop()
-    system.start()
-    nemesis = Nemesis(system.group, 0, system.client)
-
-    def once() -> float:
-        nemesis.await_whole()
-        # The kill must meet a random phase of the heartbeats.
-        time.sleep(nemesis.random.uniform(0.3, 0.5))
-        leader = system.group[system.client.wait_leader().name]
-        began = time.perf_counter()
-        # Not `kill()`: it polls for the exit in steps that are as long as a failover.
-        leader.signal(signal.SIGKILL)
-        (future,) = system.submit("noop", [1])
-        wait_until("an accepted task", lambda: future.state != "submitted", every_s=LOOK_EVERY_S)
-        ms = (time.perf_counter() - began) * 1e3
-        leader.wait()
-        leader.start()
-        assert future.result(60) == 1, "a wrong result"
-        return ms
-
-    return statistics.median(once() for _ in range(FAILOVERS))
 
 
 def spread(values: list[float]) -> dict[str, Any]:

@@ -41,8 +41,6 @@ class System:
     package = "?"
     commands: tuple[str, ...] = ()
     """What must be installed beside its package."""
-    takes_large = True
-    """Whether its defaults allow 10 MiB of bytes as an argument."""
 
     def __init__(self, slots: int, folder: Path) -> None:
         self.slots = slots
@@ -84,9 +82,9 @@ class System:
     def close(self) -> None:
         """Closes the client's side."""
 
-    def spawn(self, *command: str, **environment: str) -> subprocess.Popen[bytes]:
+    def spawn(self, *command: str) -> subprocess.Popen[bytes]:
         """A process of the system, with the work on its path."""
-        env = {**os.environ, "PYTHONPATH": str(HERE), **environment}
+        env = {**os.environ, "PYTHONPATH": str(HERE)}
         with (self.folder / "log.txt").open("ab") as log:
             process = subprocess.Popen(
                 command,

@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from typing import Any
 
 import peer_work
-from peer_brokers import Nats, TaskIq
 from peer_system import System, await_port, each, free_port, own_command
 
 
@@ -188,7 +187,7 @@ class Ray(System):
             log_to_driver=False,
             logging_level="ERROR",
         )
-        names = ("noop", "nap", "mark", "launch", "increment")
+        names = ("noop", "mark", "increment")
         self.functions = {name: ray.remote(getattr(peer_work, name)) for name in names}
         self.whose = ray.remote(peer_work.whose)
         ray.get([self.whose.remote() for _ in range(20)])
@@ -321,18 +320,6 @@ class Pool(System):
         self.pool.shutdown(wait=False, cancel_futures=True)
 
 
-class Threads(Pool):
-    """Threads of one process: nothing travels anywhere."""
-
-    name = "ThreadPoolExecutor"
-
-    def start(self) -> None:
-        self.pool = cf.ThreadPoolExecutor(self.slots)  # type: ignore[assignment]
-
-    def worker(self) -> int:
-        raise NotImplementedError
-
-
 class Multiprocessing(System):
     """The standard library's older pool, which has the least work for each task."""
 
@@ -360,40 +347,6 @@ class Multiprocessing(System):
         self.pool.terminate()
 
 
-class HyperQueue(System):
-    """A server and workers of one core each. Its tasks are programs."""
-
-    name = "HyperQueue"
-    package = "hyperqueue"
-
-    def start(self) -> None:
-        from hyperqueue.cluster import LocalCluster, WorkerConfig
-
-        self.cluster = LocalCluster()
-        for _ in range(self.slots):
-            self.cluster.start_worker(WorkerConfig(cores=1))
-        self.client = self.cluster.client()
-        self.collect(self.submit("launch", range(100)), 60)
-
-    def submit(self, function: str, arguments: Sequence[Any]) -> list[Any]:
-        from hyperqueue import Job
-
-        if function != "launch":
-            raise NotImplementedError(f"{function} is no program")
-        job = Job(default_workdir=self.folder)
-        for _ in arguments:
-            job.program(["/bin/true"])
-        return [self.client.submit(job)] * len(arguments)
-
-    def collect(self, handles: list[Any], patience_s: float) -> list[Any]:
-        # It raises if a program failed.
-        self.client.wait_for_jobs(handles[:1])
-        return [0] * len(handles)
-
-    def close(self) -> None:
-        self.cluster.stop()
-
-
 def _or_none(wait: Any, left: float) -> Any:
     """What ``wait`` returns, ``None`` if it takes longer than ``left`` seconds."""
     try:
@@ -418,13 +371,9 @@ SYSTEMS = {
     "hustings-disk": HustingsOnDisk,
     "multiprocessing": Multiprocessing,
     "pool": Pool,
-    "threads": Threads,
     "dask": Dask,
     "ray": Ray,
     "celery": Celery,
-    "taskiq": TaskIq,
-    "nats": Nats,
-    "hyperqueue": HyperQueue,
 }
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import functools
 import os
-import subprocess
 import time
 from typing import Any
 
@@ -21,22 +20,6 @@ def noop(i: int) -> int:
 def increment(array: Any) -> Any:
     """Return a new array of the same size."""
     return array + 1
-
-
-def random_bytes(size: int) -> bytes:
-    """Return a result that equals no other and cannot be compressed."""
-    return os.urandom(size)
-
-
-def nap(ms: float) -> float:
-    """Holds a worker, not a core."""
-    time.sleep(ms / 1e3)
-    return ms
-
-
-def launch(_: int) -> int:
-    """Starts a program that does nothing, and says how it ended."""
-    return subprocess.run(["/bin/true"], check=False).returncode
 
 
 def whose() -> int:

@@ -2,7 +2,6 @@
 
     python makespan.py simulated     # 64 workers, every policy and workload
     python makespan.py online        # tasks that come one by one, beside one ideal queue
-    python makespan.py real          # five real nodes, tasks that sleep
 
 Every policy stands with and without stealing, beside ``classic`` (a random node, every 5 s one task
 from a random victim at most 2 away). Each section writes ``makespan_<section>.json`` into ``--out``
@@ -15,14 +14,12 @@ import argparse
 import math
 import statistics
 import sys
-import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "harness"))
 
-import sleeping
 from bench_run import require_optimised, run_sweep
 
 import hustings as hs
@@ -142,54 +139,6 @@ def stays(runs: list[hs.TaskRun], mean_s: float) -> dict[str, Any]:
     }
 
 
-def real(options: argparse.Namespace) -> dict[str, Any]:
-    """Five nodes with a process each, one place each; medians of ``--reps``."""
-    kinds = sleeping.chosen(options.kinds)
-    result: dict[str, Any] = {kind: {} for kind in kinds}
-    for policy, config in configs(None):
-        if options.policies and policy not in options.policies.split("|"):
-            continue
-        config = hs.Config.ci(placement=config.placement, steal=config.steal)
-        with hs.Cluster.local(5, name="makespan", isolated=True, slots=1, config=config) as cluster:
-            cluster.wait_leader()
-            warm(cluster)
-            for kind, count in kinds.items():
-                result[kind][policy] = on_cluster(cluster, kind, count, options)
-        print(policy, {k: round(row[policy]["over_bound"], 3) for k, row in result.items()})
-    print_table(result, "over_bound", "makespan / lower bound, five real nodes, median")
-    return result
-
-
-def warm(cluster: hs.Cluster) -> None:
-    """Until every node has run something."""
-    seen: set[str | None] = set()
-    while len(seen) < 5:
-        futures = [cluster.submit(time.sleep, 0.05) for _ in range(15)]
-        hs.gather(*futures, timeout=60)
-        seen |= {future.node for future in futures}
-
-
-def on_cluster(
-    cluster: hs.Cluster, kind: str, count: int, options: argparse.Namespace
-) -> dict[str, Any]:
-    """Runs one workload; the steals are those of all repetitions."""
-    before = cluster.metrics()["steals"]
-    found = []
-    for seed in range(options.reps):
-        work = sleeping.jobs(kind, count, options.real_mean, seed)
-        began = time.perf_counter()
-        hs.gather(*[cluster.submit(time.sleep, seconds) for seconds in work], timeout=300)
-        took = time.perf_counter() - began
-        found.append((took / sleeping.lower_bound(work, 5), took))
-    steals = cluster.metrics()["steals"] - before
-    return {
-        "over_bound": statistics.median(ratio for ratio, _ in found),
-        "all": [round(ratio, 4) for ratio, _ in found],
-        "makespan_s": statistics.median(took for _, took in found),
-        "steals_per_task": steals / (count * options.reps),
-    }
-
-
 def print_table(result: Mapping[str, Mapping[str, Any]], figure: str, title: str) -> None:
     """A row for each policy, a column for each workload."""
     columns = [column for column in result if result[column]]
@@ -218,11 +167,7 @@ def main() -> None:
         metavar="COLUMN",
         help='simulated: this column, e.g. "pareto, learnt"; may be given again',
     )
-    parser.add_argument("--policies", default="", help="real: these rows, by |")
-    parser.add_argument("--kinds", default="", help="real: these columns, by comma")
-    parser.add_argument("--real-mean", type=float, default=0.02, help="real seconds of a task")
-    parser.add_argument("--reps", type=int, default=3, help="real: repetitions")
-    run_sweep(parser, "makespan_", simulated, online, real)
+    run_sweep(parser, "makespan_", simulated, online)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Workflows: steps a second beside DBOS on PostgreSQL, and the memory of sleeping tasks.
+"""Workflows: steps a second beside DBOS on PostgreSQL.
 
-``steps`` needs PostgreSQL's programs, and an interpreter that has ``dbos``. Both systems sync each
-step to the same disk. ``make bench NAME="workflows memory"`` runs both sections.
+Needs PostgreSQL's programs, and an interpreter that has ``dbos``. Both systems sync each step to
+the same disk. ``make bench NAME=workflows`` runs it.
 """
 
 from __future__ import annotations
@@ -52,21 +52,6 @@ def count(steps: int) -> int:
     for _ in range(steps):
         number = ctx.step(add_one, number)
     return number
-
-
-@hs.workflow
-def sleep_a_day(number: int) -> int:
-    """A workflow that waits after one step."""
-    ctx = hs.get_context()
-    number = ctx.step(add_one, number)
-    ctx.sleep("1d")
-    return number
-
-
-@hs.workflow
-def await_sleeper(number: int) -> int:
-    """The parent of such a workflow."""
-    return sleep_a_day.submit(number).result()
 
 
 def start_voters(folder: Path, voters: int) -> hs.Cluster:
@@ -159,43 +144,14 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
     )
 
 
-def memory_mib(pid: int, field: str) -> float:
-    """A figure of ``/proc/PID/status``."""
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith(field)) / 1024
-
-
-def measure_sleepers(folder: Path, tasks: int, *, with_parents: bool) -> None:
-    """Prints the memory and the processes of each voter while so many tasks sleep."""
-    options = {"isolated": True, "slots": 1, "data_dir": folder / "sleeping", "on_exit": "cancel"}
-    with hs.Cluster.local(3, **options) as cluster:
-        began = time.perf_counter()
-        for number in range(tasks):
-            cluster.submit(await_sleeper if with_parents else sleep_a_day, number)
-        while cluster.metrics()["delayed"] < tasks * (1 + with_parents):
-            time.sleep(0.5)
-        print(f"{tasks} tasks sleep after {time.perf_counter() - began:.0f} s")
-        for node in cluster.nodes:
-            lists = Path(f"/proc/{node.pid}/task").glob("*/children")
-            processes = sum(len(path.read_text().split()) for path in lists)
-            now, most = memory_mib(node.pid, "VmRSS"), memory_mib(node.pid, "VmHWM")
-            print(f"{node.name}: {now:.0f} MiB, at most {most:.0f}; {processes} idle processes")
-
-
 def main() -> None:
-    """Runs one section."""
+    """Compares the rates, and fails if a bound is missed."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("section", choices=("steps", "sleeping"))
     parser.add_argument("--dbos", default=sys.executable, help="an interpreter that has dbos")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--tasks", type=int, default=100_000, help="sleeping ones")
-    parser.add_argument("--parents", action="store_true", help="a parent waits for each")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        if arguments.section == "steps":
-            compare_steps(Path(folder), arguments.dbos, arguments.rounds)
-        else:
-            measure_sleepers(Path(folder), arguments.tasks, with_parents=arguments.parents)
+        compare_steps(Path(folder), arguments.dbos, arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -12,7 +12,8 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 import hustings as hs
-from processes import Group, NodeProcess, descendants, port_is_free, runs, wait_until
+from harness import alive
+from processes import Group, NodeProcess, descendants, port_is_free, wait_until
 
 WHOLE_S = 60.0
 """How long a cluster may take to be whole again once all its processes run."""
@@ -358,7 +359,7 @@ class Nemesis:
         if not port_is_free(node.place):
             made.complaints.append(f"{node.name} is gone and {node.place} is not free")
         try:
-            wait_until("its runners to end", lambda: not any(map(runs, runners)), 5.0)
+            wait_until("its runners to end", lambda: not any(map(alive, runners)), 5.0)
         except TimeoutError:
             made.complaints.append(f"{node.name} is gone and its runners are not")
         if node.data_dir.exists():

@@ -300,11 +300,10 @@ def descendants(pid: int) -> list[int]:
     return found[1:]
 
 
-def runs(pid: int) -> bool:
-    """Whether a process is there; a zombie is not."""
-    with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
-    return False
+def rss_mib(pid: int, *, with_shared: bool = True) -> float:
+    """Resident memory of a process. The shared part is mapped files, mostly the libraries."""
+    resident, shared = map(int, Path(f"/proc/{pid}/statm").read_text().split()[1:3])
+    return (resident if with_shared else resident - shared) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 def port_is_free(place: str) -> bool:

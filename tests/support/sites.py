@@ -72,16 +72,6 @@ class Loss:
     """Until a client was told that a majority has its next task."""
 
 
-def calm(cluster: hs.Cluster, seconds: float) -> int:
-    """Submits now and then for so long; how many elections there were, none of them needed."""
-    before = cluster.term
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        square_slowly.submit(2).result(PATIENCE_S)
-        time.sleep(0.02)
-    return cluster.term - before
-
-
 def kill_leader(site: Site, cluster: hs.Cluster) -> Loss:
     """SIGKILL of the leader's process; it is started again afterwards."""
     old = cluster.wait_leader(PATIENCE_S)

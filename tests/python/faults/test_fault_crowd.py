@@ -3,7 +3,6 @@ others."""
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
@@ -15,7 +14,7 @@ import pytest
 
 import hustings as hs
 from harness import TASKS, alive, eventually, whole
-from processes import Group, Spec
+from processes import Group, Spec, rss_mib
 
 CLIENTS = 60
 RESULTS = 2_000
@@ -29,11 +28,6 @@ with hs.Cluster.connect(*sys.argv[3:], timeout=60) as c:
     print("accepted", flush=True)
     assert all(len(f.result(100)) == int(sys.argv[2]) for f in fs)
 """
-
-
-def rss_mib(pid: int) -> float:
-    pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 def voters(folder: Path, **more: Any) -> Group:

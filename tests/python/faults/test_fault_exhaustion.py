@@ -17,15 +17,10 @@ import fault_tasks
 import hustings as hs
 from harness import TASKS, eventually, run_command
 from hustings._platform.usage import cpu_seconds
-from processes import Group, Spec
+from processes import Group, Spec, rss_mib
 
 GROUPS = Path("/sys/fs/cgroup/memory")
 """Where control groups of version 1 bound memory."""
-
-
-def rss_mib(pid: int) -> float:
-    pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 @pytest.mark.slow

@@ -469,12 +469,7 @@ def test_a_group_that_is_too_large_without_pickle_arrives_as_text() -> None:
     assert type(as_data(chain(ValueError("top"), group)).__cause__) is RemoteTaskError
 
 
-def test_releases_without_causes_and_this_one_read_each_other() -> None:
-    body = exceptions.as_data(chain(ValueError("no prices"), OSError("refused")))
-    args, attributes = _core.safe_loads(body[1:])
-    made = exceptions.make(ValueError, tuple(args))
-    exceptions.fill(made, {"attributes": attributes, "cause": None})
-    assert (made.args, vars(made)) == (("no prices",), {})
+def test_an_exception_that_was_stored_without_causes_is_read() -> None:
     earlier = exceptions.DATA + _core.safe_dumps([["no prices"], {"code": 7}], "", 1000)
     read: Any = exceptions.from_data("builtins.ValueError", earlier)
     assert (read.args, read.code, read.__cause__) == (("no prices",), 7, None)

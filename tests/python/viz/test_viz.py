@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,16 +14,6 @@ from matplotlib.colors import to_hex
 import hustings as hs
 from legibility import check_legible
 from rows import IDS, START_US, Rows, make_rows
-
-matplotlib.use("Agg")
-
-
-@pytest.fixture(autouse=True)
-def close_figures() -> Iterator[None]:
-    yield
-    import matplotlib.pyplot
-
-    matplotlib.pyplot.close("all")
 
 
 def texts(ax: Any) -> str:

@@ -13,16 +13,7 @@ from hustings.viz.windows import around_election
 from legibility import check_legible
 from rows import Rows
 
-matplotlib.use("Agg")
 IDLE = [0.9, 0.7, 0.5, 0.3, 0.1]
-
-
-@pytest.fixture(autouse=True)
-def close_figures():
-    yield
-    import matplotlib.pyplot
-
-    matplotlib.pyplot.close("all")
 
 
 @pytest.fixture(scope="module")

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
 
-import matplotlib
 import pytest
 
 import hustings as hs
@@ -16,16 +14,6 @@ from harness import eventually
 from hustings.history.attempts import task_rows
 from hustings.viz.gantt import read_attempts
 from legibility import check_legible
-
-matplotlib.use("Agg")
-
-
-@pytest.fixture(autouse=True)
-def close_figures() -> Iterator[None]:
-    yield
-    import matplotlib.pyplot
-
-    matplotlib.pyplot.close("all")
 
 
 def imagined(columns: int, rows: int, **knobs: Any) -> hs.TaskRun:
