@@ -88,8 +88,8 @@ page: $(INSTALLED)  ## the cost of an open page with 900 000 tasks; needs chromi
 check: $(INSTALLED)  ## `hustings check` with 10 000 waiting workflows
 	$(MEASURE) benches/workflows/check.py
 
-sim: $(INSTALLED)  ## a simulated day of noise, and the simulator's speed
-	for section in calm speed; do $(MEASURE) benches/elections/simulated_elections.py $$section --out $(OUT); done
+sim: $(INSTALLED)  ## a simulated day of noise, voters at a distance, and the simulator's speed
+	for section in calm speed places; do $(MEASURE) benches/elections/simulated_elections.py $$section --out $(OUT); done
 
 makespan: $(INSTALLED)  ## how near assignment and stealing come to the optimum, simulated; the leader's time
 	for section in simulated online; do $(MEASURE) benches/scheduling/makespan.py $$section --out $(OUT); done

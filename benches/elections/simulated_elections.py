@@ -1,6 +1,7 @@
-"""Simulated elections: calm against quickness, and the simulator's speed.
+"""Simulated elections: calm against quickness, distances, and the simulator's speed.
 
     python simulated_elections.py calm      # a virtual day of noise, three policies
+    python simulated_elections.py places    # an hour in a rack, a region, on three continents
     python simulated_elections.py speed     # virtual seconds per second
 
 Each prints a table and writes ``<section>.json`` (and, for ``calm``, a picture) into ``--out``.
@@ -67,6 +68,7 @@ def walking(level: float, kind: dict[str, float], seed: int) -> hs.loads.LoadSou
 
 def calm(options: argparse.Namespace) -> dict[str, Any]:
     """Leader moves per hour without a reason, and the reaction to a leader that becomes busy."""
+    options.hours = options.hours or 24.0
     result: dict[str, Any] = {}
     logs: dict[str, Any] = {}
     reactions: dict[str, list[float]] = {}
@@ -143,6 +145,94 @@ def _reaction(make: Any, seed: int) -> float | None:
     return after[0].at_s - start
 
 
+def figures(values: list[float]) -> dict[str, float]:
+    names = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
+    return {name: round(percentile(values, share) * 1e3, 2) for name, share in names.items()}
+
+
+def apart(groups: dict[str, int], ways_ms: dict[str, float]) -> dict[tuple[str, str], Any]:
+    """How long messages take between the nodes of ``groups``, one way; up to a tenth longer.
+
+    ``ways_ms`` names two groups, or one for the way within it: ``{"eu": 0.3, "eu us": 40}``."""
+    homes = [home for home, count in groups.items() for _ in range(count)]
+    ways = {}
+    for i, a in enumerate(homes):
+        for j, b in enumerate(homes[:i]):
+            way = ways_ms[a] if a == b else ways_ms.get(f"{a} {b}", ways_ms.get(f"{b} {a}", 0.0))
+            ways[f"n{i + 1}", f"n{j + 1}"] = (way / 1e3, way * 1.1 / 1e3)
+    return ways
+
+
+def maps() -> dict[str, tuple[int, dict[tuple[str, str], Any]]]:
+    """Voters, and the ways between them; the names give round trips."""
+    rtts = {f"{rtt} ms": rtt / 2 for rtt in (1, 10, 30, 80, 200, 300)}
+    even = {name: (3, apart({"x": 3}, {"x": way})) for name, way in rtts.items()}
+    continents = {"eu": 0.3, "us": 0.3, "ap": 0.3, "eu us": 45, "eu ap": 110, "us ap": 80}
+    return {
+        **even,
+        "one rack": (5, apart({"x": 5}, {"x": 0.1})),
+        "one region, three zones": (
+            5,
+            apart(
+                {"a": 2, "b": 2, "c": 1},
+                {"a": 0.1, "b": 0.1, "c": 0.1, "a b": 0.5, "a c": 0.7, "b c": 0.9},
+            ),
+        ),
+        "two continents, 90 ms": (5, apart({"eu": 3, "us": 2}, continents)),
+        "three continents, 90 to 220 ms": (7, apart({"eu": 3, "us": 2, "ap": 2}, continents)),
+        "one far voter, 300 ms": (5, apart({"x": 4, "far": 1}, {"x": 0.3, "x far": 150})),
+    }
+
+
+def _placed(name: str, profile: str, options: argparse.Namespace) -> dict[str, Any]:
+    """Calm hours, and leaders that die: each returns before the next one goes."""
+    nodes, ways = maps()[name]
+    make = getattr(hs.Config, profile)
+    calm: dict[str, Any] = {}
+    for label, writes, loss in (("idle", 0, 0.0), ("busy", 50, 0.0), ("busy, 1 % lost", 50, 0.01)):
+        run = hs.Simulation(
+            nodes, seed=1, config=make(), latency_s=ways, loss=loss, writes_per_s=writes, heal=False
+        ).run(seconds=options.hours * 3600)
+        assert not run.violations, run.violations
+        calm[label] = len(run.changes) - 1
+        assert writes == 0 or run.writes[1] > 0.99 * run.writes[0] - writes, run.writes
+    script: list[Any] = []
+    for kill in range(options.kills):
+        at = 20.0 + 20 * kill + 0.0137 * (kill % 7)
+        script += [
+            (at, "kill", "leader"),
+            *((at + 8, "restart", f"n{n + 1}") for n in range(nodes)),
+        ]
+    gaps: list[float] = []
+    accepted: list[float] = []
+    for seed in range(options.seeds):
+        run = hs.Simulation(
+            nodes, seed=seed, config=make(), latency_s=ways, writes_per_s=50, script=script
+        ).run(seconds=20 + 20 * options.kills)
+        assert not run.violations, run.violations
+        gaps += [change.duration_s or 0.0 for change in run.failovers()]
+        accepted += [c.accepted_s for c in run.failovers() if c.accepted_s is not None]
+    return {
+        "elections_in_calm": calm,
+        "failovers": len(gaps),
+        "leader_ms": figures(gaps),
+        "accepted_ms": figures(accepted),
+    }
+
+
+def places(options: argparse.Namespace) -> dict[str, Any]:
+    """Voters of every place, in both profiles, without a setting."""
+    options.hours = options.hours or 1.0
+    result: dict[str, Any] = {}
+    for name in maps():
+        if options.only not in name:
+            continue
+        for profile in options.profiles.split(","):
+            result[f"{name}, {profile}"] = row = _placed(name, profile, options)
+            print(f"{name}, {profile}: {row}", flush=True)
+    return result
+
+
 def speed(options: argparse.Namespace) -> dict[str, Any]:
     """Virtual seconds per second on one core, medians of five."""
     result: dict[str, Any] = {}
@@ -170,11 +260,15 @@ def speed(options: argparse.Namespace) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--hours", type=float, default=24.0, help="calm: virtual")
+    parser.add_argument("--hours", type=float, help="virtual; calm: 24, places: 1")
+    parser.add_argument("--only", default="", help="places: whose name contains this")
+    parser.add_argument("--seeds", type=int, default=5, help="places: runs in which leaders die")
+    parser.add_argument("--kills", type=int, default=20, help="places: in each of these runs")
+    parser.add_argument("--profiles", default="lan,wan", help="places: of the configuration")
     parser.add_argument("--naive-hours", type=float, default=1.0, help="calm: of one run, naive")
     parser.add_argument("--steps", type=int, default=40, help="calm: reactions measured")
     parser.add_argument("--seconds", type=float, default=120.0, help="speed: virtual, per run")
-    print(run_sweep(parser, "", calm, speed))
+    print(run_sweep(parser, "", calm, places, speed))
 
 
 if __name__ == "__main__":
