@@ -62,16 +62,15 @@ fix: $(ANY_BUILD)  ## format, apply the linters' fixes, and write the fields of 
 	$(BIN)/python tools/reference.py
 	$(BIN)/python tools/notices.py
 
-PYTHON_NAME = $(shell $(PYTHON) -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
-
 programs: $(TOOLS)/.installed  ## install the programs that some tests need, from Debian and conda-forge
 	command -v chromium >/dev/null || $(call debian,chromium-headless-shell,chromium-headless-shell)
 	$(call debian,valgrind,valgrind)
 	$(call debian,ip,iproute2)
 	$(call debian,nft,nftables)
 	$(call debian,pg_ctlcluster,postgresql)
-	$(PYTHON) -c 'import test.test_concurrent_futures' 2>/dev/null || compgen -G '/usr/lib/$(PYTHON_NAME)/test/test_concurrent_futures*' || \
-	$(call apt_install,lib$(PYTHON_NAME)-testsuite)
+	@# If this Python lacks CPython's tests, `make test-versions` runs Debian's on Python 3.11.
+	$(PYTHON) -c 'import test.test_concurrent_futures' 2>/dev/null || compgen -G '/usr/lib/python3.11/test/test_concurrent_futures*' || \
+	$(call apt_install,libpython3.11-testsuite)
 
 # $(call by_name,FILES): runs those named, or all, also after a failure.
 by_name = $(if $(filter list,$(NAME)),@$(call list,) $(1),$(MAKE) --no-print-directory --keep-going -f $(firstword $(1)) $(or $(NAME),all))

@@ -81,13 +81,17 @@ $(VENV)/.test-bytecode: $(VENV)/.test-packages
 
 # --- other versions of Python ---
 
-OUTER_VERSIONS = $(firstword $(VERSIONS)) $(lastword $(VERSIONS))
+# CI's main Python is the newest. Python 3.11 wrote the stored data, whose functions sent by value run only there.
+OTHER_VERSIONS := 3.10 3.11
 # The files about bytecode, pickles, digests, stacks and the patches of the interpreter.
 VERSION_TESTS := $(patsubst %,tests/python/%.py,cache/test_data_files cache/test_keys \
 	$(addprefix capture/test_,codec digests safe_codec script scripts shipping state syntax) deploys/test_check \
 	$(addprefix insight/test_,debug failure_reports stacks) \
 	$(addprefix runner/test_,interpreter journal programs_of_users registry runner) \
 	$(addprefix workflows/test_,compared_calls finally_blocks new_fields rules))
+TESTS_3.10 = -m "not slow" $(VERSION_TESTS)
+TESTS_3.11 := -k 'python311 or test_cpython_suite' \
+	$(patsubst %,tests/python/%.py,client/test_cpython_suite node/test_data_dir package/test_compat runner/test_costs)
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \
 	matplotlib pandas polars pyarrow scikit-learn sentry-sdk uvloop
 
@@ -103,16 +107,16 @@ target/python/%/.built: target/python/%/bin/pytest $(VENV)/.maturin $(SOURCES) $
 	$(@D)/bin/python -m pip install --quiet --root-user-action ignore $(@D)/wheels/*.whl
 	touch $@
 
-version-environments: $(OUTER_VERSIONS:%=target/python/%/bin/pytest)
-version-builds: $(OUTER_VERSIONS:%=target/python/%/.built)
+version-environments: $(OTHER_VERSIONS:%=target/python/%/bin/pytest)
+version-builds: $(OTHER_VERSIONS:%=target/python/%/.built)
 
 target/python/ci/bin/python:
-	$(call conda_forge,$(abspath target/python/ci),python=3.11)
+	$(call conda_forge,$(abspath target/python/ci),python=$(lastword $(VERSIONS)))
 
-test-versions: version-builds  ## the tests that depend on the version, on the oldest and the newest Python; needs micromamba
+test-versions: version-builds  ## the tests that depend on the version, on Python 3.10, and the stored data on 3.11; needs micromamba
 	@rm -rf $(REPORTS)
-	@$(foreach version,$(OUTER_VERSIONS),PATH="$(abspath target/python/$(version)/bin):$$PATH" \
-	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) --costs $(COSTS) -m "not slow" $(VERSION_TESTS));)
+	@$(foreach version,$(OTHER_VERSIONS),PATH="$(abspath target/python/$(version)/bin):$$PATH" \
+	$(call part,Python $(version),python -m pytest $(IN_PARALLEL) --costs $(COSTS) $(TESTS_$(version)));)
 	@$(SUMMARY)
 
 # --- shorter loops ---

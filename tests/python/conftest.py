@@ -26,7 +26,7 @@ LONGEST = ("test_pages", "test_real_networks", "test_restarts", "test_dask", "te
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run files in the order of their names, whatever folder they are in, and apply ``matrix``."""
+    """Run files in the order of their names, whatever their folders, and apply our marks."""
     items.sort(key=lambda item: (item.path.stem not in LONGEST, item.path.name))
     begun = set()
     for item in items:
@@ -34,6 +34,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if function in begun and item.get_closest_marker("matrix"):
             item.add_marker(pytest.mark.slow)
         begun.add(function)
+        if item.get_closest_marker("python311") and sys.version_info[:2] != (3, 11):
+            item.add_marker(pytest.mark.skip("Python version: its data or its counts are of 3.11"))
 
 
 # The sum of repeated failures comes half a minute later, in the middle of another test.

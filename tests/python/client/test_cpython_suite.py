@@ -23,7 +23,7 @@ def cpython_tests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         return
     debian = Path(f"/usr/lib/python{sysconfig.get_python_version()}")
     if not any(debian.glob(pattern)):
-        pytest.skip("CPython's tests are missing; `make programs` installs them")
+        pytest.skip("Python version: this one lacks CPython's tests; `make programs` has 3.11's")
     (tmp_path / "test").symlink_to(debian / "test")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
 

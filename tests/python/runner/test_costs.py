@@ -63,7 +63,7 @@ def test_an_empty_task_makes_few_python_calls(function, most):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="Python version: each has its counts")
+@pytest.mark.python311
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="platform: counts glibc's malloc")
 @pytest.mark.timeout(300)
 def test_the_whole_path_of_a_task_stays_within_its_bounds():
