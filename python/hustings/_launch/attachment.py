@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _core
+from .._base.warning import say
 from .._local import external_store
 from ..errors import (
     ConfigError,
@@ -22,13 +23,12 @@ from ..errors import (
     NoQuorumError,
     WaitTimeoutError,
 )
-from .launcher import GONE, STOPPED, Launcher
+from .launcher import GONE, STOPPED, RemoteLauncher
 from .records import DEFAULT_NAME, Record, all_runs
-from .reports import say
 from .slurm import SlurmLauncher
 from .ssh import SshLauncher
 
-_LAUNCHERS: dict[str, type[Launcher]] = {x.kind: x for x in (SshLauncher, SlurmLauncher)}
+_LAUNCHERS: dict[str, type[RemoteLauncher]] = {x.kind: x for x in (SshLauncher, SlurmLauncher)}
 _FOLLOW_S = 1.0
 """Time between two looks at the addresses of the nodes."""
 _CONNECT_S = 2.0
@@ -44,7 +44,7 @@ class Attachment:
     """The connection of this process to a launched cluster."""
 
     def __init__(
-        self, launcher: Launcher, timeout: float, *, is_owner: bool, is_start: bool
+        self, launcher: RemoteLauncher, timeout: float, *, is_owner: bool, is_start: bool
     ) -> None:
         """Connects; at a start, also waits until the cluster is ready."""
         self.launcher = launcher
@@ -196,10 +196,9 @@ def _take_over(name: str, known: dict[str, Any], kind: str, plan: dict[str, Any]
     if known["kind"] == kind:
         before, plan = _LAUNCHERS[kind].comparable(known, plan)
         old, new = (x | x["nodes"] | {"nodes": None} for x in (before, plan))
-        # The plan of an earlier release lacks some options.
-        other = [x for x in new if (old[x] != new[x] if x in old else new[x])]
+        other = [x for x in new if old[x] != new[x]]
         public = (x for x in other if x not in _PRIVATE)
-        has = "".join(f"; it has {x}={reprlib.repr(old.get(x))}" for x in public)
+        has = "".join(f"; it has {x}={reprlib.repr(old[x])}" for x in public)
     if other:
         raise ConfigError(
             f"cluster {name!r} exists with other options ({', '.join(other)}){has}. Give those, "
@@ -208,7 +207,7 @@ def _take_over(name: str, known: dict[str, Any], kind: str, plan: dict[str, Any]
     return plan
 
 
-def find(name: str) -> Launcher:
+def find(name: str) -> RemoteLauncher:
     """Return the launcher of the cluster with this name. Raises ``NoClusterError``."""
     record = Record(name)
     known = record.read()
@@ -218,7 +217,7 @@ def find(name: str) -> Launcher:
     return _LAUNCHERS[known["kind"]](record, known)
 
 
-def find_run(name: str | None) -> Launcher:
+def find_run(name: str | None) -> RemoteLauncher:
     """Return the launcher of a cluster that runs or has left files: the latest with this name or
     id, or else the latest that was started in this folder. Raises ``NoClusterError``."""
     runs = all_runs()
@@ -244,7 +243,7 @@ def attach(name: str, timeout: float) -> Attachment:
         raise
 
 
-def stop(launcher: Launcher, grace: float) -> dict[str, str]:
+def stop(launcher: RemoteLauncher, grace: float) -> dict[str, str]:
     """End a cluster, and forget it if nothing of it is left. Returns what became of each node."""
     record, known = launcher.record, launcher.record.read()
     if known is not None and known["id"] != launcher.known["id"]:
@@ -286,7 +285,7 @@ def warn_of_left(left: dict[str, str]) -> None:
         warnings.warn(describe_left(left), HustingsWarning, stacklevel=2)
 
 
-def abandoned() -> list[Launcher]:
+def abandoned() -> list[RemoteLauncher]:
     """Return the clusters that should have ended with a script, or at an earlier stop."""
     launchers = [find(record.name) for record in Record.all()]
     return [x for x in launchers if not x.known["keep"] and x.record.lock()]

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from .. import _core
-from .._base.warning import warn
+from .._base.warning import say, warn
 from ..errors import LaunchError
 from .fetching import Fetch, Output, some
 from .records import Record, all_runs, remember_run
-from .reports import Reports, say
+from .reports import Reports
 
 STOPPED, GONE = "stopped", "was gone"
 """Results of :meth:`Launcher.stop` for a node that has ended."""
@@ -20,6 +20,33 @@ STOPPED, GONE = "stopped", "was gone"
 
 class Launcher(abc.ABC):
     """Starts, finds and stops the nodes of one cluster."""
+
+    known: dict[str, Any]
+    """The cluster's record, by which a later process finds its nodes."""
+
+    @abc.abstractmethod
+    def start(self, timeout: float) -> None:
+        """Start the nodes that do not run."""
+
+    @abc.abstractmethod
+    def addresses(self, *, is_lost: bool) -> list[str]:
+        """Return where this machine reaches nodes now. An attachment calls it each second.
+
+        Args:
+            is_lost: None of the addresses that were returned before answers.
+
+        Raises:
+            LaunchError: The cluster has ended.
+        """
+
+    @abc.abstractmethod
+    def stop(self, grace: float) -> dict[str, str]:
+        """End all nodes, and return what became of each. Logs and written files stay."""
+
+
+class RemoteLauncher(Launcher):
+    """A launcher for other machines: the cluster has a name and TLS, and its output and files must
+    travel. ``start`` raises ``LaunchError``, and ``stop`` removes the nodes' data and keys."""
 
     kind: ClassVar[str]
     has_shared_files: ClassVar[bool]
@@ -48,32 +75,12 @@ class Launcher(abc.ABC):
         """The folder of the cluster's certificate authority."""
 
     @abc.abstractmethod
-    def start(self, timeout: float) -> None:
-        """Start the nodes that do not run. Raises ``LaunchError``."""
-
-    @abc.abstractmethod
-    def addresses(self, *, is_lost: bool) -> list[str]:
-        """Return where this machine reaches nodes now. Called each second while it is attached.
-
-        Args:
-            is_lost: None of the addresses that were returned before answers.
-
-        Raises:
-            LaunchError: The cluster has ended.
-        """
-
-    @abc.abstractmethod
     def waits_for(self, client: _core.Client | None) -> str:
         """Return what the start still waits for; empty if the cluster is ready."""
 
     @abc.abstractmethod
     def explain(self) -> str:
         """Return why the cluster is not ready, from the logs of its nodes or from the queue."""
-
-    @abc.abstractmethod
-    def stop(self, grace: float) -> dict[str, str]:
-        """End all nodes and remove their data and keys. Logs and written files stay. Returns what
-        became of each node."""
 
     @abc.abstractmethod
     def erase_values(self, url: str, cluster: str) -> str:

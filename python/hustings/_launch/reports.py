@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from .._base import logs, relay
-from .._base.warning import warn
+from .._base.warning import say, warn
 from .._inspect.names import in_one_line
 from .._serialization.state.verification import variable_digest
 from ..errors import HustingsWarning
@@ -41,12 +41,6 @@ def as_command() -> Iterator[None]:
         yield
     finally:
         is_script.reset(token)
-
-
-def say(text: str) -> None:
-    """Print a notice."""
-    with contextlib.suppress(OSError, ValueError):  # nobody listens
-        print(f"hustings: {text}", file=sys.stderr, flush=True)
 
 
 class Reports:

@@ -15,14 +15,14 @@ from typing import Any
 
 from .. import _core, certs
 from .._base import relay, written_files
+from .._base.warning import say
 from .._local import external_store
 from .._local.runners import package_env, runner_argv
 from ..errors import ConfigError, HustingsError, LaunchError
 from .backoff import Backoff
 from .fetching import Output
-from .launcher import GONE, STOPPED, Launcher
+from .launcher import GONE, STOPPED, RemoteLauncher
 from .records import Record, write_private
-from .reports import say
 from .slurm_folder import ENDED, OWNER_LEASE_S, SharedFolder
 from .slurm_queue import Job, QueueError, submit_environment
 
@@ -34,7 +34,7 @@ _POLL_S = (0.5, 15.0)
 """Time between two calls of ``squeue`` meanwhile: at first, and at most."""
 
 
-class SlurmLauncher(Launcher):
+class SlurmLauncher(RemoteLauncher):
     """The voters' data and the authority are in a folder that all jobs share."""
 
     kind = "slurm"

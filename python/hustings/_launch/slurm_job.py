@@ -22,8 +22,9 @@ from typing import TypeVar
 from .. import certs
 from .._base import relay
 from .._local import external_store
+from .._local.arguments import cores
 from ..errors import DataDirLockedError, HustingsError
-from ..node import Node, cores
+from ..node import Node
 from . import slurm_cutoffs
 from .backoff import Backoff
 from .claims import Claim, ClaimedError

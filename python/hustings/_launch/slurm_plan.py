@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._base.durations import Duration, as_seconds
+from .._base.warning import say
 from .._local.arguments import MAX_VOTERS, check_voters
 from ..errors import ConfigError
 from .environment import check_env, check_setup
 from .node_options import check_words
-from .reports import say
 
 MAX_NODES = 1_000
 """Jobs of one cluster that run at once."""

@@ -14,17 +14,16 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from .. import _core, certs
-from .._base.warning import warn
+from .._base.warning import say, warn
 from .._client import interrupts
 from ..errors import HustingsError, LaunchError
 from . import ssh_plan
 from .backoff import Backoff
 from .fetching import Output, some
 from .host_agent import HostError
-from .launcher import GONE, STOPPED, Launcher
+from .launcher import GONE, STOPPED, RemoteLauncher
 from .multiplex import dial
 from .records import Record
-from .reports import say
 from .software import Software
 from .ssh_login import AT_ONCE, Login, Tunnel
 
@@ -41,7 +40,7 @@ _RESTART_GRACE_S = 5.0
 """For the running tasks of a node that gets new keys. Those that need the old ones cannot end."""
 
 
-class SshLauncher(Launcher):
+class SshLauncher(RemoteLauncher):
     """The first hosts vote. The authority stays in this machine's record."""
 
     kind = "ssh"
@@ -186,7 +185,7 @@ class SshLauncher(Launcher):
         found = self._on_each(list(self._addresses), is_outdated)[0]
         if not (names := [name for name in self._hosts if found.get(name)]):
             return
-        software = Software(self.plan.get("requirements", {}), timeout)
+        software = Software(self.plan["requirements"], timeout)
         url = self.plan["nodes"]["settings"].get("external_store")
         if url and (failures := self._on_each(names, check)[1]):
             raise LaunchError(
@@ -209,7 +208,7 @@ class SshLauncher(Launcher):
         folders = [path.name for path in self._folder_here.glob("*") if os.path.isdir(path)]
         if is_new and not self.authority.exists():
             certs.create_authority(self.authority)
-        software = Software(self.plan.get("requirements", {}), timeout)
+        software = Software(self.plan["requirements"], timeout)
 
         def prepare(name: str) -> tuple[str | None, list[str]]:
             last, own = self._addresses.get(name), self._options(name)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from .._local.arguments import MAX_VOTERS, check_slots, check_voters
+from .._local.arguments import MAX_VOTERS, check_slots, check_voters, usual_voters
 from ..errors import ConfigError
 from ..options import check_labels, check_resources
 from . import requirements
@@ -75,7 +75,7 @@ def make_plan(
     plan |= {"packages": [], "ssh_options": [], **_checked(common)}
     required = {} if requirements_file is None else requirements.read(requirements_file)
     plan["packages"] += check_packages("requirements", required.pop("wheels", []))
-    voters = _usual_voters(listed) if voters is None else voters
+    voters = usual_voters(len(listed)) if voters is None else voters
     return plan | {
         "hosts": [check_host(host) for host in listed],
         "voters": check_voters(voters, min(len(listed), MAX_VOTERS)),
@@ -89,11 +89,6 @@ def make_plan(
 
 def _checked(options: Mapping[str, Any]) -> dict[str, Any]:
     return {name: _CHECKS[name](value) for name, value in options.items() if value is not None}
-
-
-def _usual_voters(hosts: Sequence[str]) -> int:
-    most = min(len(hosts), 5)
-    return most - 1 + most % 2
 
 
 def _check_host_options(given: object, hosts: Sequence[str]) -> dict[str, Any]:
@@ -128,9 +123,9 @@ def extend(
         Counter(old["hosts"][: old["voters"]]) <= now and used.items() <= name_nodes(hosts).items()
     ):
         return old, new
-    voters = old["voters"] if new["voters"] == _usual_voters(new["hosts"]) else new["voters"]
+    voters = old["voters"] if new["voters"] == usual_voters(len(new["hosts"])) else new["voters"]
     options = {host: x for host, x in new["host_options"].items() if host not in before}
-    options |= {host: x for host, x in old.get("host_options", {}).items() if host in before}
+    options |= {host: x for host, x in old["host_options"].items() if host in before}
     wanted = new["host_options"] | {host: x for host, x in options.items() if host not in now}
     new = new | {"hosts": hosts, "voters": voters, "host_options": wanted}
     return old | {"hosts": hosts, "host_options": options}, new
@@ -145,7 +140,7 @@ def with_keys_of(new: Mapping[str, Any], old: dict[str, Any]) -> dict[str, Any]:
     """Return the old plan with the AWS keys that the new one gives to all hosts or to one."""
     hosts = {
         host: _with_keys(new["host_options"].get(host, {}), own)
-        for host, own in old.get("host_options", {}).items()
+        for host, own in old["host_options"].items()
     }
     return _with_keys(new, old) | {"host_options": hosts}
 

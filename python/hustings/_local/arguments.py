@@ -98,6 +98,12 @@ MAX_VOTERS = 7
 """More voters than this make every commit slower and hardly anything safer."""
 
 
+def usual_voters(nodes: int) -> int:
+    """Return the default number of voters: the largest odd number up to min(nodes, 5)."""
+    most = min(nodes, 5)
+    return most if most % 2 else most - 1
+
+
 def check_voters(voters: object, most: int) -> int:
     """Refuses impossible voter counts and warns about even ones."""
     if isinstance(voters, bool) or not isinstance(voters, int) or not 1 <= voters <= most:

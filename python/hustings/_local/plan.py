@@ -23,6 +23,7 @@ from .arguments import (
     cores,
     per_node,
     share_cores,
+    usual_voters,
 )
 from .node_spec import NodeSpec
 from .runners import name_gpus, pack_initializer, runner_env
@@ -32,14 +33,10 @@ MAX_NODES = 256
 
 
 def plan_voters(n: object, voters: object) -> tuple[int, int]:
-    """Return the numbers of nodes and voters. The default for voters is the largest odd number up
-    to min(n, 5)."""
+    """Return the numbers of nodes and voters."""
     if isinstance(n, bool) or not isinstance(n, int) or not 1 <= n <= MAX_NODES:
         raise ConfigError(f"n={n!r}: give a whole number of nodes from 1 to {MAX_NODES}")
-    if voters is not None:
-        return n, check_voters(voters, min(n, MAX_VOTERS))
-    most = min(n, 5)
-    return n, most if most % 2 else most - 1
+    return n, usual_voters(n) if voters is None else check_voters(voters, min(n, MAX_VOTERS))
 
 
 def plan_nodes(

@@ -1,4 +1,4 @@
-"""``hustings up --ssh``, ``up --slurm``, and the commands for the clusters that they start."""
+"""``hustings up``, and the commands for the clusters that it starts."""
 
 from __future__ import annotations
 
@@ -6,15 +6,19 @@ import argparse
 import json
 import os
 import re
+from pathlib import Path
 from typing import Any
 
+from .._client.registry import check_modules, import_tasks
 from .._launch import attachment
+from .._launch.local import STILL_RUNNING, LocalLauncher, LocalOptions
 from .._launch.node_options import check_words
 from .._launch.records import DEFAULT_NAME, STOPPING, Record
 from .._launch.reports import as_command
 from ..cluster import Cluster
 from ..config import Config
 from ..errors import ConfigError, WaitTimeoutError
+from . import reloading, terminal
 
 _LOCAL = ("allow_threads", "data_dir", "metrics", "http", "reload")
 _SSH = ("package", "requirements", "host_option", "python", "wheel", "ssh_option", "port")
@@ -37,9 +41,46 @@ def check_options(arguments: argparse.Namespace) -> None:
             raise ConfigError(f"{option} is no option for {how}")
 
 
+def up_here(arguments: argparse.Namespace) -> int:
+    """Start a cluster on this machine that outlives this command."""
+    options = LocalOptions(
+        tasks=arguments.tasks,
+        allow_pickle=arguments.allow_pickle,
+        allow_threads=arguments.allow_threads,
+        first_port=arguments.port,
+        profile=arguments.profile,
+        reload=arguments.reload,
+        external_store=arguments.external_store,
+        data_dir=arguments.data_dir and str(Path(arguments.data_dir).absolute()),
+        first_metrics_port=arguments.metrics,
+        first_http_port=arguments.http,
+    )
+    launcher = LocalLauncher(arguments.n, options)
+    if not launcher.running():
+        # What every node would refuse is refused here, before any of them starts.
+        Config(profile=options.profile, external_store=options.external_store)
+        import_tasks(check_modules(options.tasks))
+        if options.reload:
+            reloading.check(options.tasks, allow_threads=options.allow_threads)
+    launcher.start(arguments.timeout)
+    known = launcher.known
+    if arguments.json:
+        print(json.dumps(known))
+        return 0
+    for node in known["nodes"]:
+        log = terminal.escape(node["log"])
+        print(f"{node['name']}  {node['address']}  pid {node['pid']}  log {log}")
+    if arguments.http is not None:
+        print(f"page: http://127.0.0.1:{arguments.http}/")
+    if "started_again" in known:
+        print(f"started again: {', '.join(known['started_again'])}")
+    print(f"leader: {known['leader']}; stop them with: hustings down")
+    return 0
+
+
 @as_command()
 def up(arguments: argparse.Namespace) -> int:
-    """Start a cluster that outlives this command."""
+    """Start a cluster on other machines that outlives this command."""
     name = DEFAULT_NAME if arguments.name is None else arguments.name
     common: dict[str, Any] = {
         "name": name,
@@ -148,11 +189,13 @@ def fetch(name: str | None, into: str | None) -> list[str]:
 
 
 @as_command()
-def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str]]:
-    """Stop the cluster of this name; without one, the default cluster and all abandoned ones.
+def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str], bool]:
+    """Stop the cluster of this name; without one, the local, the default and all abandoned ones.
 
-    Returns what became of each node, and a sentence about each cluster that is left.
+    Returns what became of each node, a sentence about each cluster that is left, and whether all
+    these nodes have ended.
     """
+    here = LocalLauncher().stop(grace) if name is None else {}
     launchers = [attachment.find(name)] if name is not None else attachment.abandoned()
     is_listed = any(launcher.record.name == DEFAULT_NAME for launcher in launchers)
     if name is None and not is_listed and has_default():
@@ -169,7 +212,8 @@ def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str]]:
             notes.append(
                 f"cluster {record.name} goes on; stop it with: hustings down {record.name}"
             )
-    return ended, notes
+    is_complete = STILL_RUNNING not in here.values() and not attachment.left_of(ended)
+    return here | ended, notes, is_complete
 
 
 def has_default() -> bool:

@@ -8,9 +8,10 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
 
 from ..._client import selection
+from ..._launch.local import LocalLauncher
 from ...cluster import Cluster
 from ...options import suffix_of, task_id_bytes
-from .. import launch, up
+from .. import launch
 from ..arguments import (
     ID_HELP,
     Run,
@@ -84,7 +85,7 @@ def connect(arguments: Namespace, allow_pickle: bool = False) -> Cluster:
     addresses = [a for given in arguments.connect for a in given.split(",") if a]
     # Without addresses, Cluster.connect reads the variable.
     if not addresses and not os.environ.get("HUSTINGS_CONNECT", "").strip(", "):
-        addresses = up.addresses()
+        addresses = LocalLauncher().addresses()
         if not addresses and launch.has_default():
             return launch.attach(arguments.timeout)
         if not addresses and (names := launch.names()):

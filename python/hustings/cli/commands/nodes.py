@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from argparse import ArgumentParser, Namespace
 
@@ -47,7 +46,7 @@ def define_up(p: ArgumentParser) -> Run:
 
 
 def _up(arguments: Namespace) -> int:
-    from .. import launch, up
+    from .. import launch
 
     launch.check_options(arguments)
     if arguments.slurm or arguments.ssh is not None:
@@ -61,19 +60,7 @@ def _up(arguments: Namespace) -> int:
                 f"--{option} {getattr(arguments, option)}: {arguments.n} consecutive ports from "
                 f"there go beyond {MAX_PORT}"
             )
-    state = up.start(arguments)
-    if arguments.json:
-        print(json.dumps(state))
-    else:
-        for node in state["nodes"]:
-            log = terminal.escape(node["log"])
-            print(f"{node['name']}  {node['address']}  pid {node['pid']}  log {log}")
-        if arguments.http is not None:
-            print(f"page: http://127.0.0.1:{arguments.http}/")
-        again = ", ".join(state.get("started_again", ()))
-        print(f"started again: {again}" if again else "", end="\n" if again else "")
-        print(f"leader: {state['leader']}; stop them with: hustings down")
-    return OK
+    return launch.up_here(arguments)
 
 
 def define_down(p: ArgumentParser) -> Run:
@@ -83,18 +70,12 @@ def define_down(p: ArgumentParser) -> Run:
 
 
 def _down(arguments: Namespace) -> int:
-    from ..._launch.attachment import left_of
-    from .. import launch, up
+    from .. import launch
 
-    here = up.stop(arguments.grace) if arguments.name is None else {}
-    launched, notes = launch.down(arguments.name, arguments.grace)
-    ended = here | launched
-    if arguments.json:
-        print(json.dumps(ended))
-    else:
-        told = [f"{name}: {how}" for name, how in ended.items()]
-        terminal.show("\n".join(told + notes) or "no node that `hustings up` started is running")
-    return FAILED if "still running" in here.values() or left_of(launched) else OK
+    ended, notes, is_complete = launch.down(arguments.name, arguments.grace)
+    told = "\n".join([*(f"{name}: {how}" for name, how in ended.items()), *notes])
+    terminal.answer(arguments, ended, told or "no node that `hustings up` started is running")
+    return OK if is_complete else FAILED
 
 
 def define_fetch(p: ArgumentParser) -> Run:

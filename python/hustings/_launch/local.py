@@ -1,0 +1,258 @@
+"""Launches detached nodes on this machine, for ``hustings up``. Their record is ``up.json``."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shlex
+import signal
+import subprocess
+import threading
+import time
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any
+
+from .. import _core
+from .._base.json_text import parse_json
+from .._local.arguments import usual_voters
+from .._local.plan import node_dir
+from .._local.runners import package_env, runner_argv
+from .._local.startup import FIRST_LOOK_S, refuse_incomplete
+from .._platform.processes import start_time
+from ..errors import ConfigError, HustingsError
+from .launcher import GONE, STOPPED, Launcher
+from .node_options import free_ports
+from .records import state_dir, write_private
+
+STILL_RUNNING = "still running"
+"""Result of :meth:`LocalLauncher.stop` for a node that SIGKILL has not ended."""
+_RECORD_LIMIT_BYTES = 1 << 20
+_ASK_S = 2.0
+"""How long a node may take to say who it is."""
+_HAND_BACK_S = 5.0
+"""How long nodes have to hand running tasks back at the end of the grace."""
+_EXIT_S = 5.0
+"""How long a process may take to end after SIGKILL."""
+_POLL_S = 0.02
+
+
+@dataclass(frozen=True, kw_only=True)
+class LocalOptions:
+    """The options of all nodes. Ports are consecutive, on loopback. With ``data_dir``, each node
+    has a folder of its own below it."""
+
+    tasks: list[str] = field(default_factory=list)
+    allow_pickle: bool = False
+    allow_threads: bool = False
+    first_port: int | None = None
+    profile: str | None = None
+    reload: bool = False
+    external_store: str | None = None
+    data_dir: str | None = None
+    first_metrics_port: int | None = None
+    first_http_port: int | None = None
+
+    def words(self, name: str, index: int) -> list[str]:
+        """Return them as arguments of ``hustings node``, for the node at this index."""
+        words = [word for module in self.tasks for word in ("--tasks", module)]
+        words += ["--allow-pickle"] if self.allow_pickle else []
+        words += ["--allow-threads"] if self.allow_threads else []
+        words += ["--reload"] if self.reload else []
+        words += [f"--external-store={self.external_store}"] if self.external_store else []
+        words += ["--profile", self.profile] if self.profile else []
+        words += ["--data-dir", folder] if (folder := node_dir(self.data_dir, name)) else []
+        for flag, port in ("--metrics", self.first_metrics_port), ("--http", self.first_http_port):
+            words += [flag, f"127.0.0.1:{port + index}"] if port else []
+        return words
+
+
+class LocalLauncher(Launcher):
+    """Each node is a ``hustings node`` in a session of its own, without TLS. A state folder has one
+    such cluster."""
+
+    def __init__(self, count: int = 0, options: LocalOptions | None = None) -> None:
+        """Read the record. The arguments are for :meth:`start`."""
+        self._count, self._options = count, options or LocalOptions()
+        self._path = state_dir() / "up.json"
+        self.known = _read(self._path)
+        """The ``nodes``, the options that they were ``made`` with, and their first ``leader``."""
+
+    @property
+    def _nodes(self) -> list[dict[str, Any]]:
+        return list(self.known.get("nodes", ()))
+
+    def _write(self) -> None:
+        write_private(self._path, json.dumps(self.known, indent=1))
+
+    def running(self) -> list[str]:
+        """Return the names of the nodes that run."""
+        return [node["name"] for node in self._nodes if _runs(node)]
+
+    def addresses(self, *, is_lost: bool = False) -> list[str]:
+        """Return where the nodes listen; none if there is no record."""
+        return [node["address"] for node in self._nodes]
+
+    def start(self, timeout: float) -> None:
+        """Start the nodes that do not run, and wait for their leader. If a new cluster does not get
+        one, none of its nodes remains."""
+        if running := self.running():
+            return self._start_again(running, timeout)
+        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.known = {"nodes": [], "made": asdict(self._options)}
+        try:
+            for node in self._plan_nodes():
+                self.known["nodes"].append(node | _spawn(node, "wb"))
+                self._write()
+            self._await_leader(timeout)
+        except BaseException:
+            self._end([])
+            raise
+
+    def _plan_nodes(self) -> list[dict[str, Any]]:
+        count, voters, first = self._count, usual_voters(self._count), self._options.first_port
+        ports = free_ports(count) if first is None else range(first, first + count)
+        addresses, nodes = [f"127.0.0.1:{port}" for port in ports], []
+        for index, address in enumerate(addresses):
+            name = f"n{index + 1}"
+            words = ["--name", name, "--listen", address, "--join", ",".join(addresses[:voters])]
+            words += ["--voters", str(voters)] if index < voters else []
+            words += ["--http-start", _up_command(count)] if self._options.first_http_port else []
+            words += self._options.words(name, index)
+            nodes.append({"name": name, "address": address, "options": words, "cwd": os.getcwd()})
+        return nodes
+
+    def _start_again(self, running: list[str], timeout: float) -> None:
+        """Start the other nodes as they were started before."""
+        names, count = ", ".join(running), len(self._nodes)
+        gone = [node for node in self._nodes if node["name"] not in running]
+        if not gone:
+            raise ConfigError(f"{names} are running already; stop them first with: hustings down")
+        given = asdict(self._options).items()
+        if self._count != count or any(x and x != self.known["made"][name] for name, x in given):
+            raise ConfigError(
+                f"{names} are running already, of {count} nodes with other options; "
+                f"start the others again with: hustings up {count}, or stop all with: hustings down"
+            )
+        for node in gone:
+            node.update(_spawn(node, "ab"))
+            self._write()
+        self._await_leader(timeout)
+        self.known["started_again"] = [node["name"] for node in gone]
+
+    def _await_leader(self, timeout: float) -> None:
+        end, look_at = time.monotonic() + timeout, time.monotonic() + FIRST_LOOK_S
+        is_on_disk = self.known["made"]["data_dir"] is not None
+        while True:
+            for node in self._nodes:
+                if not _exists(node):
+                    raise HustingsError(f"{node['name']} ended at once: {_last_line(node['log'])}")
+            left, client = max(0.1, min(end - time.monotonic(), 1.0)), None
+            try:
+                client = _core.Client(self.addresses(), timeout=left, watch=False)
+                self.known["leader"] = client.wait_leader(left)["me"]["name"]
+                return self._write()
+            except HustingsError:
+                if time.monotonic() >= end:
+                    raise
+                # In memory the nodes must go on running, so that `status` can name the command.
+                if client is not None and time.monotonic() >= look_at and is_on_disk:
+                    refuse_incomplete(client, {node["name"] for node in self._nodes})
+                time.sleep(_POLL_S)
+            finally:
+                if client is not None:
+                    client.close()
+
+    def stop(self, grace: float) -> dict[str, str]:
+        """End the nodes: SIGTERM, after ``grace`` seconds once more, so that they hand back what
+        still runs, and then SIGKILL. Their data directories stay."""
+        return self._end([grace, _HAND_BACK_S])
+
+    def _end(self, waits_s: list[float]) -> dict[str, str]:
+        """Send SIGTERM before each of these waits, and SIGKILL after the last one."""
+        ended, left = {}, [node for node in self._nodes if _runs(node)]
+        for node in self._nodes:
+            if node in left:
+                ended[node["name"]] = STILL_RUNNING
+            elif _exists(node):
+                ended[node["name"]] = f"left alone: process {node['pid']} is another one now"
+            else:
+                ended[node["name"]] = GONE
+        steps = [(signal.SIGTERM, wait_s, STOPPED) for wait_s in waits_s]
+        for number, patience, result in [*steps, (signal.SIGKILL, _EXIT_S, "killed")]:
+            for node in left:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(node["pid"], number)
+                    os.kill(node["pid"], signal.SIGCONT)  # a frozen node handles no signal before
+            end = time.monotonic() + patience
+            while left and time.monotonic() < end:
+                time.sleep(_POLL_S)
+                for node in [node for node in left if not _exists(node)]:
+                    left.remove(node)
+                    ended[node["name"]] = result
+        if not left:
+            self._path.unlink(missing_ok=True)
+        return ended
+
+
+def _up_command(count: int) -> str:
+    """Return the command that starts dead nodes again."""
+    given = os.environ.get("HUSTINGS_STATE_DIR")
+    return f"{f'HUSTINGS_STATE_DIR={shlex.quote(given)} ' if given else ''}hustings up {count}"
+
+
+def _spawn(node: dict[str, Any], log_mode: str) -> dict[str, Any]:
+    """Start the node's process, and return what the record has about the process."""
+    log = state_dir() / f"{node['name']}.log"
+    with log.open(log_mode) as out:
+        process = subprocess.Popen(
+            [*runner_argv()[:-1], "hustings", "node", *node["options"]],
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+            env={**os.environ, **package_env()},
+            cwd=node["cwd"],
+        )
+    born = start_time(process.pid)
+    threading.Thread(target=process.wait, daemon=True).start()  # a zombie would count as running
+    return {"pid": process.pid, "log": str(log), "born": born}
+
+
+def _exists(node: dict[str, Any]) -> bool:
+    """Return True if a process has the node's process id."""
+    return start_time(node["pid"]) is not None
+
+
+def _runs(node: dict[str, Any]) -> bool:
+    """Return True if that process is still the node: by its start time, which changes with the
+    clock on some systems, or else by its own answer."""
+    if (born := start_time(node["pid"])) in (None, node["born"]):
+        return born is not None
+    with contextlib.suppress(HustingsError):
+        client = _core.Client([node["address"]], timeout=_ASK_S, pinned=True, watch=False)
+        with contextlib.closing(client):
+            me = client.status(node["address"], _ASK_S)["me"]
+        return bool(me["name"] == node["name"] and me["pid"] == node["pid"])
+    return False
+
+
+def _last_line(log: str) -> str:
+    lines = []
+    with contextlib.suppress(OSError):
+        lines = Path(log).read_text(encoding="utf-8", errors="replace").strip().splitlines()
+    return f"{lines[-1] if lines else 'it said nothing'} (log: {log})"
+
+
+def _read(path: Path) -> dict[str, Any]:
+    try:
+        if path.stat().st_size > _RECORD_LIMIT_BYTES:
+            raise ValueError(f"it is larger than {_RECORD_LIMIT_BYTES} bytes")
+        if not isinstance(known := parse_json(path.read_text(encoding="utf-8")), dict):
+            raise ValueError("it is not a state file")
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"{path} cannot be read ({error}); remove it") from error
+    return known
