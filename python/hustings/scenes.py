@@ -73,8 +73,9 @@ def steal(seed: int = 0) -> Replay:
                 continue
             around = found.at_us - steals.BEFORE_US, found.at_us + steals.AFTER_US
             recording = _record(run, *around)
-            if messages := steals.find_messages(found, leader, recording.within([around])):
-                return _replay(run, steals.film_steal(run.events, found, messages, recording))
+            shown = recording.within([around])
+            if four := steals.find_messages(found.thief, found.victim, leader, shown):
+                return _replay(run, steals.film_steal(run.events, found.at_us, four, recording))
     raise _not_found("a steal")
 
 

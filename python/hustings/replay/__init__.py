@@ -6,16 +6,13 @@ import html
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..errors import ConfigError
-from .messages import EARLIER_US
+from .messages import EARLIER_US, Recording
 from .page import TITLE, write_page
 from .scenes import Scene, choose, film, spans_of
-
-if TYPE_CHECKING:
-    from ..history.events import EventLog
-    from .messages import Recording
+from .source import Source
 
 HEIGHT_PX = 900
 """Of the frame in a notebook."""
@@ -66,14 +63,14 @@ class Replay:
         return f"Replay({len(self._scenes)} elections; save(path) writes the page)"
 
 
-def replay(log: EventLog, term: int | None = None, recording: Recording | None = None) -> Replay:
+def replay(log: Source, term: int | None = None, recording: Recording | None = None) -> Replay:
     """The elections of a history, beginning with that of ``term``. Without a recording of the
     messages they are worked out from the rows, and the page says so."""
     elections, first, total = choose(log, term)
     return Replay(film(log, elections, recording), first, total, recording is None)
 
 
-def spans_s(log: EventLog, term: int | None = None) -> list[tuple[float, float]]:
+def spans_s(log: Source, term: int | None = None) -> list[tuple[float, float]]:
     """The virtual seconds that a simulation has to record for :func:`replay`, without overlaps."""
     spans: list[tuple[float, float]] = []
     parts = [part for span in spans_of(log, choose(log, term)[0]) for part in span.parts]
@@ -84,6 +81,3 @@ def spans_s(log: EventLog, term: int | None = None) -> list[tuple[float, float]]
         else:
             spans.append((begin, end))
     return spans
-
-
-__all__ = ["Replay", "replay", "spans_s"]

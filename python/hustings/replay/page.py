@@ -13,6 +13,7 @@ from importlib.resources import files
 from typing import Any
 
 from .. import _core
+from ..history.ordering import number_of
 from .messages import Message
 from .scenes import Scene
 from .steps import Part
@@ -37,9 +38,6 @@ def _asset(name: str) -> str:
 
 def write_page(scenes: Sequence[Scene], first: int, total: int, inferred: bool) -> str:
     """The whole page; it opens with the scene ``first``."""
-    # The package viz imports this one.
-    from ..viz.style import number_of
-
     names = sorted({name for scene in scenes for name in scene.names})
     data = {
         "first": first,

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 from itertools import pairwise
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..errors import ConfigError
 from ..history.elections import Election
@@ -19,12 +19,10 @@ from ..history.ordering import natural_order
 from .logs import LogTail
 from .messages import OF_TASKS, TYPICAL_US, Message, Recording, Row, find_missing, infer
 from .sides import Side, in_force, sides_at
+from .source import Source
 from .steps import Part, Step, Teller, ms, say
 from .unwon import KINDS, Unwon, find_unwon
 from .voters import Voters
-
-if TYPE_CHECKING:
-    from ..history.events import EventLog
 
 MOST_SCENES = 40
 """Elections on one page."""
@@ -103,7 +101,7 @@ class Span:
         return any(since <= at_us <= until for since, until in self.parts)
 
 
-def choose(log: EventLog, term: int | None) -> tuple[list[Election | Unwon], int, int]:
+def choose(log: Source, term: int | None) -> tuple[list[Election | Unwon], int, int]:
     """The elections of a page, the place of the one that it opens with, and how many there are."""
     won = list(log.elections())
     found: list[Election | Unwon] = list(won)
@@ -128,7 +126,7 @@ def choose(log: EventLog, term: int | None) -> tuple[list[Election | Unwon], int
     return found[first : first + MOST_SCENES], place - first, len(found)
 
 
-def spans_of(log: EventLog, elections: Sequence[Election | Unwon]) -> list[Span]:
+def spans_of(log: Source, elections: Sequence[Election | Unwon]) -> list[Span]:
     """Which parts of the history each election is shown in."""
     every = list(log.elections())
     starts = [*map(_lost_us, every), int(log[-1]["at_us"])]
@@ -143,7 +141,7 @@ def _lost_us(election: Election) -> int:
     return election.at_us - round((election.duration_s or 0.0) * 1e6)
 
 
-def _shown_since_us(log: EventLog, election: Election) -> int:
+def _shown_since_us(log: Source, election: Election) -> int:
     won, lost = election.at_us, _lost_us(election)
     if election.cause == "founding":
         return max(int(log[0]["at_us"]), won - LONGEST_US)
@@ -151,7 +149,7 @@ def _shown_since_us(log: EventLog, election: Election) -> int:
     return max(lost, won - (LONGEST_US if is_busy else LONGEST_WAIT_US)) - BEFORE_US
 
 
-def _unwon_span(log: EventLog, election: Unwon) -> Span:
+def _unwon_span(log: Source, election: Unwon) -> Span:
     until = election.shown_until_us
     # The answers to the last attempt belong to it.
     for row in log.filter("polled", "campaigned", *_ANSWERS, since_us=until + 1):
@@ -167,7 +165,7 @@ def _unwon_span(log: EventLog, election: Unwon) -> Span:
     return Span(since, until, election.at_us)
 
 
-def _span_of(log: EventLog, election: Election, next_us: int) -> Span:
+def _span_of(log: Source, election: Election, next_us: int) -> Span:
     won = election.at_us
     until, back = won, None
     for row in log.filter("followed", term=election.term, since_us=won, until_us=next_us):
@@ -180,7 +178,7 @@ def _span_of(log: EventLog, election: Election, next_us: int) -> Span:
     return Span(_shown_since_us(log, election), until + AFTER_US, _lost_us(election), back)
 
 
-def _return_of(log: EventLog, election: Election, since_us: int, at_us: int) -> tuple[int, int]:
+def _return_of(log: Source, election: Election, since_us: int, at_us: int) -> tuple[int, int]:
     """From when until when the lost leader comes back, which follows the new one at ``at_us``."""
     ended = ("healed", "resumed", "restarted")
     faults = log.filter("fault", since_us=max(since_us, at_us - LONGEST_US), until_us=at_us)
@@ -190,7 +188,7 @@ def _return_of(log: EventLog, election: Election, since_us: int, at_us: int) -> 
 
 
 def film(
-    log: EventLog,
+    log: Source,
     elections: Sequence[Election | Unwon],
     recording: Recording | None = None,
     spans: Sequence[Span] | None = None,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..history.events import EventLog, Steal
 from ..history.ordering import natural_order
 from . import logs
 from .messages import Message, Recording
 from .scenes import Scene, film_clock
+from .source import Source
 from .steps import Step, say
 from .voters import Voters
 
@@ -17,13 +17,13 @@ BEFORE_US, AFTER_US = 20_000, 5_000
 _MARGIN_US = 500
 
 
-def find_messages(steal: Steal, leader: str, recording: Recording) -> list[Message] | None:
-    """Return request, revocation, release and assignment; ``None`` unless no others are between."""
+def find_messages(thief: str, victim: str, leader: str, recording: Recording) -> list[Message]:
+    """Return request, revocation, release and assignment; nothing if others are in between."""
     wanted = [
-        ("work request", steal.thief, leader),
-        ("revoke", leader, steal.victim),
-        ("release", steal.victim, leader),
-        ("assign", leader, steal.thief),
+        ("work request", thief, leader),
+        ("revoke", leader, victim),
+        ("release", victim, leader),
+        ("assign", leader, thief),
     ]
     kinds = {kind for kind, _, _ in wanted}
     sent = [message for message in recording.messages if message.kind in kinds]
@@ -31,13 +31,13 @@ def find_messages(steal: Steal, leader: str, recording: Recording) -> list[Messa
         found = sent[start : start + len(wanted)]
         if [(m.kind, m.sender, m.receiver) for m in found] == wanted:
             return found
-    return None
+    return []
 
 
-def film_steal(log: EventLog, steal: Steal, four: Sequence[Message], recording: Recording) -> Scene:
-    """Return the scene of a steal; ``four`` are its messages from :func:`find_messages`."""
+def film_steal(log: Source, at_us: int, four: Sequence[Message], recording: Recording) -> Scene:
+    """Return the scene of the steal at ``at_us``, whose ``four`` messages ``find_messages`` has."""
     ask, revoke, release, assign = four
-    thief, victim, leader = steal.thief, steal.victim, ask.receiver
+    thief, victim, leader = ask.sender, release.sender, ask.receiver
     since, until = ask.sent_us - _MARGIN_US, assign.ended_us + _MARGIN_US
     voters = Voters(log.name_of, has_ranks=False)
     for row in log.filter(until_us=since):
@@ -48,7 +48,7 @@ def film_steal(log: EventLog, steal: Steal, four: Sequence[Message], recording: 
         _step(ask.ended_us, "{} asks the leader for work (WorkRequest).", thief),
         _step(revoke.ended_us, "{} picks {} and asks it for a waiting task.", leader, victim),
         _step(release.ended_us, "{} confirms that the task has not started.", victim),
-        _step(steal.at_us, "A majority has the log entry that moves the task to {}.", thief),
+        _step(at_us, "A majority has the log entry that moves the task to {}.", thief),
         _step(assign.ended_us, "Only now {} sends the task to {} (AssignTask).", leader, thief),
         _step(until, "{} runs the task. It ran nowhere else, and the steal cost no retry.", thief),
     ]

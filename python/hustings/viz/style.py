@@ -11,15 +11,15 @@ import textwrap
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from ..history.ordering import number_of
 from ..history.tables import optional_module
 from .fitting import (
     NOTE,
     SMALL as SMALL,
     TEXT as TEXT,
-    TITLE as TITLE,
+    TITLE,
     fit,
     is_narrow,
-    points_wide as points_wide,
     small_size,
 )
 
@@ -79,18 +79,6 @@ def area(name: str, number: int) -> Look:
     """The colour of a node, with the n-th hatch."""
     hatch = HATCHES[number % len(HATCHES)]
     return {"facecolor": colour_of(name), "edgecolor": "white", "hatch": hatch}
-
-
-def number_of(name: str) -> int:
-    """A number for a node's name, below 32. The page reckons alike (``colourOf`` in ``view.js``),
-    so that a node has one colour everywhere, whoever else is in the picture."""
-    stem = name.rstrip("0123456789")
-    mixed = 0
-    if stem != "n":
-        mixed = 2_166_136_261
-        for byte in stem.encode(errors="replace"):
-            mixed = (mixed ^ byte) * 16_777_619 % 2**32
-    return (mixed + int(name[len(stem) :][-6:] or 1) - 1) % (len(COLOURS) * len(_TONES))
 
 
 def colour_of(name: str) -> str:

@@ -21,7 +21,8 @@ LAYERS = [
     "options config loads certs bench_tasks",
     "history",
     "_client.insight",
-    "replay viz.style viz.fitting history.events",  # EventLog.replay() makes a replay of itself
+    "replay",
+    "history.events",  # EventLog.replay() makes a replay of itself
     "_client future tasks",
     "executor",
     "_local",
@@ -48,8 +49,6 @@ TYPE_ONLY_BACK_EDGES = [
     ("tasks", "_client.binding"),  # a task caches its binding to a cluster
     ("node.group", "node"),  # Node.start_all() returns a group of nodes
     ("node.group_access", "node"),
-    ("replay", "history.events"),  # EventLog.replay() passes itself
-    ("replay.scenes", "history.events"),
 ]
 """The only imports that may close a cycle. They must be under ``if TYPE_CHECKING``."""
 

@@ -1,0 +1,23 @@
+"""What a replay reads of an ``EventLog``, which depends on this package for its ``replay()``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from ..history.elections import Election
+from ..history.faults import Fault
+from .messages import Row
+
+
+class Source(Protocol):
+    """Rows in order of time, and the elections and faults in them."""
+
+    def name_of(self, node: object) -> str: ...
+    def filter(
+        self, *kinds: str, term: int = ..., since_us: int = ..., until_us: int = ...
+    ) -> Sequence[Row]: ...
+    def elections(self) -> Sequence[Election]: ...
+    def faults(self) -> Sequence[Fault]: ...
+    def __getitem__(self, index: int) -> Row: ...
+    def __iter__(self) -> Iterator[Row]: ...
