@@ -20,7 +20,6 @@ from ._base.random_failures import RandomFailures
 from ._base.text_file import read_text
 from .errors import ConfigError, did_you_mean
 
-PROFILES = ("lan", "lan_fast", "wan", "ci", "raft", "classic")
 TOML_LIMIT_BYTES = 1 << 20
 """The largest configuration file that is read."""
 

@@ -12,19 +12,13 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from ._base.durations import Duration
 from ._client import interrupts, std_waiting
 from ._client.bars import CallsBar
-from ._client.map_results import (
-    MAX_CHUNK as MAX_CHUNK,
-    Results as Results,
-    check_map as check_map,
-    chunks as chunks,
-)
+from ._client.map_results import Results as Results
 from ._client.waiting import (
-    Arrivals as Arrivals,
+    Arrivals,
     Deadline as Deadline,
     arrivals_of,
-    await_until as await_until,
     completions_of,
-    mark_refusals_seen as mark_refusals_seen,
+    mark_refusals_seen,
 )
 from ._core import CompletionQueue, Future
 from .errors import ConfigError, WaitTimeoutError

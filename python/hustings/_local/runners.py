@@ -195,6 +195,3 @@ def count_gpus(offered: Mapping[str, float] | None) -> int:
     """Return how many GPUs a node assigns by number."""
     count = math.ceil((offered or {}).get("gpu", 0))
     return count if count <= MAX_NUMBERED_GPUS else 0
-
-
-__all__ = ["count_gpus", "name_gpus", "pack_initializer", "runner_settings"]

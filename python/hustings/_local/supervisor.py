@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import weakref
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
@@ -15,8 +16,11 @@ from .injector import FailureInjector
 from .nodes import LocalNode
 from .recovery import Recovery
 from .resolver import AnyNode, resolve
+from .seats import wait_seat
 
 N = TypeVar("N")
+STATUS_TIMEOUT_S = 1.0
+"""Timeout of a status request that is repeated or optional."""
 
 
 class Supervisor(Generic[N]):
@@ -46,6 +50,40 @@ class Supervisor(Generic[N]):
     def may_recover(self) -> bool:
         """Inside TLS a recovery needs the certificate of an admin, which no node has."""
         return all(node.spec.tls is None for node in self.nodes)
+
+    def keep_faults(self, node: LocalNode) -> None:
+        """Have the faults of a node's links set again whenever it starts, in whichever way."""
+        links = weakref.ref(self.links)  # since a node that nobody refers to ends
+
+        def reapply(started: LocalNode) -> None:
+            if (found := links()) is not None:
+                found.reapply(started)
+
+        node.on_links_reset = reapply
+
+    def recover_with(self, node: LocalNode) -> None:
+        """Have the cluster recovered, if it needs that, whenever this node starts again."""
+        if self.may_recover:
+            node.on_entered = self.recovery.watch
+
+    def add(self, node: LocalNode) -> None:
+        """Supervise one more node."""
+        self.nodes.append(node)
+        self.keep_faults(node)
+        self.recover_with(node)
+
+    def is_seated(self, node: LocalNode) -> bool:
+        """Return True if the node votes and has the large values, so that another voter may die."""
+        try:
+            status = self._access.status(node.address, STATUS_TIMEOUT_S)
+        except HustingsError:  # it is asked again
+            return False
+        return bool(status["seated"] and status["leader_node"])
+
+    def _awaits_seat(self, node: LocalNode) -> bool:
+        is_empty_voter = node.voter and node.answers() and node.spec.data_dir is None
+        may_get_seat = is_empty_voter and self.has_majority() and not self.links
+        return may_get_seat and not self.is_seated(node)
 
     def has_majority(self) -> bool:
         """Return True if most of the voters run, and can have a leader."""
@@ -77,6 +115,12 @@ class Supervisor(Generic[N]):
         return self._public(found)
 
     def restart(self, node: AnyNode | None) -> N:
+        """Start a dead node again, and wait for the seat of a voter that comes back empty."""
+        fresh = self._start_again(node)
+        wait_seat(fresh.name, lambda: self._awaits_seat(fresh))
+        return self._public(fresh)
+
+    def _start_again(self, node: AnyNode | None) -> LocalNode:
         """Start a dead node again. It has the faults of its links before it speaks to anybody."""
         found = self._resolve(node)
         if found.alive:
@@ -88,7 +132,7 @@ class Supervisor(Generic[N]):
         self.links.reapply(fresh)
         fresh.enter_again([other for other in self.nodes if other is not fresh])
         self._note(fresh, "restarted")
-        return self._public(fresh)
+        return fresh
 
     def fail_randomly(self, failures: RandomFailures) -> FailureInjector:
         """Let the nodes fail and come back by chance."""
@@ -141,7 +185,7 @@ class Supervisor(Generic[N]):
         {"kill": self.kill, "freeze": self.freeze}.get(kind, self.links.isolate)(name)
 
     def _up(self, name: str, kind: str) -> None:
-        {"kill": self.restart, "freeze": self.resume}.get(kind, self.links.rejoin)(name)
+        {"kill": self._start_again, "freeze": self.resume}.get(kind, self.links.rejoin)(name)
 
     def _standing(self) -> set[str]:
         return self.links.standing()
@@ -169,6 +213,11 @@ class FaultMethods(Generic[N]):
     def resume(self, node: AnyNode | None) -> N:
         """Lets a frozen node go on."""
         return self._open_faults().resume(node)
+
+    def restart(self, node: AnyNode | None) -> N:
+        """Start a killed or stopped node again. Without a data directory it starts empty, under a
+        new id; a voter then returns when it votes again, unless faults prevent that."""
+        return self._open_faults().restart(node)
 
     def partition(self, *groups: Iterable[AnyNode] | AnyNode) -> None:
         """Cut all links between nodes of different groups, in both directions.

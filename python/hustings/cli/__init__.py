@@ -10,7 +10,7 @@ import warnings
 from collections.abc import Sequence
 
 from . import terminal
-from .arguments import CUT_SHORT, FAILED, OK as OK, USAGE, Usage, make_parser
+from .arguments import CUT_SHORT, FAILED, USAGE, Usage, make_parser
 
 _WITH_PROCESSES = ("node", "up", "down", "fetch", "demo", "bench")
 """Commands whose nodes are processes of their own."""

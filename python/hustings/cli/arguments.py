@@ -60,7 +60,7 @@ class Parser(argparse.ArgumentParser):
             self.error(f"unrecognized arguments: {' '.join(unknown)}")
         return found, []
 
-    def format_help(self) -> str:
+    def format_help(self, formatter: Any = None) -> str:
         """Overrides the one without groups, examples and colour."""
         if command := self.prog.partition(" ")[2]:
             return paint_help(add_examples(super().format_help(), command))

@@ -332,7 +332,7 @@ def tell(record: Figures) -> list[str]:
     """The record as lines for people."""
     machine, settings, noise = record["machine"], record["settings"], record["noise"]
     load = ", ".join(f"{x:.1f}" for x in noise["load_average"])
-    build = record["version"] + ("" if record.get("optimised", True) else " (not optimised)")
+    build = record["version"] + ("" if record["optimised"] else " (not optimised)")
     lines = [
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, "
         f"{machine['system']}, Python {machine['python']}, hustings {build}",

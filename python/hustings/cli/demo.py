@@ -25,7 +25,7 @@ from .._core import OPTIMISED, Client, Future
 from .._local.nodes import LocalNode
 from ..cluster import Cluster
 from ..config import Config, Limits
-from ..errors import HustingsError, WaitTimeoutError
+from ..errors import HustingsError
 from ..future import Deadline
 from ..history.events import EventLog
 from ..history.members import Leader
@@ -253,7 +253,6 @@ def _work(
     cluster: Cluster, files: list[str], kill_entry: bool, result: Result, say: Any
 ) -> tuple[EventLog, Work]:
     leader = cluster.wait_leader()
-    _await_members(cluster)
     result.scores = _scores(cluster)
     say(f"{NODES} nodes elected {leader!r}; synthetic scores: {_ranked(result.scores)}")
     entry, speaker = _entry_of(cluster, leader) if kill_entry else (None, cluster)
@@ -291,15 +290,6 @@ def _work(
     if speaker is not cluster:
         speaker.close()
     return events, work
-
-
-def _await_members(cluster: Cluster) -> None:
-    """All nodes take part from the start."""
-    deadline = Deadline(30.0)
-    while sum(member.alive for member in cluster.members()) < NODES:
-        if deadline.passed():
-            raise WaitTimeoutError(f"only {len(cluster.members())} of {NODES} nodes joined")
-        time.sleep(_LOOK_S)
 
 
 def _scores(cluster: Cluster) -> dict[str, float]:

@@ -12,9 +12,6 @@ from ..history.members import Member
 if TYPE_CHECKING:
     from .._launch.attachment import Attachment
 
-STATUS_TIMEOUT_S = 1.0
-"""Timeout of a status request that is repeated or optional."""
-
 
 class Deployment:
     """The nodes behind a ``Cluster``. This base class is a connection to nodes that others run."""
@@ -52,9 +49,6 @@ class Deployment:
         """Return why no task can finish any more; empty unless that is certain."""
         is_lost = self.supervisor.nodes and not self.supervisor.has_majority()
         return "a majority of its voters is gone" if is_lost else ""
-
-    def wait_restarted(self, node: LocalNode) -> None:
-        """Wait until a restarted node counts as before. A connection does not wait."""
 
     def forget(self, node: LocalNode | Member) -> None:
         """Release what is kept for a removed member."""

@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from ..history.events import EventLog
     from ..history.layout import Layout
 
-MAX_EVENTS = MAX_FAULT_ROWS = 100_000
-"""The native client keeps so many events of tasks, and so many of elections and faults."""
 MAX_NAMES = 10_000
 """Nodes whose names are remembered for the history."""
 STATUS_TIMEOUT_S = 2.0

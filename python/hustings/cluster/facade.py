@@ -996,13 +996,6 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     def _answers(self, identity: str) -> bool:
         return any(m.id == identity and m.alive for m in self.members())
 
-    def restart(self, node: AnyNode | None) -> LocalNode:
-        """Start a killed or stopped node again. Without a data directory it starts empty, under a
-        new id; a voter then returns when it votes again, unless faults prevent that."""
-        fresh = self._open_faults().restart(node)
-        self._deployment.wait_restarted(fresh)
-        return fresh
-
     # --- draining and handovers
 
     def drain(self, node: AnyNode, timeout: Duration = 30.0) -> int:

@@ -5,22 +5,19 @@ from __future__ import annotations
 import os
 import time
 import warnings
-from collections.abc import Sequence
 
 from .._local import external_store
 from .._local.arguments import MAX_VOTERS
-from .._local.faults import CALL_TIMEOUT_S
 from .._local.injector import fault_row
 from .._local.node_spec import NodeSpec
 from .._local.nodes import LocalNode, running_addresses
 from .._local.plan import MAX_NODES, LocalPlan, allocate
-from .._local.seats import wait_seat
 from .._local.startup import POLL_S, start_nodes, stop_nodes
 from .._local.stored_voters import mark_removed, with_stored_voters
-from .._local.supervisor import Supervisor
+from .._local.supervisor import STATUS_TIMEOUT_S, Supervisor
 from ..errors import ConfigError, HustingsError, HustingsWarning, StoppedError, WaitTimeoutError
-from ..history.members import Member, Snapshot
-from .deployment import STATUS_TIMEOUT_S, Deployment
+from ..history.members import Member
+from .deployment import Deployment
 
 
 class LocalDeployment(Deployment):
@@ -33,15 +30,11 @@ class LocalDeployment(Deployment):
         must_erase = specs[0].config["external_store"] and plan.data_dir is None
         with start_nodes(nodes) as client:
             self._stored = external_store.find_part(client) if must_erase else None
-        supervisor = Supervisor(client, nodes, lambda x: x, self._note_fault)
+        supervisor = Supervisor(client, (), lambda x: x, self._note_fault)
         super().__init__(client, supervisor, plan.data_dir)
         self.plan, self._nodes, self._isolated = plan, supervisor.nodes, isolated
         for node in nodes:
-            self._supervise(node)
-
-    def _supervise(self, node: LocalNode) -> None:
-        node.on_links_reset = self.supervisor.links.reapply
-        node.on_entered = self.supervisor.recovery.watch
+            supervisor.add(node)
 
     @property
     def owns_nodes(self) -> bool:
@@ -49,9 +42,6 @@ class LocalDeployment(Deployment):
 
     def local_nodes(self) -> list[LocalNode]:
         return list(self._nodes)
-
-    def wait_restarted(self, node: LocalNode) -> None:
-        wait_seat(node.name, lambda: self._may_get_seat(node) and not self._is_seated(node))
 
     def forget(self, node: LocalNode | Member) -> None:
         super().forget(node)
@@ -98,14 +88,13 @@ class LocalDeployment(Deployment):
         fresh, join = LocalNode(spec, isolated=self._isolated), running_addresses(self._nodes)
         fresh.founders = self._nodes[0].founders
         fresh.listen()
-        self._supervise(fresh)
-        self._nodes.append(fresh)
+        self.supervisor.add(fresh)
         self.supervisor.links.reapply(fresh)
         fresh.enter([], join)
         return fresh
 
     def _check_seat(self, name: str) -> None:
-        voters = sum(m.voter for m in self._members())
+        voters = sum(m.voter for m in self.supervisor.snapshot().members)
         if voters >= MAX_VOTERS:
             raise ConfigError(
                 f"add_node({name!r}, voter=True): {voters} nodes vote, the most there can be; add "
@@ -118,26 +107,14 @@ class LocalDeployment(Deployment):
                 stacklevel=4,
             )
 
-    def _is_seated(self, node: LocalNode) -> bool:
-        """Return True if the node votes and has the large values, so that another voter may die."""
-        try:
-            status = self.client.status(node.address, STATUS_TIMEOUT_S)
-        except HustingsError:  # it is asked again
-            return False
-        return bool(status["seated"] and status["leader_node"])
-
-    def _may_get_seat(self, node: LocalNode) -> bool:
-        is_empty_voter = node.voter and node.answers() and self.data_dir is None
-        return is_empty_voter and self.supervisor.has_majority() and not self.supervisor.links
-
     def wait_member(self, node: LocalNode, timeout: float) -> None:
         """Wait until a new node is a member, and a new voter until it votes."""
         end = time.monotonic() + timeout
         while True:
-            members = {m.id: m for m in self._members()}
+            members = {m.id: m for m in self.supervisor.snapshot().members}
             found = members.get(node.id)
             is_member = found is not None and found.alive and (found.voter or not node.voter)
-            if is_member and (not node.voter or self._is_seated(node)):
+            if is_member and (not node.voter or self.supervisor.is_seated(node)):
                 return
             if node.state != "running":
                 raise StoppedError(f"node {node.name} was {node.state} before it joined")
@@ -154,9 +131,6 @@ class LocalDeployment(Deployment):
             return str(self.client.status(node.address, STATUS_TIMEOUT_S)["problem"] or "")
         except HustingsError:
             return ""
-
-    def _members(self) -> Sequence[Member]:
-        return Snapshot.from_status(self.client.status(None, CALL_TIMEOUT_S)).members
 
     def _note_fault(self, node: LocalNode, what: str) -> None:
         witnesses = running_addresses([x for x in self._nodes if x.voter])

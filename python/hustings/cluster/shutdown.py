@@ -24,9 +24,10 @@ from .._client.earlier_work import EarlierWork
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._client.stream import Stream
 from .._local.nodes import running_addresses
+from .._local.supervisor import STATUS_TIMEOUT_S
 from .._serialization import repeated
 from ..errors import HustingsError, UnacceptedError
-from .deployment import STATUS_TIMEOUT_S, Deployment
+from .deployment import Deployment
 
 if TYPE_CHECKING:
     from . import Cluster

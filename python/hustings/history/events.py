@@ -90,9 +90,6 @@ KINDS = (
 )
 """Every value of the ``kind`` column."""
 
-COLUMNS = tuple(name for name in ROW_TYPES if name != "subject_name")
-"""The columns of a table. Rows also have ``subject_name``, ``cause``, ``name`` and ``groups``."""
-
 
 @dataclass(frozen=True)
 class Steal:

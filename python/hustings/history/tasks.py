@@ -272,6 +272,3 @@ _UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 def show_time(at: float) -> str:
     """For people, in this machine's zone."""
     return datetime.fromtimestamp(at, timezone.utc).astimezone().strftime("%Y-%m-%d %H:%M:%S")
-
-
-__all__ = ["Explanation", "FailedGroup", "FailedTask", "FailedTasks", "TaskEvent"]

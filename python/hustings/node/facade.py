@@ -30,15 +30,14 @@ from .._client.registry import check_modules, declare_schedules, import_tasks, r
 from .._client.schedules import warn_never_runs
 from .._local import release
 from .._local.arguments import (
-    MAX_SLOTS as MAX_SLOTS,
-    MAX_VOTERS as MAX_VOTERS,
+    MAX_VOTERS,
     FixedSettings,
-    Position as Position,
-    check_data_dir as check_data_dir,
-    check_position as check_position,
-    check_slots as check_slots,
-    check_voters as check_voters,
-    cores as cores,
+    Position,
+    check_data_dir,
+    check_position,
+    check_slots,
+    check_voters,
+    cores,
 )
 from .._local.injector import check_live
 from .._local.node_spec import NodeSpec
@@ -56,7 +55,7 @@ from ..tasks import Task, as_task, task
 from .blocking import call_blocking
 from .callbacks import Callbacks
 from .group import NodeGroup, started_alone
-from .leadership import Callback, Leadership as Leadership, LeadershipRequest
+from .leadership import Callback, LeadershipRequest
 from .single import DOWN, ENDED, SingleNode
 
 if TYPE_CHECKING:

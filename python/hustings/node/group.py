@@ -22,10 +22,7 @@ from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
 from .._local.arguments import FixedSettings
-from .._local.faults import LinkFaults
-from .._local.nodes import LocalNode
 from .._local.resolver import AnyNode
-from .._local.seats import wait_seat
 from .._local.supervisor import FaultMethods, Supervisor
 from ..errors import (
     ConfigError,
@@ -224,26 +221,12 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
     def _open_faults(self) -> Supervisor[Node]:
         # Not before, since a node is also in the groups that only read its events.
         for node in self._supervisor.nodes:
-            _keep_faults(self._supervisor.links, node)
+            self._supervisor.keep_faults(node)
         return self._supervisor
-
-    def _recover_with(self, node: Node) -> None:
-        """Have the cluster recovered, if it needs that, whenever this node starts again."""
-        if self._supervisor.may_recover:
-            node._single.on_entered = self._supervisor.recovery.watch
 
     def handover(self, to: AnyNode | None = None, timeout: Duration | None = None) -> str:
         """``Cluster.handover``: moves the leadership, and returns the new leader's id."""
         return self.cluster.handover(to, timeout)
-
-    def restart(self, node: AnyNode | None) -> Node:
-        """Start a killed or stopped node again. Without a data directory it starts empty, under a
-        new id; a voter then returns when it votes again, unless faults prevent that."""
-        fresh = self._open_faults().restart(node)
-        if fresh._single.voter and not self._supervisor.links:
-            single = fresh._single
-            wait_seat(fresh.name, lambda: self._supervisor.has_majority() and single.awaits_seat())
-        return fresh
 
     def add_node(
         self,
@@ -285,9 +268,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
             fresh.abort()
             raise
         self._nodes.append(fresh)
-        self._supervisor.nodes.append(fresh._single)
-        self._recover_with(fresh)
-        _keep_faults(self._supervisor.links, fresh._single)
+        self._supervisor.add(fresh._single)
         return fresh
 
     def _lists_as_voter(self, node: Node) -> bool:
@@ -353,7 +334,7 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
         """Tasks go here from now on, and never again to an earlier group of the same names."""
         names = {node.name for node in self._nodes}
         for node in self._nodes:
-            self._recover_with(node)
+            self._supervisor.recover_with(node._single)
         for group in _groups():
             if names <= {node.name for node in group}:
                 group._is_superseded = True
@@ -412,17 +393,6 @@ def _warn_of_leftovers(names: set[str]) -> None:
             HustingsWarning,
             stacklevel=4,
         )
-
-
-def _keep_faults(links: LinkFaults, node: LocalNode) -> None:
-    """Have the faults of a node's links set again whenever it starts, in whichever way."""
-    faults = weakref.ref(links)  # since a node that nobody refers to ends
-
-    def reapply(started: LocalNode) -> None:
-        if found := faults():
-            found.reapply(started)
-
-    node.on_links_reset = reapply
 
 
 def _groups() -> list[NodeGroup]:

@@ -113,6 +113,3 @@ class LeadershipRequest:
 
     async def __aexit__(self, *_: object) -> None:
         """The node goes on leading."""
-
-
-__all__ = ["Leadership"]

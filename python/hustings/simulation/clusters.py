@@ -10,7 +10,7 @@ from typing import Any
 
 from .. import _core
 from .._base import ineffective
-from .._base.numbers import number, pair, plain, whole
+from .._base.numbers import number, pair, whole
 from .._base.random_failures import RandomFailures
 from .._base.stored_names import restore_class_names
 from .._local.arguments import PerNode, Position, check_position, cores, per_node
@@ -30,7 +30,7 @@ from .results import (
     call_native,
 )
 from .sweeps import Sweep
-from .variants import FixedArguments, check_seeds, expand
+from .variants import FixedArguments, check_seed, check_seeds, expand
 
 MAX_NODES = 9
 """Nodes of one simulation; all of them vote."""
@@ -155,12 +155,8 @@ class Simulation(FixedArguments):
         bug: str | None = None,
         score_fn: ScoreFn | None = None,
     ) -> None:
-        nodes, script = plain(nodes), list(script)
+        nodes, script = whole("nodes", nodes, 1, MAX_NODES), list(script)
         self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
-        if isinstance(nodes, bool) or not isinstance(nodes, int) or not 1 <= nodes <= MAX_NODES:
-            raise ConfigError(
-                f"nodes={nodes!r}: give a whole number of voters from 1 to {MAX_NODES}"
-            )
         if config is not None and not isinstance(config, Config):
             raise ConfigError(f"config={config!r}: give a hustings.Config")
         if failures is not None and not isinstance(failures, RandomFailures):
@@ -177,7 +173,7 @@ class Simulation(FixedArguments):
         config._warn_unused(*unused, has_score_fn=check_score_fn(score_fn) is not None)
         self.nodes: int
         vars(self).update(nodes=nodes)
-        self.seed = _seed(seed)
+        self.seed = check_seed(seed)
         names = [f"n{i + 1}" for i in range(nodes)]
         workers = whole("workers", workers, 0, MAX_WORKERS)
         everybody = [*names, *(f"w{i + 1}" for i in range(workers))]
@@ -265,7 +261,7 @@ class Simulation(FixedArguments):
         if steps and min(at for at, *_ in steps) > seconds:
             text = f"script has no effect: its first step comes after seconds={seconds:g}"
             warnings.warn(text, HustingsWarning, stacklevel=3)
-        return {**self._spec, "seconds": seconds, "seed": _seed(self.seed)}
+        return {**self._spec, "seconds": seconds, "seed": check_seed(self.seed)}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         # Stored pickles may have `loads` for `idle`, and "imagined" for "simulated".
@@ -340,13 +336,6 @@ def _tasks(result: Mapping[str, Any]) -> TaskFigures | None:
     counts = {name: told[name] for name in ("submitted", "accepted", "outcomes", "attempts")}
     flaws = {name: len(told[name]) for name in ("lost", "double", "invented", "contradicting")}
     return TaskFigures(**counts, **flaws, drained_s=result["drained_s"])
-
-
-def _seed(value: object) -> int:
-    value = plain(value)
-    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value < 2**64:
-        raise ConfigError(f"seed={value!r}: give a whole number from 0 to 2**64 - 1")
-    return value
 
 
 def check_way(value: object, name: str = "latency_s") -> Way:

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from .. import _core
+from .._local.arguments import cores
 from ..errors import ConfigError
-from ..node import cores
 
 PART_H = 100.0
 """Virtual hours of one seed."""

@@ -13,15 +13,15 @@ from typing import Any
 from .. import _core
 from .._base import ineffective, warning
 from .._base.numbers import number, pair, plain, whole
+from .._local.arguments import Position, check_position, cores
 from ..config import Config
 from ..errors import ConfigError
 from ..history.events import EventLog
-from ..node import Position, check_position, cores
 from .clusters import check_way
 from .policies import Adapter, PlacementFn, StealFn, check_policy
 from .repeating import Recipe
 from .task_results import ClientRun, Stays, TaskRun, TaskSweep
-from .variants import FixedArguments, Variant, check_seeds, expand
+from .variants import FixedArguments, Variant, check_seed, check_seeds, expand
 from .workloads import Workload
 
 MAX_WORKERS = 20_000
@@ -134,7 +134,7 @@ class TaskSimulation(FixedArguments):
         self.config: Config
         vars(self).update(workers=count, workload=workload, config=config)
         self._workloads, self._policies = workloads, (placement_fn, steal_fn)
-        self.seed = whole("seed", seed, 0, 2**64 - 1)
+        self.seed = check_seed(seed)
         self._spec: dict[str, Any] = {
             "workers": count,
             "slots": whole("slots", slots, 1, 1_024),
@@ -152,7 +152,7 @@ class TaskSimulation(FixedArguments):
 
     def run(self) -> TaskRun:
         """Runs it until every task has its outcome. Blocks until then, or until Ctrl-C."""
-        seed = whole("seed", self.seed, 0, 2**64 - 1)
+        seed = check_seed(self.seed)
         return _warn_of_failures([self._run_with_rows({}, seed)])[0]
 
     def sweep(
@@ -263,6 +263,3 @@ def grid(columns: int, rows: int, spacing: float = 1.0) -> list[tuple[float, flo
     whole("rows", rows, 1, MAX_WORKERS)
     step = number("spacing", spacing, 0.0, 1e9)
     return [(step * (i % columns), step * (i // columns)) for i in range(columns * rows)]
-
-
-__all__ = ["ClientRun", "Stays", "TaskRun", "TaskSimulation", "grid"]

@@ -8,6 +8,7 @@ from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._base.numbers import plain, whole
+from .._base.random_failures import MAX_SEED
 from ..config import Config, ScoreWeights, _knob_names
 from ..errors import ConfigError, did_you_mean
 from .workloads import Workload
@@ -47,11 +48,16 @@ class Variant(NamedTuple):
     arguments: dict[str, Any]
 
 
+def check_seed(seed: object) -> int:
+    """Return the seed of a run."""
+    return whole("seed", seed, 0, MAX_SEED)
+
+
 def check_seeds(seeds: Iterable[int]) -> list[int]:
     """Return the seeds of a sweep as a list."""
     if not isinstance(seeds, Iterable):
         raise ConfigError(f"seeds={seeds!r}: give several, such as range({seeds!r})")
-    chosen = [whole("seed", seed, 0, 2**64 - 1) for seed in seeds]
+    chosen = [check_seed(seed) for seed in seeds]
     if not chosen:
         raise ConfigError("seeds: give at least one")
     return chosen

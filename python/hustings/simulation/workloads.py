@@ -187,6 +187,3 @@ WORKLOADS: Mapping[str, Mapping[str, Any]] = {
 }
 """The workloads that are measured, by name: what to give to :class:`Workload` beside the number of
 tasks and their mean."""
-
-
-__all__ = ["WORKLOADS", "Workload"]

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from .._base.durations import Duration
 from .._client.submission import BaseCluster
 from . import checking, journal_files
-from .inline_cluster import MAX_SKIP_S as MAX_SKIP_S, InlineCluster
+from .inline_cluster import InlineCluster
 from .report import CheckReport, Finding
 
 

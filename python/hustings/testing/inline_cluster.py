@@ -29,6 +29,7 @@ from .._runner.inline import InlineHost
 from .._runner.per_runner import Values
 from .._runner.running import here
 from .._runner.workflow.fakes import Fakes
+from ..cluster.facade import CLOSE_TIMEOUT_S
 from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
 from ..future import Deadline
 from ..options import check_key
@@ -118,13 +119,13 @@ class InlineCluster(BaseCluster):
                 raise WaitTimeoutError(f"{unfinished} tasks are unfinished after {timeout} s")
             left -= self._pass(left)
 
-    def flush(self, timeout: float = cluster.CLOSE_TIMEOUT_S) -> None:
+    def flush(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
         """Everything submitted is accepted already. Raises ``UnacceptedError`` as ``Cluster.flush``
         does, if some was refused and nobody has looked."""
         self._check_open()
         self._client.flush(timeout)
 
-    async def flush_async(self, timeout: float = cluster.CLOSE_TIMEOUT_S) -> None:
+    async def flush_async(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
         """:meth:`flush` for a coroutine."""
         self._check_open()
         await self._client.flush_async(timeout)
@@ -178,7 +179,7 @@ class InlineCluster(BaseCluster):
                 self._has_submitted = True
                 while self._has_submitted:
                     self._has_submitted = False
-                    after_callbacks().wait(cluster.CLOSE_TIMEOUT_S)
+                    after_callbacks().wait(CLOSE_TIMEOUT_S)
                 self._client.flush(0.0)
         except UnacceptedError as refused:
             warnings.warn(str(refused), HustingsWarning, stacklevel=2)

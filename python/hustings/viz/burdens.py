@@ -5,9 +5,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING, Any
 
+from ..history.ordering import natural_order
 from . import fitting, style
 from .gaps import mark_gaps
-from .story import Story, log_of, natural_order, story_of_faults
+from .story import Story, log_of, story_of_faults
 from .troubles import Troubles
 
 if TYPE_CHECKING:

@@ -265,6 +265,3 @@ def _rows_of(obj: Any) -> Sequence[Mapping[str, Any]]:
         if row["kind"] in ("started", "ended") and row.get("node"):
             kept.append(row)
     return kept
-
-
-__all__ = ["Attempt", "read_attempts"]

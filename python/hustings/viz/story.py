@@ -186,6 +186,3 @@ def change_to_enlarge(story: Story) -> Election | None:
     failovers = [e for e in found if e.cause == "failover"]
     after_kill = [e for e in failovers if e.previous in killed]
     return next(reversed(after_kill or failovers or found), None)
-
-
-__all__ = ["Lane", "Story", "change_to_enlarge", "log_of", "natural_order", "tell_story"]
