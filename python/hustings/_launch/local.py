@@ -226,16 +226,17 @@ def _exists(node: dict[str, Any]) -> bool:
 
 
 def _runs(node: dict[str, Any]) -> bool:
-    """Return True if that process is still the node: by its start time, which changes with the
-    clock on some systems, or else by its own answer."""
-    if (born := start_time(node["pid"])) in (None, node["born"]):
-        return born is not None
+    """Return True if that process is still the node: by its answer, or else by its start time. The
+    question comes first, since a node that was just killed keeps its start time as a zombie."""
+    if not _exists(node):
+        return False
     with contextlib.suppress(HustingsError):
         client = _core.Client([node["address"]], timeout=_ASK_S, pinned=True, watch=False)
         with contextlib.closing(client):
             me = client.status(node["address"], _ASK_S)["me"]
-        return bool(me["name"] == node["name"] and me["pid"] == node["pid"])
-    return False
+        if (me["name"], me["pid"]) == (node["name"], node["pid"]):
+            return True
+    return node["born"] is not None and node["born"] == start_time(node["pid"])
 
 
 def _last_line(log: str) -> str:
