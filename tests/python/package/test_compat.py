@@ -59,6 +59,7 @@ def finish(stored: Path, *options: str) -> None:
 
 # `tests/python/node/test_data_dir.py` runs those of format 5.
 @pytest.mark.slow
+@pytest.mark.python311
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("stored", sorted(STORED.glob("*-format6-*.tgz")), ids=lambda x: x.stem)
 def test_all_work_that_a_release_stored_is_finished(stored: Path) -> None:
@@ -66,6 +67,7 @@ def test_all_work_that_a_release_stored_is_finished(stored: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.python311
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("stored", ["data-format6-c6d17e6", "data-format6-snapshot-c6d17e6"])
 def test_a_cluster_from_below_level_19_serves_although_a_voter_is_dead(stored: str) -> None:
