@@ -97,7 +97,8 @@ class Finder:
         return importlib.util.spec_from_file_location(
             name,
             place,
-            loader=_Loader(name, file, place),
+            # The stubs demand load_module, which Python 3.15 has removed from its loaders.
+            loader=_Loader(name, file, place),  # type: ignore[arg-type,unused-ignore]
             submodule_search_locations=[os.path.dirname(place)] if is_package else None,
         )
 
