@@ -1,7 +1,8 @@
 //! The events of this scenario.
 
-use super::workflows::Replay;
-use hustings_core::ids::{FencingToken, TaskId, Term};
+use super::attempts::Program;
+use crate::driver::AttemptId;
+use hustings_core::ids::{TaskId, Term};
 use hustings_core::messages::Event;
 use hustings_core::state::command::{Command, Report};
 use hustings_core::testing::Delivery;
@@ -24,16 +25,11 @@ pub(crate) enum Input {
     },
     /// A client, or a machine without a stream, speaks to the leader.
     Asked(Event),
-    AttemptEnded((TaskId, FencingToken), Report),
+    AttemptEnded(AttemptId, Report),
     /// This attempt kills the runner that it shares.
-    RunnerDies((TaskId, FencingToken)),
+    RunnerDies(AttemptId),
     /// The attempt of a task with a journal goes on.
-    Replay(Replay),
-    Workflow(super::strict_workflows::Attempt),
-    /// So does that of a workflow in `resumes.rs`.
-    Alerting(TaskId, FencingToken),
-    /// So does that of a round in `rounds.rs`.
-    Round(TaskId, FencingToken),
+    Continue(AttemptId, Program),
     /// An attempt or a client asks the leader to change a journal, or an operator to pause a function.
     Write(Command),
     Wake,
@@ -45,10 +41,10 @@ pub(crate) enum Input {
 
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// `life` counts the starts of the process; a later one gets nothing of this.
+    /// `instance` counts the starts of the process; a later one gets nothing of this.
     To {
         machine: usize,
-        life: u64,
+        instance: u64,
         input: Box<Input>,
     },
     Elect,

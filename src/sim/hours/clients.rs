@@ -3,7 +3,6 @@
 use super::actions::{Action, Input};
 use super::workload::function;
 use super::{HOUR, HoursSim};
-use crate::machines::id_of;
 use crate::timetable::schedule_of;
 use hustings_core::ids::SessionId;
 use hustings_core::messages::{Event, FromClient};
@@ -27,9 +26,8 @@ pub(super) fn forgets(session: SessionId) -> bool {
 
 impl HoursSim {
     pub(super) fn visit(&mut self) {
-        let next = self.cluster.now.after(self.about(VISITS));
-        self.agenda.add(next, Action::Visit);
-        let Some(leader) = self.leader().filter(|leader| self.has_majority(*leader)) else {
+        self.plan_in_about(VISITS, Action::Visit);
+        let Some(leader) = self.serving_leader() else {
             return;
         };
         let session = SessionId(self.new_id().0);
@@ -75,11 +73,6 @@ impl HoursSim {
             name.clone_into(&mut schedule.name);
             changes.push(ScheduleChange::Put(schedule, vec![function()]));
         }
-        self.renew_lease(leader);
-        for change in changes {
-            // Until the cluster has its feature level, schedules are refused.
-            let _ = self.cluster.change_schedule(id_of(leader), change);
-        }
-        self.react(leader);
+        self.change_schedules(leader, changes);
     }
 }

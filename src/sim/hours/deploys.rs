@@ -5,12 +5,13 @@
 //! - The retry of a step runs its failed child again, with the same identity. G20 covers a child that has succeeded.
 //! - A signal with its sender's id is received once, although it is repeated in each later round.
 
-use super::actions::{Action, Input};
-use super::strict_workflows::{Next, STEP, change, submit, wait};
-use super::workflows::{AGAIN, child_of};
+use super::actions::Action;
+use super::attempts::{AGAIN, Next};
+use super::strict_workflows::{STEP, change, submit, wait};
+use super::workflows::{child_of, final_failure, next_round_of};
 use super::workload::function;
 use super::{Broken, HoursSim};
-use crate::machines::id_of;
+use crate::driver::id_of;
 use crate::work::value;
 use hustings_core::MonotonicTime;
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
@@ -108,8 +109,7 @@ impl HoursSim {
         if is_new && self.is_able(machine) && self.node(machine).side() == 0 {
             *self.run.faults.entry("deploys").or_default() += 1;
             self.kill(machine);
-            let back = self.cluster.now.after(self.about(TAKES));
-            self.agenda.add(back, Action::Repair { machine });
+            self.plan_in_about(TAKES, Action::Repair { machine });
             self.reconsider();
         }
         let (next, machine, pause) = if self.once_in(15) {
@@ -122,8 +122,7 @@ impl HoursSim {
         if next != target {
             (self.deploys.target, self.deploys.former) = (next, target);
         }
-        let at = self.cluster.now.after(self.about(pause));
-        self.agenda.add(at, Action::Deploy { machine });
+        self.plan_in_about(pause, Action::Deploy { machine });
     }
 
     /// Adds a call, and now and then a workflow, to the tasks that the client submits.
@@ -137,7 +136,7 @@ impl HoursSim {
                 let payload = [ORDER, &[0]].concat().into();
                 TaskSpec { payload, dedup_key: Some(key.into()), ..spec }
             });
-            self.agenda.add(self.cluster.now.after(AGAIN), Action::RepeatSignals { task });
+            self.cluster.plan(AGAIN, Action::RepeatSignals { task });
         }
     }
 
@@ -156,16 +155,14 @@ impl HoursSim {
                 Report::Failure(Failure { type_name, is_refusal: true, ..Failure::default() })
             }
             None if spec.payload != CHILD => return false,
-            None if self.once_in(2) => {
-                Report::Failure(Failure::final_error("TaskError", String::new()))
-            }
+            None if self.once_in(2) => final_failure(),
             _ => Report::Value(value(*token)),
         };
         let took = self.about(TAKES);
         if let Some((_, ended)) = self.deploys.refused.get_mut(&spec.id) {
             *ended = self.cluster.now.after(took);
         }
-        self.tell(machine, took, Input::AttemptEnded((spec.id, *token), report));
+        self.end_in(machine, took, (spec.id, *token), report);
         true
     }
 
@@ -257,12 +254,8 @@ impl HoursSim {
             self.run.last_rounds += 1;
             return None;
         }
-        // The id of a child is its own inverse, so a third round would get that of the first.
-        let id = TaskId((spec.id.0 & !(0xf << 76) | (8 << 76)) + 1);
         let (payload, dedup_key) = ([ORDER, &[round + 1]].concat().into(), spec.dedup_key.clone());
-        let mut next = TaskSpec { id, payload, dedup_key, workflow: true, ..child_of(spec.id, 1) };
-        next.parent.iter_mut().for_each(|parent| parent.key = Some(Key(id.0)));
-        submit(journal, next)
+        submit(journal, TaskSpec { payload, dedup_key, workflow: true, ..next_round_of(spec.id) })
     }
 
     /// Each attempt of the step submits the child, and fails when that has ended, in whichever way.
@@ -281,14 +274,11 @@ impl HoursSim {
         if step.sent == MAX_SUBMISSIONS {
             let problem = format!("the failed child of {task} does not run again with its step");
             self.find(Broken::AgainstJournal, problem);
-            return Some(Next::End(Report::Failure(Failure::final_error(
-                "TaskError",
-                String::new(),
-            ))));
+            return Some(Next::End(final_failure()));
         }
         let mut child = TaskSpec { payload: CHILD.into(), ..child_of(task, 0) };
         child.parent.iter_mut().for_each(|parent| parent.step_failures = failures);
-        Some(Next::Submit(Box::new(child)))
+        Some(Next::Submit(Box::new(child), AGAIN))
     }
 
     /// A sender that never hears an answer sends the signals of all rounds so far, until the last one has ended.
@@ -298,18 +288,14 @@ impl HoursSim {
         let round = state.live().get(&receiver).and_then(|live| argument(&live.spec, ORDER));
         if let Some((leader, round)) = self.leader().zip(round) {
             for number in 0..=round {
-                let signal = Signal::new(
-                    Key(1 + u128::from(number)),
-                    SIGNAL,
-                    value(FencingToken(number.into())),
-                );
-                let signal = Signal { has_own_id: true, ..signal };
+                let (id, content) =
+                    (Key(1 + u128::from(number)), value(FencingToken(number.into())));
+                let signal = Signal { has_own_id: true, ..Signal::new(id, SIGNAL, content) };
                 self.write(leader, receiver, JournalChange::Signal(signal));
             }
         }
         if round.is_some() || self.workload.is_open(task) {
-            let at = self.cluster.now.after(self.about(REPEAT));
-            self.agenda.add(at, Action::RepeatSignals { task });
+            self.plan_in_about(REPEAT, Action::RepeatSignals { task });
         }
     }
 }

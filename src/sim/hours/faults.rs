@@ -2,33 +2,23 @@
 
 use super::HoursSim;
 use super::actions::Action;
-use crate::machines::id_of;
+use crate::driver::id_of;
 use std::time::Duration;
 
 /// Mean time between two blackouts, and their length.
-const BLACKOUTS: Duration = Duration::from_hours(15);
+pub(super) const BLACKOUTS: Duration = Duration::from_hours(15);
 const BLACKOUT: Duration = Duration::from_hours(1);
 
 impl HoursSim {
-    pub(super) fn plan_fault(&mut self, machine: usize) {
-        let at = self.cluster.now.after(self.about(self.pace.calm));
-        self.agenda.add(at, Action::Fault { machine });
-    }
-
-    pub(super) fn plan_blackout(&mut self) {
-        let at = self.cluster.now.after(self.about(BLACKOUTS));
-        self.agenda.add(at, Action::Blackout);
-    }
-
     pub(super) fn fail(&mut self, machine: usize) {
-        self.plan_fault(machine);
+        self.plan_in_about(self.pace.calm, Action::Fault { machine });
         self.inject_fault(machine);
     }
 
     /// A fault of a leader, just when it matters.
     pub(super) fn strike(&mut self, leader: usize) {
-        let at = self.cluster.now.after(Duration::from_micros(self.rng.below(6_000) as u64));
-        self.agenda.add(at, Action::Strike { machine: leader });
+        let after = Duration::from_micros(self.rng.below(6_000) as u64);
+        self.cluster.plan(after, Action::Strike { machine: leader });
     }
 
     pub(super) fn inject_fault(&mut self, machine: usize) {
@@ -54,8 +44,7 @@ impl HoursSim {
             1..10 => 240,
             _ => 12,
         };
-        let back = self.cluster.now.after(self.about(Duration::from_secs(mean)));
-        self.agenda.add(back, Action::Repair { machine });
+        self.plan_in_about(Duration::from_secs(mean), Action::Repair { machine });
         self.reconsider();
     }
 
@@ -83,7 +72,7 @@ impl HoursSim {
     }
 
     pub(super) fn black_out(&mut self) {
-        self.plan_blackout();
+        self.plan_in_about(BLACKOUTS, Action::Blackout);
         if self.cluster.now >= self.end || self.pace.keeps_process(0) {
             return;
         }
@@ -91,8 +80,8 @@ impl HoursSim {
         let dark = self.about(BLACKOUT);
         for machine in 0..self.permanent {
             self.kill(machine);
-            let back = self.cluster.now.after(dark + self.about(Duration::from_secs(5)));
-            self.agenda.add(back, Action::Repair { machine });
+            let back = dark + self.about(Duration::from_secs(5));
+            self.cluster.plan(back, Action::Repair { machine });
         }
         self.reconsider();
     }

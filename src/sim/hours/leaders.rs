@@ -3,8 +3,8 @@
 use super::actions::{Action, Input};
 use super::{Broken, HoursSim};
 use crate::bugs::distort;
+use crate::driver::{id_of, machine_of};
 use crate::invariants::LogEntry;
-use crate::machines::{id_of, machine_of};
 use hustings_core::MonotonicTime;
 use hustings_core::ids::Term;
 use hustings_core::messages::{Change, Event};
@@ -21,6 +21,11 @@ impl HoursSim {
         self.cluster.leader().map(machine_of)
     }
 
+    /// The leader, unless it has lost its majority.
+    pub(super) fn serving_leader(&self) -> Option<usize> {
+        self.leader().filter(|leader| self.has_majority(*leader))
+    }
+
     /// The term that a machine leads, or believes that it leads.
     fn term_of(&self, at: usize) -> Option<Term> {
         let node = self.node(at);
@@ -28,7 +33,7 @@ impl HoursSim {
     }
 
     /// True if a majority of the voters is together with this one.
-    pub(super) fn has_majority(&self, at: usize) -> bool {
+    fn has_majority(&self, at: usize) -> bool {
         let is_here = |other: &usize| self.is_able(*other) && self.are_linked(at, *other);
         self.is_able(at) && (0..self.voters).filter(is_here).count() > self.voters / 2
     }
@@ -43,9 +48,9 @@ impl HoursSim {
     /// After a fault or its end: does the leader still have its majority, and who must hear of a newer one?
     pub(super) fn reconsider(&mut self) {
         let now = self.cluster.now;
-        if let Some(leader) = self.leader().filter(|leader| self.has_majority(*leader)) {
+        if let Some(leader) = self.serving_leader() {
             // Its timers and entries waited while it had no majority.
-            self.machines[leader].wakes = Some(now);
+            self.cluster.expire_timer(leader);
             self.tell(leader, Duration::from_millis(1), Input::Wake);
             let (term, count) = (self.term_of(leader).unwrap_or(0), self.cluster.uncommitted());
             self.tell(leader, Duration::from_millis(2), Input::Committed { term, count });
@@ -62,14 +67,14 @@ impl HoursSim {
         if !self.electing {
             self.electing = true;
             let wait = LEASE * 2 + self.about(Duration::from_millis(700));
-            self.agenda.add(now.after(wait), Action::Elect);
+            self.cluster.plan(wait, Action::Elect);
         }
     }
 
     /// Another voter leads, if a majority is together.
     pub(super) fn elect(&mut self) {
         self.electing = false;
-        if !self.leader().is_some_and(|leader| self.has_majority(leader)) {
+        if self.serving_leader().is_none() {
             self.replace_leader();
         }
     }

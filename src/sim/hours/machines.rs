@@ -1,15 +1,11 @@
-//! Machines: their processes, which may be frozen, their timers, and their attempts.
+//! Machines: their processes, which may be frozen, and the inputs that reach them.
 
 use super::actions::{Action, Input};
-use super::strict_workflows;
 use super::time_left::MAX_CLOCK_ERROR_MS;
-use super::workflows::{self, Replay};
-use super::{Broken, EPOCH_MS, HoursSim, workload};
-use crate::machines::{has_joined, id_of, machine_of, member};
-use crate::work::{raised, value};
-use hustings_core::MonotonicTime;
+use super::{EPOCH_MS, HoursSim};
+use crate::driver::{id_of, machine_of, member};
 use hustings_core::load::Load;
-use hustings_core::messages::{Assignment, Event};
+use hustings_core::messages::Event;
 use hustings_core::state::command::{Member, Report};
 use hustings_core::testing::{Delivery, Notice, StreamId, TestNode};
 use hustings_node::clock::START;
@@ -28,8 +24,7 @@ const REPLACEMENT: Duration = Duration::from_secs(90 * 60);
 pub(crate) struct Machine {
     pub frozen: bool,
     /// Counts the starts of its process.
-    pub(crate) life: u64,
-    pub(crate) wakes: Option<MonotonicTime>,
+    pub(crate) instance: u64,
     /// What came while it was frozen.
     pub held: Vec<Input>,
 }
@@ -39,21 +34,21 @@ impl HoursSim {
     pub(super) fn start(&mut self, at: usize) {
         let offset_ms = if self.once_in(20) { MAX_CLOCK_ERROR_MS as usize } else { 2_000 };
         let wall_ms = EPOCH_MS + self.rng.below(2 * offset_ms) as u64 - offset_ms as u64;
-        let life = self.machines[at].life + 1;
-        self.machines[at] = Machine { life, ..Machine::default() };
+        let instance = self.machines[at].instance + 1;
+        self.machines[at] = Machine { instance, ..Machine::default() };
         let mut ends_ms = 0;
         if at + 1 == self.permanent {
-            ends_ms = wall_ms + self.cluster.now.since(START).as_millis() as u64 + LIFETIME_MS;
+            ends_ms = wall_ms + self.cluster.elapsed().as_millis() as u64 + LIFETIME_MS;
             self.time_left.expect(id_of(at), ends_ms);
         }
         let member = Member {
             ends_ms,
             voter: at < self.voters,
-            incarnation: life,
+            incarnation: instance,
             level: self.cluster.options.config.limits.feature_level,
             ..member(at, 'n', SLOTS)
         };
-        let process = &mut self.cluster.start(member, self.rng.draw()).process;
+        let process = self.cluster.start_machine(member, self.rng.draw());
         process.set_wall_ms(START, wall_ms);
         process.registry = Some(self.deploys.registry(at));
         let load = Load { cpu_available: 0.9, ..Load::default() };
@@ -62,7 +57,7 @@ impl HoursSim {
     }
 
     pub(super) fn node(&self, at: usize) -> &TestNode {
-        self.cluster.node(id_of(at))
+        self.cluster.machine(at)
     }
 
     pub(super) fn is_able(&self, at: usize) -> bool {
@@ -75,8 +70,8 @@ impl HoursSim {
 
     /// Something reaches the process after this time, if it still lives.
     pub(super) fn tell(&mut self, machine: usize, after: Duration, input: Input) {
-        let (life, input) = (self.machines[machine].life, Box::new(input));
-        self.agenda.add(self.cluster.now.after(after), Action::To { machine, life, input });
+        let (instance, input) = (self.machines[machine].instance, Box::new(input));
+        self.cluster.plan(after, Action::To { machine, instance, input });
     }
 
     /// Something reaches the process as a message.
@@ -85,8 +80,8 @@ impl HoursSim {
         self.tell(machine, latency, input);
     }
 
-    pub(super) fn reach(&mut self, machine: usize, life: u64, input: Input) {
-        if !self.node(machine).is_up() || self.machines[machine].life != life {
+    pub(super) fn reach(&mut self, machine: usize, instance: u64, input: Input) {
+        if !self.node(machine).is_up() || self.machines[machine].instance != instance {
             return;
         }
         match self.machines[machine].frozen {
@@ -96,7 +91,7 @@ impl HoursSim {
     }
 
     pub(super) fn take(&mut self, machine: usize, input: Input) {
-        let (id, now) = (id_of(machine), self.cluster.now);
+        let id = id_of(machine);
         self.renew_lease(machine);
         match input {
             Input::Deliver(delivery, count) => {
@@ -114,13 +109,10 @@ impl HoursSim {
                 self.cluster.end_attempt(id, attempt, report);
             }
             Input::RunnerDies(attempt) => self.kill_runner(machine, attempt),
-            Input::Replay(replay) => self.replay(machine, replay),
-            Input::Alerting(task, token) => self.continue_alerting(machine, task, token),
-            Input::Workflow(attempt) => self.continue_workflow(machine, attempt),
-            Input::Round(task, token) => self.continue_round(machine, task, token),
+            Input::Continue(attempt, program) => self.continue_attempt(machine, attempt, program),
             Input::Write(command) => self.on_write(machine, command),
             Input::Wake => {
-                if self.machines[machine].wakes.take_if(|wakes| *wakes <= now).is_some() {
+                if self.cluster.take_timer(machine) {
                     self.cluster.step(id, Event::TimerFired);
                 }
             }
@@ -142,9 +134,8 @@ impl HoursSim {
                 Notice::Started { node, assignment } => self.begin(machine_of(node), &assignment),
                 Notice::Killed { node, task, token } => {
                     self.check_kill(task, token);
-                    let ended =
-                        Input::AttemptEnded((task, token), Report::Crashed("killed".to_owned()));
-                    self.tell(machine_of(node), Duration::from_millis(5), ended);
+                    let report = Report::Crashed("killed".to_owned());
+                    self.end_in(machine_of(node), Duration::from_millis(5), (task, token), report);
                 }
                 Notice::ToClient { session, message } => self.on_answer(machine, session, message),
                 // The checks read the log, and no worker is played.
@@ -156,12 +147,10 @@ impl HoursSim {
         if proposed > 0 {
             self.on_proposed(machine, proposed);
         }
-        let now = self.cluster.now;
-        let next =
-            self.cluster.next_deadline(id_of(machine)).max(now.after(Duration::from_millis(1)));
-        if self.is_able(machine) && self.machines[machine].wakes.is_none_or(|wakes| next < wakes) {
-            self.machines[machine].wakes = Some(next);
-            self.tell(machine, next.since(now), Input::Wake);
+        if !self.machines[machine].frozen
+            && let Some(after) = self.cluster.arm_timer(machine, Duration::from_millis(1))
+        {
+            self.tell(machine, after, Input::Wake);
         }
     }
 
@@ -177,7 +166,7 @@ impl HoursSim {
     }
 
     fn join(&mut self, machine: usize, again: u32) {
-        if has_joined(&self.cluster, machine) {
+        if self.cluster.has_joined(machine) {
             return;
         }
         if let Some(leader) = self.leader().filter(|leader| self.are_linked(*leader, machine)) {
@@ -186,39 +175,6 @@ impl HoursSim {
         }
         let wait = (JOIN_AGAIN.0 * 2u32.pow(again.min(6))).min(JOIN_AGAIN.1);
         self.tell(machine, wait, Input::Join { again: again + 1 });
-    }
-
-    /// An attempt begins. It takes virtual time, then returns, raises, or its runner dies.
-    fn begin(&mut self, machine: usize, assignment: &Assignment) {
-        let (task, token) = (assignment.spec.id, assignment.token);
-        self.run.attempts += 1;
-        if let Some(problem) = self.inputs.start(task) {
-            self.find(Broken::BeforeInputs, problem);
-        }
-        if assignment.spec.payload == workflows::PAYLOAD && !assignment.spec.is_cleanup() {
-            return self.tell(machine, Duration::ZERO, Input::Replay(Replay::new(task, token)));
-        }
-        if assignment.spec.payload.starts_with(strict_workflows::PAYLOAD)
-            && !assignment.spec.is_cleanup()
-        {
-            return self.begin_workflow(machine, task, token);
-        }
-        if assignment.spec.payload == super::resumes::PAYLOAD {
-            return self.tell(machine, Duration::ZERO, Input::Alerting(task, token));
-        }
-        if assignment.spec.payload.starts_with(super::rounds::PAYLOAD) {
-            return self.begin_round(machine, task, token);
-        }
-        if self.begin_for_deploys(machine, assignment) || self.begin_request(machine, assignment) {
-            return;
-        }
-        let took = self.about(workload::mean_of(&assignment.spec.payload));
-        let report = match self.rng.below(100) {
-            0..6 => raised(token),
-            6..9 => Report::Crashed("simulated".to_owned()),
-            _ => Report::Value(value(token)),
-        };
-        self.tell(machine, took, Input::AttemptEnded((task, token), report));
     }
 
     /// Restarts the last machine after its planned end, for the time without faults. A task with a timeout that other
@@ -244,7 +200,7 @@ impl HoursSim {
                 self.ask(Event::RemovalAsked { node: id_of(old) });
             }
         }
-        self.agenda.add(self.cluster.now.after(REPLACEMENT), Action::ReplaceWorker);
+        self.cluster.plan(REPLACEMENT, Action::ReplaceWorker);
     }
 
     /// The process ends without a word.

@@ -1,6 +1,6 @@
 //! Thousands of virtual hours of schedules, of workflows and of tasks that wait for others, in minutes.
 //!
-//! It runs a [`TestCluster`] whose log is encoded and restored as nodes do it. An entry is committed while a majority
+//! The log of its [`Driver`] is encoded and restored as nodes do it. An entry is committed while a majority
 //! of voters is together. A leader that loses them goes on for a while; a part of what it had proposed may still enter
 //! the log under the next leader, and neither knows. Time jumps from event to event, and statuses are rare, so an hour
 //! takes some milliseconds.
@@ -12,6 +12,7 @@
 //! ```
 
 mod actions;
+mod attempts;
 mod clients;
 mod deploys;
 mod electors;
@@ -35,8 +36,8 @@ pub mod year;
 
 pub use crate::invariants::Broken;
 
-use crate::agenda::Agenda;
 use crate::bugs::Bug;
+use crate::driver::Driver;
 use crate::invariants::g17_schedules::{Runs, Schedules};
 use crate::invariants::g18_inputs::Inputs;
 use crate::invariants::g20_journals::Journals;
@@ -46,7 +47,6 @@ use hustings_core::config::Config;
 use hustings_core::engine::{EngineOptions, Intervals};
 use hustings_core::error::{Error, Result};
 use hustings_core::rng::SeededRng;
-use hustings_core::testing::TestCluster;
 use hustings_node::clock::START;
 use limits::Limits;
 use log::Log;
@@ -127,9 +127,8 @@ pub struct HoursRun {
 pub(super) struct HoursSim {
     bug: Option<Bug>,
     pace: Pace,
-    cluster: TestCluster,
+    cluster: Driver<Action>,
     end: MonotonicTime,
-    agenda: Agenda<Action>,
     rng: SeededRng,
     machines: Vec<Machine>,
     /// The first so many machines vote.
@@ -179,9 +178,8 @@ impl HoursSim {
         let mut sim = HoursSim {
             bug: spec.bug,
             pace,
-            cluster: TestCluster::new(START, options),
+            cluster: Driver::new(options),
             end: START.after(HOUR.mul_f64(spec.hours)),
-            agenda: Agenda::new(),
             rng: SeededRng::seeded(spec.seed),
             machines: (0..voters + 2).map(|_| Machine::default()).collect(),
             voters,
@@ -206,12 +204,12 @@ impl HoursSim {
         sim.reconsider();
         for machine in 0..sim.machines.len() {
             sim.start(machine);
-            sim.plan_fault(machine);
+            sim.plan_in_about(pace.calm, Action::Fault { machine });
         }
-        sim.plan_blackout();
-        sim.agenda.add(START, Action::Order);
-        sim.agenda.add(START, Action::Operate);
-        sim.agenda.add(START, Action::Deploy { machine: 0 });
+        sim.plan_in_about(faults::BLACKOUTS, Action::Blackout);
+        sim.cluster.plan_at(START, Action::Order);
+        sim.cluster.plan_at(START, Action::Operate);
+        sim.cluster.plan_at(START, Action::Deploy { machine: 0 });
         sim
     }
 
@@ -229,16 +227,15 @@ impl HoursSim {
     }
 
     fn pass_until(&mut self, end: MonotonicTime) {
-        while let Some((at, what)) = self.agenda.next_before(end) {
-            self.cluster.now = at;
-            self.happen(what);
+        while let Some(action) = self.cluster.next_before(end) {
+            self.happen(action);
         }
         self.cluster.now = end;
     }
 
     fn happen(&mut self, what: Action) {
         match what {
-            Action::To { machine, life, input } => self.reach(machine, life, *input),
+            Action::To { machine, instance, input } => self.reach(machine, instance, *input),
             Action::Elect => self.elect(),
             Action::Fault { machine } => self.fail(machine),
             Action::Strike { machine } => self.inject_fault(machine),
@@ -276,13 +273,18 @@ impl HoursSim {
 
     fn find(&mut self, kind: Broken, problem: String) {
         if self.run.findings.len() < MAX_FINDINGS {
-            self.run.findings.push(Finding { kind, at: self.cluster.now.since(START), problem });
+            self.run.findings.push(Finding { kind, at: self.cluster.elapsed(), problem });
         }
     }
 
     /// A random duration with this mean, exponentially distributed.
     fn about(&mut self, mean: Duration) -> Duration {
         crate::loads::exponential(&mut self.rng, mean)
+    }
+
+    /// Plans an action after a random time with this mean.
+    fn plan_in_about(&mut self, mean: Duration, action: Action) {
+        self.cluster.plan(crate::loads::exponential(&mut self.rng, mean), action);
     }
 
     /// True once in `times`, at random.

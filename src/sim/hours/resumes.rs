@@ -2,16 +2,17 @@
 //!
 //! Without force the resume must be refused. With it, the charge keeps its result (G20).
 
-use super::actions::{Action, Input};
-use super::workflows::{AGAIN, NEXT};
+use super::actions::Action;
+use super::attempts::{AGAIN, Next};
+use super::workflows::final_failure;
 use super::{Broken, HoursSim};
+use crate::driver::AttemptId;
 use crate::work::value;
-use hustings_core::ids::{FencingToken, TaskId};
-use hustings_core::state::command::{Failure, Report, TaskSpec};
-use hustings_core::state::journal::entry::{Entry, EntryState, JournalChange, Key};
+use hustings_core::ids::TaskId;
+use hustings_core::state::command::{Report, TaskSpec};
+use hustings_core::state::journal::entry::{Entry, EntryState, Key};
 use hustings_core::state::journal::workflow_change::WorkflowChange;
 use hustings_core::state::retries::{Plan, RetryRequest};
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 pub(super) const PAYLOAD: &[u8] = b"alerting";
@@ -25,37 +26,10 @@ impl HoursSim {
         self.add_task(|spec| TaskSpec { payload: PAYLOAD.into(), ..spec });
     }
 
-    /// The attempt makes its next request, or ends.
-    pub(super) fn continue_alerting(&mut self, machine: usize, task: TaskId, token: FencingToken) {
-        if let Some(leader) = self.leader_for(machine) {
-            match self.next_alerting(task, token) {
-                Continue(change) => {
-                    self.write(leader, task, JournalChange::Workflow(token, change))
-                }
-                Break(report) => {
-                    return self.tell(machine, NEXT, Input::AttemptEnded((task, token), report));
-                }
-            }
-        }
-        self.tell(machine, AGAIN, Input::Alerting(task, token));
-    }
-
-    fn next_alerting(
-        &mut self,
-        task: TaskId,
-        token: FencingToken,
-    ) -> ControlFlow<Report, WorkflowChange> {
-        let state = self.cluster.state();
-        let Some(live) = state.live().get(&task).filter(|live| live.token() == token) else {
-            return Break(Report::Stopped);
-        };
-        let (first, journal) = (live.spec.journal(), state.journal_of(&live.spec).cloned());
-        let Some(journal) = journal.filter(|journal| journal.workflow().is_some()) else {
-            return Continue(WorkflowChange {
-                begin: Some(Default::default()),
-                ..Default::default()
-            });
-        };
+    pub(super) fn next_of_alerting(&mut self, id @ (task, token): AttemptId) -> Next {
+        let Some(spec) = self.live_spec(id) else { return Next::End(Report::Stopped) };
+        let Some(journal) = self.workflow_journal(&spec) else { return Next::begin_workflow() };
+        let first = spec.journal();
         let charged = journal.get(CHARGE).and_then(|entry| entry.state.value());
         if let Some(problem) = self.journals.step(first, CHARGE, charged) {
             self.find(Broken::AgainstJournal, problem);
@@ -66,17 +40,17 @@ impl HoursSim {
             ..Default::default()
         };
         if charged.is_none() {
-            Continue(step(CHARGE))
+            Next::Write(step(CHARGE), AGAIN)
         } else if first != task {
             self.run.forced_resumes += 1;
-            Break(Report::Value(value(token)))
+            Next::End(Report::Value(value(token)))
         } else if journal.get(ALERT).is_none() {
             let handler_calls = vec![ALERT];
-            Continue(WorkflowChange { has_compensated: true, handler_calls, ..step(ALERT) })
+            let change = WorkflowChange { has_compensated: true, handler_calls, ..step(ALERT) };
+            Next::Write(change, AGAIN)
         } else {
-            let at = self.cluster.now.after(self.about(REACTION));
-            self.agenda.add(at, Action::Resume { task });
-            Break(Report::Failure(Failure::final_error("TaskError", String::new())))
+            self.plan_in_about(REACTION, Action::Resume { task });
+            Next::End(final_failure())
         }
     }
 

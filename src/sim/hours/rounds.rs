@@ -1,16 +1,15 @@
 //! Tasks and workflows that submit their own next round for ever, and their promise (G34): the depth of a round is
 //! the number of unfinished rounds before it, and no chain breaks.
 
-use super::actions::Input;
-use super::strict_workflows::{Next, submit};
-use super::workflows::{AGAIN, NEXT, child_of};
+use super::attempts::{AGAIN, Next, Program};
+use super::strict_workflows::submit;
+use super::workflows::next_round_of;
 use super::{Broken, HoursSim};
+use crate::driver::AttemptId;
 use crate::work::value;
-use hustings_core::ids::{FencingToken, TaskId};
+use hustings_core::ids::TaskId;
 use hustings_core::messages::Change;
 use hustings_core::state::command::{Report, TaskSpec};
-use hustings_core::state::journal::entry::{JournalChange, Key};
-use hustings_core::state::journal::workflow_change::WorkflowChange;
 use hustings_core::task::{DedupKey, OnDuplicate, Timing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,19 +48,14 @@ fn chain_of(spec: &TaskSpec) -> Option<u8> {
 }
 
 fn next_round(spec: &TaskSpec, chain: Chain) -> TaskSpec {
-    // As the id of a real child, it is of version 8.
-    let id = TaskId((spec.id.0 & !(0xf << 76) | (8 << 76)) + 1);
     let mut next = TaskSpec {
-        id,
         payload: spec.payload.clone(),
         dedup_key: spec.dedup_key.clone(),
         workflow: chain.is_workflow,
         timing: Timing { delay_ms: PERIOD.as_millis() as u64, ..Timing::default() },
-        ..child_of(spec.id, 0)
+        ..next_round_of(spec.id)
     };
-    if let Some(parent) = &mut next.parent {
-        (parent.key, parent.depth) = (Some(Key(id.0)), spec.depth() + 1);
-    }
+    next.parent.iter_mut().for_each(|parent| parent.depth = spec.depth() + 1);
     next
 }
 
@@ -81,46 +75,31 @@ impl HoursSim {
         self.submit_until_accepted();
     }
 
-    pub(super) fn begin_round(&mut self, machine: usize, task: TaskId, token: FencingToken) {
+    pub(super) fn begin_round(&mut self, task: TaskId) -> Program {
         if let Some(chain) = self.rounds.unfinished.values().find(|chain| chain.contains(&task)) {
             self.rounds.at_start.entry(task).or_insert(chain.len() as u32);
         }
-        self.tell(machine, Duration::ZERO, Input::Round(task, token));
+        Program::Round
     }
 
-    /// The attempt makes its next request, or ends.
-    pub(super) fn continue_round(&mut self, machine: usize, task: TaskId, token: FencingToken) {
-        let Some(leader) = self.leader_for(machine) else {
-            return self.tell(machine, AGAIN, Input::Round(task, token));
-        };
+    pub(super) fn next_of_round(&self, (task, token): AttemptId) -> Next {
         let state = self.cluster.state();
         let live = state.live().get(&task).filter(|live| live.token() == token);
         let Some((live, number)) = live.and_then(|live| Some((live, chain_of(&live.spec)?))) else {
-            return self.tell(machine, NEXT, Input::AttemptEnded((task, token), Report::Stopped));
+            return Next::End(Report::Stopped);
         };
         let (chain, journal) = (CHAINS[usize::from(number)], state.journal_of(&live.spec));
         let next = match journal {
             _ if self.workload.is_closed() => None,
             _ if chain.is_workflow && journal.is_none_or(|it| it.workflow().is_none()) => {
-                let begin = Some(Default::default());
-                Some(Next::Write(WorkflowChange { begin, ..Default::default() }, AGAIN))
+                Some(Next::begin_workflow())
             }
             Some(journal) => submit(journal, next_round(&live.spec, chain)),
-            None => Some(Next::Submit(Box::new(next_round(&live.spec, chain)))),
+            None => Some(Next::Submit(Box::new(next_round(&live.spec, chain)), AGAIN)),
         };
-        match next {
-            Some(Next::Write(change, _)) => {
-                self.write(leader, task, JournalChange::Workflow(token, change))
-            }
-            Some(Next::Submit(round)) => self.submit_child(leader, *round),
-            Some(Next::End(_)) | None => {
-                // Only the first attempt lingers, or the lost workers would end the round as lost.
-                let periods = if live.attempt == 1 { chain.lingers } else { 0.0 };
-                let ended = Input::AttemptEnded((task, token), Report::Value(value(token)));
-                return self.tell(machine, NEXT + PERIOD.mul_f64(periods), ended);
-            }
-        }
-        self.tell(machine, AGAIN, Input::Round(task, token));
+        // Only the first attempt lingers, or the lost workers would end the round as lost.
+        let periods = if live.attempt == 1 { chain.lingers } else { 0.0 };
+        next.unwrap_or_else(|| Next::EndAfter(Report::Value(value(token)), PERIOD.mul_f64(periods)))
     }
 
     /// Reads the changes of the next entry.

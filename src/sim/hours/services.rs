@@ -8,7 +8,7 @@
 use super::actions::Input;
 use super::machines::SLOTS;
 use super::{Broken, HoursSim};
-use crate::machines::id_of;
+use crate::driver::id_of;
 use bytes::Bytes;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::messages::{Assignment, Change, RequeueReason};
@@ -128,7 +128,7 @@ impl HoursSim {
             self.services.unstarted.insert(spec.id, *token);
             let failure = Failure::final_error("TaskLostError", "no runner".to_owned());
             let report = Report::NotLoaded(Failure { retry: Retry::AfterBackoff, ..failure });
-            self.tell(machine, took, Input::AttemptEnded(attempt, report));
+            self.end_in(machine, took, attempt, report);
             return true;
         }
         if spec.payload == LATEST {
@@ -140,16 +140,11 @@ impl HoursSim {
         } else {
             return false;
         }
-        match spec.payload == POISON {
-            true => self.tell(machine, took / 10, Input::RunnerDies(attempt)),
-            false => self.tell(
-                machine,
-                took,
-                Input::AttemptEnded(
-                    attempt,
-                    Report::Value(Payload::inline(Codec::Json, Bytes::new())),
-                ),
-            ),
+        if spec.payload == POISON {
+            self.tell(machine, took / 10, Input::RunnerDies(attempt));
+        } else {
+            let nothing = Payload::inline(Codec::Json, Bytes::new());
+            self.end_in(machine, took, attempt, Report::Value(nothing));
         }
         true
     }
@@ -178,12 +173,10 @@ impl HoursSim {
 
     fn check_slots(&mut self, machine: usize) {
         let (mut shares, mut whole) = (Shares::default(), 0);
-        for (task, token) in self.node(machine).attempts() {
-            let live = self.cluster.state().live().get(&task).filter(|live| live.token() == token);
-            match live.map(|live| live.spec.share()) {
-                Some(Some(share)) => shares.add(share),
-                Some(None) => whole += 1,
-                None => {}
+        for spec in self.node(machine).attempts().filter_map(|attempt| self.live_spec(attempt)) {
+            match spec.share() {
+                Some(share) => shares.add(share),
+                None => whole += 1,
             }
         }
         self.run.most_sharing = self.run.most_sharing.max(shares.calls());
@@ -198,12 +191,7 @@ impl HoursSim {
     fn check_replaced(&mut self, machine: usize, attempt: (TaskId, FencingToken)) {
         let faults = self.run.faults.values().sum();
         let is_calm = self.leader().is_some_and(|leader| self.are_linked(leader, machine))
-            && self
-                .cluster
-                .state()
-                .live()
-                .get(&attempt.0)
-                .is_some_and(|live| live.token() == attempt.1);
+            && self.live_spec(attempt).is_some();
         let before = std::mem::replace(
             &mut self.services.latest,
             is_calm.then_some((attempt, machine, faults)),

@@ -1,15 +1,17 @@
 //! Workflows. Each attempt replays [`SCRIPT`], as a runner does. Some find code that does not fit, and some are
 //! cancelled during their step.
 
-use super::actions::{Action, Input};
-use super::workflows::{AGAIN, NEXT, child_of, suspended};
+use super::actions::Action;
+use super::attempts::{AGAIN, Next, Program};
+use super::workflows::{child_of, suspended};
 use super::{Broken, HoursSim, deploys};
+use crate::driver::AttemptId;
 use crate::invariants::g20_journals::Journals;
 use crate::work::value;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::{Report, TaskSpec};
 use hustings_core::state::journal::Journal;
-use hustings_core::state::journal::entry::{Entry, EntryState, JournalChange, Key, NEVER_MS};
+use hustings_core::state::journal::entry::{Entry, EntryState, Key, NEVER_MS};
 use hustings_core::state::journal::workflow_change::WorkflowChange;
 use hustings_core::task::Timing;
 use std::time::Duration;
@@ -34,10 +36,8 @@ enum Call {
 const SCRIPT: [Call; 4] = [Call::Step, Call::Child, Call::Either, Call::NextRound];
 
 /// An attempt of a workflow.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Attempt {
-    task: TaskId,
-    token: FencingToken,
     /// False if its replay differs from the journal.
     fits: bool,
     /// The order that the journal had when this attempt asked to begin the step.
@@ -46,46 +46,18 @@ pub(crate) struct Attempt {
     sent_late: u32,
 }
 
-pub(super) enum Next {
-    Write(WorkflowChange, Duration),
-    Submit(Box<TaskSpec>),
-    End(Report),
-}
-
 impl HoursSim {
-    pub(super) fn begin_workflow(&mut self, machine: usize, task: TaskId, token: FencingToken) {
-        let attempt =
-            Attempt { task, token, fits: !self.once_in(10), began_at: None, sent_late: 0 };
+    pub(super) fn begin_workflow(&mut self, task: TaskId) -> Program {
+        let attempt = Attempt { fits: !self.once_in(10), began_at: None, sent_late: 0 };
         if self.once_in(20) {
-            self.agenda.add(self.cluster.now.after(STEP_TAKES / 2), Action::Cancel { task });
+            self.cluster.plan(STEP_TAKES / 2, Action::Cancel { task });
         }
-        self.tell(machine, Duration::ZERO, Input::Workflow(attempt));
+        Program::Workflow(attempt)
     }
 
-    /// The attempt makes its next request, or ends.
-    pub(super) fn continue_workflow(&mut self, machine: usize, mut attempt: Attempt) {
-        let Attempt { task, token, .. } = attempt;
-        let Some(leader) = self.leader_for(machine) else {
-            return self.tell(machine, AGAIN, Input::Workflow(attempt));
-        };
-        let next = match self.once_in(150) {
-            true => Next::End(Report::Crashed("simulated".to_owned())),
-            false => self.next_request(&mut attempt),
-        };
-        let pause = match next {
-            Next::End(report) => {
-                return self.tell(machine, NEXT, Input::AttemptEnded((task, token), report));
-            }
-            Next::Write(change, pause) => {
-                self.write(leader, task, JournalChange::Workflow(token, change));
-                pause
-            }
-            Next::Submit(child) => {
-                self.submit_child(leader, *child);
-                AGAIN
-            }
-        };
-        self.tell(machine, pause, Input::Workflow(attempt));
+    /// The journal of a workflow, once it has begun.
+    pub(super) fn workflow_journal(&self, spec: &TaskSpec) -> Option<Journal> {
+        self.cluster.state().journal_of(spec).filter(|it| it.workflow().is_some()).cloned()
     }
 
     /// A worker kills an attempt.
@@ -98,31 +70,22 @@ impl HoursSim {
         }
     }
 
-    fn next_request(&mut self, attempt: &mut Attempt) -> Next {
-        let (Attempt { task, token, fits, .. }, state) = (*attempt, self.cluster.state());
-        let Some(spec) = state
-            .live()
-            .get(&task)
-            .filter(|live| live.token() == token)
-            .map(|live| live.spec.clone())
-        else {
+    pub(super) fn next_of_workflow(&mut self, id: AttemptId, attempt: &mut Attempt) -> Next {
+        if self.once_in(150) {
+            return Next::End(Report::Crashed("simulated".to_owned()));
+        }
+        let ((task, token), state) = (id, self.cluster.state());
+        let Some(spec) = self.live_spec(id) else {
             let finishing = state.finishing(task, token).filter(|_| attempt.began_at.is_some());
-            let next = finishing.and_then(|journal| step(journal, attempt));
+            let next = finishing.and_then(|journal| step(journal, token, attempt));
             attempt.sent_late += 1;
             if let Some(problem) = Journals::finish_step(task, attempt.sent_late) {
                 self.find(Broken::AgainstJournal, problem);
             }
             return next.unwrap_or(Next::End(Report::Stopped));
         };
-        let Some(journal) =
-            state.journal_of(&spec).filter(|journal| journal.workflow().is_some()).cloned()
-        else {
-            return Next::Write(
-                WorkflowChange { begin: Some(Default::default()), ..Default::default() },
-                AGAIN,
-            );
-        };
-        if !fits {
+        let Some(journal) = self.workflow_journal(&spec) else { return Next::begin_workflow() };
+        if !attempt.fits {
             let change = WorkflowChange { difference: "other code".to_owned(), ..change(&journal) };
             return journal
                 .difference()
@@ -144,7 +107,7 @@ impl HoursSim {
             self.find(Broken::AgainstJournal, problem);
         }
         let next = SCRIPT.iter().find_map(|call| match (call, round) {
-            (Call::Step, _) => step(&journal, attempt),
+            (Call::Step, _) => step(&journal, token, attempt),
             (Call::Child, 0) => {
                 let timing = Timing { delay_ms: 60_000, ..Timing::default() };
                 let child = TaskSpec { timing, ..child_of(task, 0) };
@@ -153,20 +116,14 @@ impl HoursSim {
             }
             (Call::Either, _) => {
                 let state = EntryState::Waiting { until_ms: NEVER_MS };
-                let waits = (1..).zip(SIGNALS.iter().rev());
-                wait(
-                    &journal,
-                    waits
-                        .map(|(at, name)| Entry::new(Key(STEP.0 + at), name, state.clone()))
-                        .collect(),
-                )
+                let entry =
+                    |(at, name): (u128, &str)| Entry::new(Key(STEP.0 + at), name, state.clone());
+                wait(&journal, (1..).zip(SIGNALS.into_iter().rev()).map(entry).collect())
             }
             (Call::NextRound, 0) => {
                 let (payload, dedup_key) = (SECOND_ROUND.into(), spec.dedup_key.clone());
-                submit(
-                    &journal,
-                    TaskSpec { payload, dedup_key, workflow: true, ..child_of(task, 1) },
-                )
+                let round = TaskSpec { payload, dedup_key, workflow: true, ..child_of(task, 1) };
+                submit(&journal, round)
             }
             (Call::Child | Call::NextRound, _) => None,
         });
@@ -178,11 +135,11 @@ pub(super) fn change(journal: &Journal) -> WorkflowChange {
     WorkflowChange { seen: journal.next_order(), ..Default::default() }
 }
 
-fn step(journal: &Journal, attempt: &mut Attempt) -> Option<Next> {
+fn step(journal: &Journal, token: FencingToken, attempt: &mut Attempt) -> Option<Next> {
     let (state, pause) = match journal.get(STEP) {
         Some(entry) if entry.state.is_step() => return None,
         Some(entry) if attempt.began_at == Some(entry.order) => {
-            (EntryState::Returned(value(attempt.token)), AGAIN)
+            (EntryState::Returned(value(token)), AGAIN)
         }
         _ => {
             attempt.began_at = Some(journal.next_order());
@@ -196,7 +153,7 @@ fn step(journal: &Journal, attempt: &mut Attempt) -> Option<Next> {
 }
 
 pub(super) fn submit(journal: &Journal, child: TaskSpec) -> Option<Next> {
-    journal.child(Key(child.id.0)).is_none().then(|| Next::Submit(Box::new(child)))
+    journal.child(Key(child.id.0)).is_none().then(|| Next::Submit(Box::new(child), AGAIN))
 }
 
 /// Waits for the first of these calls.

@@ -1,18 +1,17 @@
 //! Tasks with a journal. Each attempt replays [`SCRIPT`], as a runner does, and writes through the leader.
 
 use super::actions::{Action, Input};
+use super::attempts::{AGAIN, NEXT, Next, SESSION};
 use super::workload::function;
 use super::{Broken, HoursSim};
-use crate::machines::id_of;
+use crate::driver::{AttemptId, id_of};
 use crate::work::value;
-use hustings_core::ids::{FencingToken, SessionId, TaskId};
-use hustings_core::messages::{Event, FromClient};
+use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::{Command, Failure, Report, TaskSpec};
 use hustings_core::state::journal::entry::{
     Entry, EntryState, JournalChange, Key, NEVER_MS, Signal,
 };
 use hustings_core::task::{GivenId, Parent, Retry};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The arguments of a workflow.
@@ -20,11 +19,6 @@ pub(super) const PAYLOAD: &[u8] = b"workflow";
 pub(super) const SIGNAL: &str = "approved";
 /// Longest sleep, and latest signal. Outcomes expire sooner.
 pub(super) const LONGEST: Duration = Duration::from_secs(80 * 60);
-/// The session of the attempts that submit children.
-const SESSION: SessionId = SessionId(2);
-/// Time between two requests of an attempt, and until one is repeated.
-pub(super) const NEXT: Duration = Duration::from_millis(30);
-pub(super) const AGAIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 enum Call {
@@ -37,64 +31,48 @@ enum Call {
 const SCRIPT: [Call; 6] =
     [Call::Step, Call::Child, Call::Sleep, Call::Step, Call::Wait, Call::Step];
 
-/// An attempt of a workflow, and how far it is.
-#[derive(Clone, Copy, Debug)]
+/// How far an attempt is.
+#[derive(Debug, Default)]
 pub(crate) struct Replay {
-    task: TaskId,
-    token: FencingToken,
     next: usize,
     /// How often it has sent the request for that call.
     sent: u32,
 }
 
-enum Progress {
-    Done,
-    Sent,
-    Suspended,
-}
-
-impl Replay {
-    pub(super) fn new(task: TaskId, token: FencingToken) -> Self {
-        Replay { task, token, next: 0, sent: 0 }
-    }
-
-    fn key(self) -> Key {
-        Key((1 << 127) + self.next as u128)
-    }
-}
-
 impl HoursSim {
-    /// The attempt makes its next call, or ends.
-    pub(super) fn replay(&mut self, machine: usize, replay: Replay) {
-        let Replay { task, token, next, sent } = replay;
-        let Some(leader) = self.leader_for(machine) else {
-            return self.tell(machine, AGAIN, Input::Replay(replay));
-        };
-        let live = self.cluster.state().live().get(&task);
-        let report = match SCRIPT.get(next) {
-            _ if live.is_none_or(|live| live.attempt_of(token).is_none()) => Report::Stopped,
+    pub(super) fn next_of_replay(
+        &mut self,
+        leader: usize,
+        id: AttemptId,
+        replay: &mut Replay,
+    ) -> Next {
+        let live = self.cluster.state().live().get(&id.0);
+        let report = match SCRIPT.get(replay.next) {
+            _ if live.is_none_or(|live| live.attempt_of(id.1).is_none()) => Report::Stopped,
             _ if self.once_in(150) => Report::Crashed("simulated".to_owned()),
-            None => Report::Value(value(token)),
-            Some(call) => match self.make_call(leader, replay, *call) {
-                Progress::Done => {
-                    let replay = Replay { next: next + 1, sent: 0, ..replay };
-                    return self.tell(machine, NEXT, Input::Replay(replay));
-                }
-                Progress::Sent => {
-                    let (pause, sent) = (if sent == 0 { NEXT } else { AGAIN }, sent + 1);
-                    return self.tell(machine, pause, Input::Replay(Replay { sent, ..replay }));
-                }
-                Progress::Suspended => {
-                    self.run.suspensions += 1;
-                    suspended()
-                }
-            },
+            None => Report::Value(value(id.1)),
+            Some(call) => {
+                let Some(request) = self.request_of(*call, leader, id, replay) else {
+                    *replay = Replay { next: replay.next + 1, sent: 0 };
+                    return Next::Pause(NEXT);
+                };
+                replay.sent += 1;
+                return request;
+            }
         };
-        self.tell(machine, NEXT, Input::AttemptEnded((task, token), report));
+        Next::End(report)
     }
 
-    fn make_call(&mut self, leader: usize, replay: Replay, call: Call) -> Progress {
-        let (task, key) = (replay.task, replay.key());
+    /// `None` if the call is done.
+    fn request_of(
+        &mut self,
+        call: Call,
+        leader: usize,
+        id: AttemptId,
+        replay: &Replay,
+    ) -> Option<Next> {
+        let ((task, token), key) = (id, Key((1 << 127) + replay.next as u128));
+        let pause = if replay.sent == 0 { NEXT } else { AGAIN };
         let journal = self.cluster.state().journals().get(task);
         let found = journal.and_then(|journal| journal.get(key)).map(|entry| entry.state.clone());
         let flaw = match (call, &found) {
@@ -106,10 +84,17 @@ impl HoursSim {
         };
         flaw.into_iter().for_each(|problem| self.find(Broken::AgainstJournal, problem));
         let state = match (call, found) {
-            (Call::Child, _) => return self.await_child(leader, replay),
-            (_, Some(open)) if open.until_ms().is_some() => return Progress::Suspended,
-            (_, Some(_)) => return Progress::Done,
-            (Call::Step, None) => EntryState::Returned(value(replay.token)),
+            (Call::Child, _) if replay.sent > 1 && self.journals.has_child_ended(task) => {
+                return None;
+            }
+            // Every attempt submits the child.
+            (Call::Child, _) => return Some(Next::Submit(child_of(task, 0).into(), pause)),
+            (_, Some(open)) if open.until_ms().is_some() => {
+                self.run.suspensions += 1;
+                return Some(Next::End(suspended()));
+            }
+            (_, Some(_)) => return None,
+            (Call::Step, None) => EntryState::Returned(value(token)),
             (Call::Wait, None) => EntryState::Waiting { until_ms: NEVER_MS },
             (Call::Sleep, None) => {
                 let now_ms = self.node(leader).engine.scheduler().log_ms(self.cluster.now);
@@ -118,32 +103,7 @@ impl HoursSim {
                 EntryState::Sleeping { until_ms }
             }
         };
-        self.write(
-            leader,
-            task,
-            JournalChange::Store(replay.token, Entry::new(key, SIGNAL, state)),
-        );
-        Progress::Sent
-    }
-
-    /// Every attempt submits the child.
-    fn await_child(&mut self, leader: usize, replay: Replay) -> Progress {
-        let parent = replay.task;
-        if replay.sent > 1 && self.journals.has_child_ended(parent) {
-            return Progress::Done;
-        }
-        self.submit_child(leader, child_of(parent, 0));
-        Progress::Sent
-    }
-
-    pub(super) fn submit_child(&mut self, leader: usize, child: TaskSpec) {
-        let message =
-            FromClient::Submit { functions: vec![function()], tasks: vec![Arc::new(child)] };
-        self.tell(
-            leader,
-            Duration::ZERO,
-            Input::Asked(Event::FromClient { session: SESSION, message }),
-        );
+        Some(Next::Store(Entry::new(key, SIGNAL, state), pause))
     }
 
     /// A client sends each of these signals until the cluster has it.
@@ -160,13 +120,7 @@ impl HoursSim {
             let signal = Signal::new(id, name, value(FencingToken(0)));
             self.write(leader, task, JournalChange::Signal(signal));
         }
-        self.agenda.add(self.cluster.now.after(AGAIN), Action::Signal { task, names });
-    }
-
-    /// The leader that the attempts on a machine can write through.
-    pub(super) fn leader_for(&self, machine: usize) -> Option<usize> {
-        self.leader()
-            .filter(|leader| self.are_linked(*leader, machine) && self.has_majority(*leader))
+        self.cluster.plan(AGAIN, Action::Signal { task, names });
     }
 
     pub(super) fn write(&mut self, leader: usize, task: TaskId, change: JournalChange) {
@@ -185,9 +139,22 @@ pub(super) fn suspended() -> Report {
     Report::Failure(Failure { retry: Retry::Suspended, ..Failure::default() })
 }
 
+pub(super) fn final_failure() -> Report {
+    Report::Failure(Failure::final_error("TaskError", String::new()))
+}
+
 pub(super) fn child_of(parent: TaskId, number: u128) -> TaskSpec {
     // As the id of a real child, it is of version 8 and has no time.
-    let id = TaskId(parent.0 ^ (0xf << 76) ^ (number << 126));
+    child(parent, TaskId(parent.0 ^ (0xf << 76) ^ (number << 126)))
+}
+
+/// The id of [`child_of`] is its own inverse, so with it a third round would get the id of the first.
+pub(super) fn next_round_of(parent: TaskId) -> TaskSpec {
+    // As the id of a real child, it is of version 8.
+    child(parent, TaskId((parent.0 & !(0xf << 76) | (8 << 76)) + 1))
+}
+
+fn child(parent: TaskId, id: TaskId) -> TaskSpec {
     let parent = Parent {
         task: parent,
         depth: 1,

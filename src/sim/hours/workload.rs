@@ -3,7 +3,7 @@
 use super::actions::{Action, Input};
 use super::strict_workflows;
 use super::{Broken, EPOCH_MS, HoursSim, clients, sweeps, workflows};
-use crate::machines::id_of;
+use crate::driver::id_of;
 use hustings_core::ids::{SessionId, TaskId};
 use hustings_core::messages::{Event, FromClient, Refusal, ToClient};
 use hustings_core::scheduler::extensions::schedules::ScheduleChange;
@@ -11,7 +11,6 @@ use hustings_core::state::command::{Command, Function, FunctionSource, TaskSpec}
 use hustings_core::state::schedules::{CatchUp, Overlap, Schedule};
 use hustings_core::task::{CachedCall, Input as Awaited, KeyParts, Limit};
 use hustings_core::task::{DedupKey, OnDuplicate};
-use hustings_node::clock::START;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +97,7 @@ fn schedule(&(name, pace, catch_up, overlap, _): &Wanted) -> Schedule {
 
 impl HoursSim {
     pub(super) fn new_id(&mut self) -> TaskId {
-        let ms = u128::from(EPOCH_MS + self.cluster.now.since(START).as_millis() as u64);
+        let ms = u128::from(EPOCH_MS + self.cluster.elapsed().as_millis() as u64);
         // Ids of one millisecond keep their order, so that inputs come before what waits for them.
         self.workload.numbered = (self.workload.numbered + 1) % (1 << 12);
         let number = u128::from(self.workload.numbered);
@@ -155,8 +154,7 @@ impl HoursSim {
         self.workload.open.insert(id, Arc::new(spec));
         self.workload.recent.push(id);
         if self.once_in(25) {
-            let at = self.cluster.now.after(self.about(SHORT * 2));
-            self.agenda.add(at, Action::Cancel { task: id });
+            self.plan_in_about(SHORT * 2, Action::Cancel { task: id });
         }
         id
     }
@@ -176,14 +174,14 @@ impl HoursSim {
         let cancel = self.once_in(5).then_some(Action::Cancel { task });
         for action in cancel.into_iter().chain([Action::Signal { task, names }]) {
             let after = self.rng.below(workflows::LONGEST.as_secs() as usize) as u64;
-            self.agenda.add(self.cluster.now.after(Duration::from_secs(after)), action);
+            self.cluster.plan(Duration::from_secs(after), action);
         }
     }
 
     /// A cached call. Its argument is one of a few, which change every hour.
     fn new_cached_call(&mut self) {
         let task = self.new_task(&[]);
-        let argument = self.cluster.now.since(START).as_secs() / 3_600 + self.rng.below(3) as u64;
+        let argument = self.cluster.elapsed().as_secs() / 3_600 + self.rng.below(3) as u64;
         self.sweeps.expect(task, argument);
         if let Some(spec) = self.workload.open.get_mut(&task).map(Arc::make_mut) {
             let parts =
@@ -219,8 +217,7 @@ impl HoursSim {
         if self.workload.closed {
             return;
         }
-        let next = self.cluster.now.after(self.about(self.pace.orders));
-        self.agenda.add(next, Action::Order);
+        self.plan_in_about(self.pace.orders, Action::Order);
         let old = self.workload.recent.get(self.rng.below(40)).copied();
         let old: Vec<TaskId> = old.filter(|_| self.once_in(4)).into_iter().collect();
         let root = self.new_task(&old);
@@ -237,7 +234,7 @@ impl HoursSim {
         }
         if self.once_in(20) {
             (0..6).for_each(|_| self.new_cached_call());
-            self.agenda.add(self.cluster.now.after(SHORT / 3), Action::Rerun);
+            self.cluster.plan(SHORT / 3, Action::Rerun);
         }
         if self.once_in(20) {
             self.new_alerting_workflow();
@@ -256,7 +253,7 @@ impl HoursSim {
     pub(super) fn submit_until_accepted(&mut self) {
         self.submit_open();
         if !std::mem::replace(&mut self.workload.resends, true) {
-            self.agenda.add(self.cluster.now.after(RESEND), Action::Resend);
+            self.cluster.plan(RESEND, Action::Resend);
         }
     }
 
@@ -284,11 +281,8 @@ impl HoursSim {
             ToClient::Outcomes(outcomes) => {
                 let message =
                     FromClient::Acknowledge(outcomes.iter().map(|one| one.task).collect());
-                self.tell(
-                    at,
-                    Duration::from_secs(1),
-                    Input::Asked(Event::FromClient { session, message }),
-                );
+                let event = Event::FromClient { session, message };
+                self.tell(at, Duration::from_secs(1), Input::Asked(event));
             }
             // A resume is answered under the id of the failed task.
             ToClient::Joined { existing, .. } => self.workload.on_accepted(&[existing]),
@@ -305,7 +299,7 @@ impl HoursSim {
         self.workload.resends = !self.workload.open.is_empty();
         if self.workload.resends {
             self.submit_open();
-            self.agenda.add(self.cluster.now.after(RESEND), Action::Resend);
+            self.cluster.plan(RESEND, Action::Resend);
         }
     }
 
@@ -326,13 +320,10 @@ impl HoursSim {
         if let Some(leader) = self.leader().filter(|_| self.once_in(4)) {
             // An operator requeues it first.
             let commands = self.cluster.state().live().get(&task).map(|live| live.requeue());
-            commands
-                .into_iter()
-                .flatten()
-                .for_each(|command| self.tell(leader, Duration::ZERO, Input::Write(command)));
-            return self
-                .agenda
-                .add(self.cluster.now.after(Duration::from_secs(20)), Action::Cancel { task });
+            for command in commands.into_iter().flatten() {
+                self.tell(leader, Duration::ZERO, Input::Write(command));
+            }
+            return self.cluster.plan(Duration::from_secs(20), Action::Cancel { task });
         }
         let kill = self.once_in(2);
         self.ask(Event::CancelAsked { request: self.cluster.now.0, tasks: vec![task], kill });
@@ -340,16 +331,13 @@ impl HoursSim {
 
     /// An operator sees to it that all schedules are there, and now and then changes one.
     pub(super) fn operate(&mut self) {
-        self.agenda.add(self.cluster.now.after(self.pace.looks), Action::Operate);
-        let Some(leader) = self.leader().filter(|leader| self.has_majority(*leader)) else {
+        self.cluster.plan(self.pace.looks, Action::Operate);
+        let Some(leader) = self.serving_leader() else {
             return;
         };
-        let node = self.node(leader);
-        let (log_ms, wall_ms) = (
-            node.engine.scheduler().log_ms(self.cluster.now),
-            node.process.wall_ms(self.cluster.now),
-        );
-        if self.cluster.now.since(self.steady_since) > STEADY
+        let (node, now) = (self.node(leader), self.cluster.now);
+        let (log_ms, wall_ms) = (node.engine.scheduler().log_ms(now), node.process.wall_ms(now));
+        if now.since(self.steady_since) > STEADY
             && let Some((kind, problem)) = self.schedules.be_steady(log_ms, wall_ms)
         {
             self.find(kind, problem);
@@ -380,6 +368,10 @@ impl HoursSim {
             8..=57 => self.workload.paused.clear(),
             _ => {}
         }
+        self.change_schedules(leader, changes);
+    }
+
+    pub(super) fn change_schedules(&mut self, leader: usize, changes: Vec<ScheduleChange>) {
         self.renew_lease(leader);
         for change in changes {
             // A refused change is left out, as by a client that gives up.

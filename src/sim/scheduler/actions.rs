@@ -1,6 +1,7 @@
 //! The events of this scenario.
 
-use hustings_core::ids::{FencingToken, TaskId, Term};
+use crate::driver::AttemptId;
+use hustings_core::ids::Term;
 use hustings_core::messages::FromClient;
 use hustings_core::state::command::Report;
 use hustings_core::testing::Delivery;
@@ -15,13 +16,8 @@ pub(crate) enum Action {
     Committed {
         term: Term,
     },
-    /// An attempt ends.
-    Ended {
-        machine: usize,
-        task: TaskId,
-        token: FencingToken,
-        report: Report,
-    },
+    /// An attempt ends on this machine.
+    Ended(usize, AttemptId, Report),
     /// A timer of a machine.
     Wake {
         machine: usize,

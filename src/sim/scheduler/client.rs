@@ -143,7 +143,7 @@ impl SchedulerSim<'_> {
             count => {
                 let mut from = 0;
                 for own in self.client.jobs[..count].chunk_by(|a, b| a.client == b.client) {
-                    self.agenda.add(at, Action::Submit(from..from + own.len()));
+                    self.cluster.plan_at(at, Action::Submit(from..from + own.len()));
                     from += own.len();
                 }
             }
@@ -159,7 +159,7 @@ impl SchedulerSim<'_> {
             for (chunk, from) in range.clone().step_by(size).enumerate() {
                 let later = Duration::from_micros(if size == 1 { 0 } else { 200 * chunk as u64 });
                 let comes = at.after(self.client.jobs[from].comes + later);
-                self.agenda.add(comes, Action::Submit(from..(from + size).min(range.end)));
+                self.cluster.plan_at(comes, Action::Submit(from..(from + size).min(range.end)));
             }
         }
     }
@@ -197,12 +197,7 @@ impl SchedulerSim<'_> {
                 functions.push(function.clone());
             }
         }
-        self.send(client, FromClient::Submit { functions, tasks });
-    }
-
-    fn send(&mut self, client: usize, message: FromClient) {
-        let at = self.cluster.now.after(self.latency());
-        self.agenda.add(at, Action::FromClient(client, message));
+        self.send(Action::FromClient(client, FromClient::Submit { functions, tasks }));
     }
 
     /// Each client sends a message about its own tasks among these.
@@ -210,7 +205,7 @@ impl SchedulerSim<'_> {
         tasks.sort_by_key(|task| self.client.job(*task).client);
         while let Some(client) = tasks.first().map(|task| self.client.job(*task).client) {
             let own = tasks.partition_point(|task| self.client.job(*task).client == client);
-            self.send(client, message(tasks.drain(..own).collect()));
+            self.send(Action::FromClient(client, message(tasks.drain(..own).collect())));
         }
     }
 
@@ -220,8 +215,7 @@ impl SchedulerSim<'_> {
 
     fn see(&mut self, kind: Kind, task: TaskId) {
         if self.spec.detail {
-            let at = self.cluster.now.since(START);
-            self.diary.client_saw(at, kind, task, &self.name_for(task));
+            self.diary.client_saw(self.cluster.elapsed(), kind, task, &self.name_for(task));
         }
     }
 
@@ -233,7 +227,7 @@ impl SchedulerSim<'_> {
         let (accepted, lost): (Vec<usize>, Vec<usize>) =
             open.into_iter().partition(|index| client.accepted[*index]);
         for index in lost {
-            self.agenda.add(self.cluster.now, Action::Submit(index..index + 1));
+            self.cluster.plan(Duration::ZERO, Action::Submit(index..index + 1));
         }
         self.send_each(accepted.into_iter().map(id_of).collect(), FromClient::Follow);
     }
@@ -269,8 +263,7 @@ impl SchedulerSim<'_> {
             | Refusal::Unknown
             | Refusal::Gathering
             | Refusal::QueueFull { .. } => {
-                let at = self.cluster.now.after(SEND_AGAIN);
-                self.agenda.add(at, Action::Submit(index..index + 1));
+                self.cluster.plan(SEND_AGAIN, Action::Submit(index..index + 1));
             }
             _ => {
                 self.client.failed += 1;
@@ -283,14 +276,14 @@ impl SchedulerSim<'_> {
         for finished in outcomes {
             let word = crate::work::word(&finished.outcome);
             if self.spec.detail {
-                let at = self.cluster.now.since(START);
+                let at = self.cluster.elapsed();
                 self.diary.outcome(at, finished.task, &self.name_for(finished.task), true, &word);
             }
             if !matches!(finished.outcome, Outcome::Value(_)) {
                 self.client.failed += 1;
             }
             if self.client.held.is_empty() {
-                self.agenda.add(self.cluster.now.after(ACKNOWLEDGE), Action::Acknowledge);
+                self.cluster.plan(ACKNOWLEDGE, Action::Acknowledge);
             }
             self.client.held.push(finished.task);
             self.finish(index_of(finished.task));

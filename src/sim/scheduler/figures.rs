@@ -134,15 +134,15 @@ pub struct Figures {
     pub wide_waits: Stays,
 }
 
-pub(super) fn of(shop: &SchedulerSim<'_>, spells: &[Duration]) -> Figures {
-    let (spec, client, tally) = (shop.spec, &shop.client, &shop.tally);
+pub(super) fn of(sim: &SchedulerSim<'_>, spells: &[Duration]) -> Figures {
+    let (spec, client, tally) = (sim.spec, &sim.client, &sim.tally);
     let (last, stays) = client.stays(None);
-    let mut calls = shop.calls();
+    let mut calls = sim.calls();
     calls.add(&tally.calls);
     let Calls { asked, refused } = calls.without(&tally.before);
     let makespan = last.filter(|_| client.is_done()).map(|last| last.since(client.began()));
     let last_start = spec.workloads().map(|workload| workload.start).max().unwrap_or_default();
-    let shares = shop.usage.shares(client.began().after(last_start));
+    let shares = sim.usage.shares(client.began().after(last_start));
     let of_client = |(number, share)| {
         let (last, stays) = client.stays(Some(number));
         let first = client.began().after(spec.workload_of(number).start);

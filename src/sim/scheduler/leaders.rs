@@ -19,14 +19,14 @@ impl SchedulerSim<'_> {
 
     /// Results of the requests for work since this leader started.
     pub(super) fn calls(&self) -> Calls {
-        let steals = self.cluster.node(id_of(self.leader)).engine.scheduler().steals();
+        let steals = self.cluster.machine(self.leader).engine.scheduler().steals();
         Calls { asked: steals.asked(), refused: steals.refused().collect() }
     }
 
     pub(super) fn on_proposed(&mut self) {
         let at = self.cluster.now.after(draw(&mut self.wires, self.spec.commit));
         self.committed_until = at.max(self.committed_until);
-        self.agenda.add(self.committed_until, Action::Committed { term: self.term });
+        self.cluster.plan_at(self.committed_until, Action::Committed { term: self.term });
     }
 
     pub(super) fn commit(&mut self, term: Term) {
@@ -81,14 +81,14 @@ impl SchedulerSim<'_> {
         self.cluster.step_down(id_of(self.leader));
         self.cluster.fail_proposals(id_of(self.leader));
         self.react(self.leader);
-        self.agenda.add(self.cluster.now.after(FAILOVER), Action::Elected);
+        self.cluster.plan(FAILOVER, Action::Elected);
     }
 
     /// The next machine that is up becomes leader.
     pub(super) fn elect(&mut self) {
         let (count, last) = (self.machines.len(), self.leader);
         let first = if self.term == 0 { last } else { last + 1 };
-        let next = (0..count).map(|step| (first + step) % count).find(|m| self.node(*m).is_up());
+        let next = (first..count).chain(0..first).find(|m| self.cluster.machine(*m).is_up());
         (self.leader, self.term) = (next.unwrap_or(last), self.term + 1);
         let origin = self.machines[self.leader].member.position;
         let within =

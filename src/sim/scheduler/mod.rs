@@ -23,10 +23,9 @@ pub use meter::{Meter, Phase};
 pub use overtaking::Bug;
 pub use spec::{Churn, SchedulerSpec};
 
-use crate::agenda::Agenda;
 use crate::diary::{Diary, TaskRow};
+use crate::driver::{Driver, id_of, machine_of};
 use crate::loads::exponential;
-use crate::machines::{id_of, machine_of};
 use crate::total_queue::Verdict;
 use crate::world::Row;
 use actions::Action;
@@ -41,7 +40,7 @@ use hustings_core::record::{Record, RecordKind};
 use hustings_core::rng::SeededRng;
 use hustings_core::state::command::{Batch, Command, Report};
 use hustings_core::state::levels::LATEST_LEVEL;
-use hustings_core::testing::{Delivery, Notice, TestCluster, TestNode};
+use hustings_core::testing::{Delivery, Notice, TestCluster};
 use hustings_node::clock::START;
 use machines::Machine;
 use overtaking::Overtaking;
@@ -81,8 +80,7 @@ pub struct SchedulerRun {
 
 pub(super) struct SchedulerSim<'a> {
     spec: &'a SchedulerSpec,
-    cluster: TestCluster,
-    agenda: Agenda<Action>,
+    cluster: Driver<Action>,
     /// Random delays of messages and entries.
     wires: SeededRng,
     /// Random deaths of machines.
@@ -123,11 +121,7 @@ impl<'a> SchedulerSim<'a> {
         let seeded = |salt: u64| SeededRng::seeded(spec.seed ^ (salt << 48));
         let options = EngineOptions::new(Arc::new(spec.config.clone()));
         let mut sim = SchedulerSim {
-            cluster: TestCluster::new(
-                START,
-                EngineOptions { policies: spec.policies.clone(), ..options },
-            ),
-            agenda: Agenda::new(),
+            cluster: Driver::new(EngineOptions { policies: spec.policies.clone(), ..options }),
             wires: seeded(1),
             fates: seeded(2),
             leader: spec.first_leader(),
@@ -147,7 +141,7 @@ impl<'a> SchedulerSim<'a> {
         // The run is of a cluster that serves already, so no seed spends a draw on the entry that raises its level.
         let commands = vec![Command::Raise { level: LATEST_LEVEL }];
         sim.cluster.state_mut().apply(1, &Batch { at_ms: 0, commands });
-        sim.agenda.add(START, Action::Elected);
+        sim.cluster.plan_at(START, Action::Elected);
         let late = START.after(OPENING + LATE);
         for machine in 0..spec.machines {
             let waits = spec.workloads().any(|it| it.pile_up) && machine != spec.first_leader();
@@ -155,12 +149,12 @@ impl<'a> SchedulerSim<'a> {
         }
         sim.submit_first();
         for at in &spec.elections {
-            sim.agenda.add(START.after(OPENING + *at), Action::LeaderDies);
+            sim.cluster.plan(OPENING + *at, Action::LeaderDies);
         }
         if let Some(churn) = &spec.churn {
             for machine in 0..spec.machines {
-                let at = START.after(OPENING + exponential(&mut sim.fates, churn.mtbf));
-                sim.agenda.add(at, Action::Die { machine });
+                let uptime = exponential(&mut sim.fates, churn.mtbf);
+                sim.cluster.plan(OPENING + uptime, Action::Die { machine });
             }
         }
         sim
@@ -173,11 +167,8 @@ impl<'a> SchedulerSim<'a> {
         let last = self.client.last_arrival();
         let limit = START.after(OPENING + last + (bound * PATIENCE.0).max(PATIENCE.1));
         while !self.client.is_done() && self.spec.interrupt.check().is_ok() {
-            let Some((at, what)) = self.agenda.next_before(limit) else {
-                return;
-            };
-            self.cluster.now = at;
-            self.happen(what);
+            let Some(action) = self.cluster.next_before(limit) else { return };
+            self.happen(action);
         }
     }
 
@@ -185,9 +176,7 @@ impl<'a> SchedulerSim<'a> {
         match what {
             Action::Deliver(delivery, count) => self.deliver(delivery, count),
             Action::Committed { term } => self.commit(term),
-            Action::Ended { machine, task, token, report } => {
-                self.end_attempt(machine, task, token, report);
-            }
+            Action::Ended(machine, attempt, report) => self.end_attempt(machine, attempt, report),
             Action::Wake { machine } => self.wake(machine),
             Action::FromClient(client, message) => {
                 self.tell_leader(Event::FromClient { session: self.session_of(client), message });
@@ -225,27 +214,25 @@ impl<'a> SchedulerSim<'a> {
 
     /// Plans what follows from a step of `machine`.
     fn react(&mut self, machine: usize) {
-        let now = self.cluster.now;
         while let Some(notice) = self.cluster.poll_notice() {
             match notice {
                 Notice::Sent { delivery, count } => {
-                    let at = now.after(self.latency());
-                    self.agenda.add(at, Action::Deliver(delivery, count));
+                    self.send(Action::Deliver(delivery, count));
                 }
                 Notice::Broken(stream) => {
-                    let at = now.after(self.latency());
-                    self.agenda.add(at, Action::Deliver(Delivery::EndToWorker(stream), 1));
+                    let latency = self.latency();
+                    self.cluster.plan(latency, Action::Deliver(Delivery::EndToWorker(stream), 1));
                     let end = Action::Deliver(Delivery::EndToLeader(stream), 1);
-                    self.agenda.add(at.after(REFUSALS), end);
+                    self.cluster.plan(latency + REFUSALS, end);
                 }
                 Notice::Proposed { .. } => self.on_proposed(),
                 Notice::Started { node, assignment } => {
                     self.begin_attempt(machine_of(node), &assignment)
                 }
                 Notice::Killed { node, task, token } => {
-                    let (machine, report) =
-                        (machine_of(node), Report::Crashed("killed".to_owned()));
-                    self.agenda.add(now, Action::Ended { machine, task, token, report });
+                    let report = Report::Crashed("killed".to_owned());
+                    let ended = Action::Ended(machine_of(node), (task, token), report);
+                    self.cluster.plan(Duration::ZERO, ended);
                 }
                 Notice::ToClient { message, .. } => self.on_answer(message),
                 Notice::Record { record, .. } if self.is_still_idle(&record) => {}
@@ -253,11 +240,9 @@ impl<'a> SchedulerSim<'a> {
                     if record.kind == RecordKind::Loaded {
                         self.machines[machine_of(record.subject)].was_idle = record.value == 0.0;
                     }
-                    let (at_us, name) = (
-                        now.since(START).as_micros() as u64,
-                        &self.machines[machine_of(node)].name,
-                    );
-                    self.rows.push(Row { at_us, node, name: name.clone(), record });
+                    let at_us = self.cluster.elapsed().as_micros() as u64;
+                    let name = self.machines[machine_of(node)].name.clone();
+                    self.rows.push(Row { at_us, node, name, record });
                 }
                 // This scenario cancels nothing and plays no worker.
                 Notice::Record { .. }
@@ -266,7 +251,9 @@ impl<'a> SchedulerSim<'a> {
             }
         }
         self.look_at(machine);
-        self.set_alarm(machine);
+        if let Some(after) = self.cluster.arm_timer(machine, Duration::ZERO) {
+            self.cluster.plan(after, Action::Wake { machine });
+        }
     }
 
     /// True for the load of a machine that has not had a task since its last sample. A trace may be idle for days.
@@ -284,8 +271,9 @@ impl<'a> SchedulerSim<'a> {
         result
     }
 
-    fn node(&self, machine: usize) -> &TestNode {
-        self.cluster.node(id_of(machine))
+    /// Plans an action for the arrival of a message that is sent now.
+    fn send(&mut self, action: Action) {
+        self.cluster.plan(draw(&mut self.wires, self.spec.latency), action);
     }
 
     /// A random delay of a message.

@@ -116,7 +116,7 @@ fn nothing_is_lost_when_machines_and_leaders_die() {
 }
 
 #[test]
-fn impossible_shops_are_refused_by_name() {
+fn impossible_simulations_are_refused_by_name() {
     let refused = |change: fn(&mut SchedulerSpec)| {
         let mut spec = spec(1);
         change(&mut spec);
