@@ -5,21 +5,19 @@
 
 use crate::work::raised;
 use crate::world::{SimVoter, World};
+use bytes::Bytes;
 use futures::FutureExt;
 use hustings_core::election::boundary::{PollRefusal, PreVoteResponse};
 use hustings_core::error::Result;
-use hustings_core::ids::{LogIndex, NodeId, Term};
+use hustings_core::ids::{LogIndex, NodeId, TaskId, Term};
 use hustings_core::names::choose;
 use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
-use hustings_core::state::command::{
-    Command, Member, Outcome, ReleaseCause, Released, Rules, TaskSpec,
-};
+use hustings_core::state::command::{Command, Outcome, ReleaseCause, Released, TaskSpec};
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal::entry::{EntryState, JournalChange, Key};
 use hustings_core::state::schedules::Fire;
-use hustings_core::task::Input;
-use hustings_core::task::Report;
+use hustings_core::task::{Input, Report};
 use hustings_core::values::ValueCommand;
 use hustings_node::net::raft_transport::{HeartbeatReply, Reply};
 use hustings_node::storage::Stores;
@@ -217,182 +215,127 @@ pub(super) fn distort(
     bug: Bug,
     state: &ClusterState,
     at_ms: u64,
-    command: Command,
+    mut command: Command,
 ) -> Vec<Command> {
-    match (bug, command) {
+    let mut added = Vec::new();
+    match (bug, &mut command) {
         (Bug::RunTwice, Command::FireSchedule(fire)) => {
             let next_ms = fire.next_ms + (fire.next_ms - fire.due_ms);
-            let again = Fire { due_ms: fire.next_ms, next_ms, ..fire.clone() };
-            vec![Command::FireSchedule(fire), Command::FireSchedule(again)]
+            added.push(Command::FireSchedule(Fire {
+                due_ms: fire.next_ms,
+                next_ms,
+                ..fire.clone()
+            }));
         }
         (Bug::MissedRunForgotten, Command::FireSchedule(fire)) => {
-            let run = fire.run && fire.due_ms + MISSED_MS > at_ms;
-            vec![Command::FireSchedule(Fire { run, ..fire })]
+            fire.run &= fire.due_ms + MISSED_MS > at_ms;
         }
-        (Bug::InputsIgnored, Command::Submit { spec, to }) => {
-            let spec = Arc::new(TaskSpec { inputs: Box::default(), ..(*spec).clone() });
-            vec![Command::Submit { spec, to }]
-        }
-        (Bug::HitUnchecked, Command::Submit { spec, to }) => {
-            let checked = Command::Value(ValueCommand::Checked(vec![spec.id]));
-            vec![Command::Submit { spec, to }, checked]
+        (Bug::HitUnchecked, Command::Submit { spec, .. }) => {
+            added.push(Command::Value(ValueCommand::Checked(vec![spec.id])));
         }
         (Bug::CacheFillsStore, Command::Value(ValueCommand::EvictSpare(bytes))) => {
-            vec![Command::Value(ValueCommand::MakeRoom(bytes))]
+            command = Command::Value(ValueCommand::MakeRoom(*bytes));
         }
-        (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => Vec::new(),
-        (
-            Bug::CacheIgnored | Bug::ArgumentsNotKeyed | Bug::UnreadExpires,
-            Command::Submit { mut spec, to },
-        ) => {
-            let TaskSpec { cache, reserves_outcome, .. } = Arc::make_mut(&mut spec);
-            match bug {
-                Bug::CacheIgnored => *cache = None,
-                Bug::ArgumentsNotKeyed => cache.iter_mut().for_each(|call| call.digest = 1),
-                _ => *reserves_outcome = false,
-            }
-            vec![Command::Submit { spec, to }]
-        }
-        (Bug::JoinedCallHeld, Command::Hold { tasks, .. }) => {
-            vec![Command::Hold { tasks, accepted: u64::MAX }]
-        }
-        (Bug::ForceForgotten, Command::Submit { mut spec, to }) => {
-            Arc::make_mut(&mut spec).lineage.iter_mut().for_each(|it| it.is_forced = false);
-            vec![Command::Submit { spec, to }]
-        }
-        (Bug::DroppedUnread, Command::Adopt(rules)) => {
-            vec![Command::Adopt(Rules { dropped_bytes: 1, ..rules })]
-        }
-        (Bug::DroppedUnread, complete @ Command::Complete { task, .. }) => {
+        (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => return Vec::new(),
+        (Bug::JoinedCallHeld, Command::Hold { accepted, .. }) => *accepted = u64::MAX,
+        (Bug::IdsLeaked, Command::Adopt(rules)) => rules.id_memory_ms = u64::MAX,
+        (Bug::DroppedUnread, Command::Adopt(rules)) => rules.dropped_bytes = 1,
+        (Bug::DroppedUnread, &mut Command::Complete { task, .. }) => {
             let session = state.live().get(&task).map(|live| live.spec.session).unwrap_or_default();
             let released = Box::new(Released { dropped: vec![task], ..Released::default() });
             let delivered = Command::Value(ValueCommand::Delivered(vec![task]));
-            vec![complete, delivered, Command::ReleaseOutcomes { session, released }]
+            added = vec![delivered, Command::ReleaseOutcomes { session, released }];
         }
-        (Bug::RetriedOnSameNode, Command::Assign { task, to, cause, replaces }) => {
-            let failed = state.live().get(&task).and_then(|live| live.failed_on().next_back());
-            vec![Command::Assign { task, to: failed.map_or(to, |step| step.node), cause, replaces }]
+        (Bug::RetriedOnSameNode, Command::Assign { task, to, .. }) => {
+            let failed = state.live().get(&*task).and_then(|live| live.failed_on().next_back());
+            *to = failed.map_or(*to, |step| step.node);
         }
-        (Bug::TimeLeftIgnored, Command::Admit(member)) => {
-            vec![Command::Admit(Member { ends_ms: 0, ..member })]
-        }
-        (
-            Bug::SharedCrashCounts,
-            Command::Complete {
-                task,
-                token,
-                node,
-                report: Report::CrashedTogether(text, _),
-                output,
-            },
-        ) => {
-            vec![Command::Complete { task, token, node, report: Report::Crashed(text), output }]
+        (Bug::TimeLeftIgnored, Command::Admit(member)) => member.ends_ms = 0,
+        (Bug::SharedCrashCounts, Command::Complete { report, .. }) => {
+            if let Report::CrashedTogether(text, _) = report {
+                *report = Report::Crashed(text.clone());
+            }
         }
         (
-            Bug::FailedStartCounts,
-            Command::Release { task, replaces, cause: ReleaseCause::NotLoaded },
+            Bug::FailedStartCounts | Bug::RefusalCounts,
+            &mut Command::Release { task, replaces: token, cause: ReleaseCause::NotLoaded },
         ) => {
-            let (report, output) = (Report::Crashed("no runner".to_owned()), Default::default());
-            vec![Command::Complete { task, token: replaces, node: NodeId(0), report, output }]
+            let report = match bug {
+                Bug::RefusalCounts => raised(token),
+                _ => Report::Crashed("no runner".to_owned()),
+            };
+            command =
+                Command::Complete { task, token, node: NodeId(0), report, output: Bytes::new() };
         }
-        (
-            Bug::RefusalCounts,
-            Command::Release { task, replaces, cause: ReleaseCause::NotLoaded },
-        ) => {
-            let (report, output) = (raised(replaces), Default::default());
-            vec![Command::Complete { task, token: replaces, node: NodeId(0), report, output }]
-        }
-        (Bug::LimitReordered, Command::Submit { mut spec, to }) if spec.payload.len() > 100 => {
-            Arc::make_mut(&mut spec).priority += 1;
-            vec![Command::Submit { spec, to }]
-        }
-        (Bug::ReplacedNotAwaited, Command::Submit { spec, .. }) if spec.dedup_key.is_some() => {
-            vec![Command::Submit { spec, to: state.members().keys().next().copied() }]
-        }
-        (Bug::LimitIgnored, Command::Submit { spec, to }) => {
-            let spec = Arc::new(TaskSpec { limit: None, ..(*spec).clone() });
-            vec![Command::Submit { spec, to }]
-        }
-        (Bug::FailedInputIgnored, Command::Submit { spec, to }) => {
+        (_, Command::Submit { spec, to }) => distort_task(bug, state, Arc::make_mut(spec), to),
+        (_, Command::Journal { task, change }) => distort_journal(bug, state, at_ms, *task, change),
+        _ => {}
+    }
+    std::iter::once(command).chain(added).collect()
+}
+
+/// `to` is the node that the submission assigns the task to.
+fn distort_task(bug: Bug, state: &ClusterState, spec: &mut TaskSpec, to: &mut Option<NodeId>) {
+    match (bug, &mut spec.parent) {
+        (Bug::InputsIgnored, _) => spec.inputs = Box::default(),
+        (Bug::FailedInputIgnored, _) => {
             let failed = |input: &Input| {
                 let end = state.outcome(input.task).map(|finished| &finished.outcome);
                 end.is_some_and(|outcome| !matches!(outcome, Outcome::Value(_)))
             };
-            let mut spec = (*spec).clone();
-            spec.inputs = spec.inputs.into_iter().filter(|input| !failed(input)).collect();
-            vec![Command::Submit { spec: Arc::new(spec), to }]
+            spec.inputs = spec.inputs.iter().filter(|input| !failed(input)).cloned().collect();
         }
-        (Bug::ChildNotJournaled, Command::Submit { mut spec, to }) => {
-            if let Some(parent) = &mut Arc::make_mut(&mut spec).parent {
-                parent.key = None;
-            }
-            vec![Command::Submit { spec, to }]
+        (Bug::CacheIgnored, _) => spec.cache = None,
+        (Bug::ArgumentsNotKeyed, _) => spec.cache.iter_mut().for_each(|call| call.digest = 1),
+        (Bug::UnreadExpires, _) => spec.reserves_outcome = false,
+        (Bug::ForceForgotten, _) => spec.lineage.iter_mut().for_each(|it| it.is_forced = false),
+        (Bug::LimitIgnored, _) => spec.limit = None,
+        (Bug::LimitReordered, _) if spec.payload.len() > 100 => spec.priority += 1,
+        (Bug::ReplacedNotAwaited, _) if spec.dedup_key.is_some() => {
+            *to = state.members().keys().next().copied();
         }
-        (Bug::EndedAncestorsCount | Bug::AncestorsNotCounted, Command::Submit { mut spec, to }) => {
-            if let Some(parent) = &mut Arc::make_mut(&mut spec).parent {
-                let above =
-                    state.live().get(&parent.task).filter(|_| bug == Bug::EndedAncestorsCount);
-                parent.depth = above.map_or(0, |live| live.spec.depth()) + 1;
-            }
-            vec![Command::Submit { spec, to }]
+        (Bug::RoundLosesSignals, _) if spec.workflow => spec.dedup_key = None,
+        (Bug::ChildNotJournaled, Some(parent)) => parent.key = None,
+        (Bug::AncestorsNotCounted, Some(parent)) => parent.depth = 1,
+        (Bug::EndedAncestorsCount, Some(parent)) => {
+            parent.depth = state.live().get(&parent.task).map_or(0, |live| live.spec.depth()) + 1;
         }
-        (Bug::IdsLeaked, Command::Adopt(rules)) => {
-            vec![Command::Adopt(Rules { id_memory_ms: u64::MAX, ..rules })]
+        (Bug::StepFailuresDropped, Some(parent)) => parent.step_failures = 0,
+        (Bug::ChildNamedByAttempt, Some(parent)) if parent.step_failures > 0 => {
+            spec.id.0 ^= u128::from(parent.step_failures) << 32;
+            (parent.key, *to) = (Some(Key(spec.id.0)), None);
         }
-        (Bug::StepFailuresDropped, Command::Submit { mut spec, to }) => {
-            Arc::make_mut(&mut spec).parent.iter_mut().for_each(|it| it.step_failures = 0);
-            vec![Command::Submit { spec, to }]
-        }
-        (Bug::ChildNamedByAttempt, Command::Submit { mut spec, .. })
-            if spec.parent.as_ref().is_some_and(|parent| parent.step_failures > 0) =>
-        {
-            let TaskSpec { id, parent, .. } = Arc::make_mut(&mut spec);
-            if let Some(parent) = parent {
-                id.0 ^= u128::from(parent.step_failures) << 32;
-                parent.key = Some(Key(id.0));
-            }
-            vec![Command::Submit { spec, to: None }]
-        }
-        (Bug::OwnSignalIdDropped, Command::Journal { task, mut change }) => {
-            if let JournalChange::Signal(signal) = &mut *change {
-                signal.has_own_id = false;
-            }
-            vec![Command::Journal { task, change }]
-        }
-        (Bug::SleepShortened, Command::Journal { task, mut change }) => {
-            if let JournalChange::Store(_, entry) = &mut *change
-                && let EntryState::Sleeping { until_ms } = &mut entry.state
-            {
+        _ => {}
+    }
+}
+
+fn distort_journal(
+    bug: Bug,
+    state: &ClusterState,
+    at_ms: u64,
+    task: TaskId,
+    change: &mut JournalChange,
+) {
+    match (bug, change) {
+        (Bug::OwnSignalIdDropped, JournalChange::Signal(signal)) => signal.has_own_id = false,
+        (Bug::SleepShortened, JournalChange::Store(_, entry)) => {
+            if let EntryState::Sleeping { until_ms } = &mut entry.state {
                 *until_ms = at_ms.midpoint(*until_ms);
             }
-            vec![Command::Journal { task, change }]
         }
-        (Bug::EarlySignalLost, Command::Journal { task, mut change }) => {
+        (Bug::EarlySignalLost, JournalChange::Signal(signal)) => {
             let mut open = state.journals().get(task).into_iter().flat_map(Journal::open);
-            if let JournalChange::Signal(signal) = &mut *change
-                && !open.any(|entry| matches!(entry.state, EntryState::Waiting { .. }))
-            {
+            if !open.any(|entry| matches!(entry.state, EntryState::Waiting { .. })) {
                 signal.name.clear();
             }
-            vec![Command::Journal { task, change }]
         }
-        (Bug::SignalOvertakes | Bug::LateStepDropped, Command::Journal { task, mut change }) => {
-            match &mut *change {
-                JournalChange::Workflow(_, change) if bug == Bug::SignalOvertakes => {
-                    change.awaited.truncate(1)
-                }
-                JournalChange::Workflow(_, change) if !state.live().contains_key(&task) => {
-                    change.entries.clear()
-                }
-                _ => {}
+        (Bug::SignalOvertakes, JournalChange::Workflow(_, change)) => change.awaited.truncate(1),
+        (Bug::LateStepDropped, JournalChange::Workflow(_, change)) => {
+            if !state.live().contains_key(&task) {
+                change.entries.clear();
             }
-            vec![Command::Journal { task, change }]
         }
-        (Bug::RoundLosesSignals, Command::Submit { mut spec, to }) if spec.workflow => {
-            Arc::make_mut(&mut spec).dedup_key = None;
-            vec![Command::Submit { spec, to }]
-        }
-        (_, command) => vec![command],
+        _ => {}
     }
 }
 
@@ -482,15 +425,10 @@ pub(super) fn count_the_silent(
 /// The id and data with which a dead node restarts, if the bug changes them.
 pub(super) fn surviving(bug: Option<Bug>, post: &SimVoter) -> Option<(NodeId, Stores)> {
     match bug? {
-        Bug::VoteNotPersisted => {
-            post.stores.log.forget_vote();
-            Some((post.id, post.stores.clone()))
-        }
-        Bug::TornTailAccepted => {
-            post.stores.log.tear_tail();
-            Some((post.id, post.stores.clone()))
-        }
-        Bug::IdReusedAfterLoss => Some((post.id, Stores::default())),
-        _ => None,
+        Bug::VoteNotPersisted => post.stores.log.forget_vote(),
+        Bug::TornTailAccepted => post.stores.log.tear_tail(),
+        Bug::IdReusedAfterLoss => return Some((post.id, Stores::default())),
+        _ => return None,
     }
+    Some((post.id, post.stores.clone()))
 }

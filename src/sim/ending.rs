@@ -29,11 +29,8 @@ pub(super) async fn serve_again(
     while world.elapsed() < began + limit {
         world.clock.sleep(LOOK_EVERY).await;
         let living = world.living();
-        let leader = living.iter().find(|(_, post)| post.consensus.view().ready);
-        let Some((_, leader)) = leader else { continue };
-        if written.is_none()
-            && workload::write_once(world.clone(), ledger.clone(), leader.clone()).await
-        {
+        let Some(leader) = world.leaders().next() else { continue };
+        if written.is_none() && workload::write_once(world.clone(), ledger.clone(), leader).await {
             written = Some(ledger.known());
         }
         let caught_up = |index| living.iter().all(|(_, post)| post.consensus.applied().1 >= index);

@@ -81,10 +81,18 @@ pub(super) enum Sent {
 }
 
 impl Sent {
-    pub(super) fn fate(&self) -> Fate {
+    /// Completes the record of the message with its fate.
+    pub(super) fn record(self, slip: Slip) -> Self {
+        slip.end(if matches!(self, Sent::Arrived) { Fate::Arrived } else { Fate::Lost });
+        self
+    }
+
+    /// The result for a caller. A lost message has none.
+    async fn arrival(self, to: &Target) -> Result<(), PeerError> {
         match self {
-            Sent::Arrived => Fate::Arrived,
-            Sent::Lost | Sent::Cut | Sent::Dead => Fate::Lost,
+            Sent::Arrived => Ok(()),
+            Sent::Dead => Err(unreachable(to, "connection reset")),
+            Sent::Lost | Sent::Cut => pending().await,
         }
     }
 }
@@ -151,25 +159,14 @@ impl Wire {
                     return Err(error);
                 }
             };
-            let sent = wire.carry(&life, wire.me, to.node).await;
-            slip.end(sent.fate());
-            match sent {
-                Sent::Arrived => {}
-                Sent::Dead => return Err(unreachable(&to, "connection reset")),
-                Sent::Lost | Sent::Cut => return pending().await,
-            }
+            wire.carry(&life, wire.me, to.node).await.record(slip).arrival(&to).await?;
             let (consensus, _) = wire.receiver(&to)?;
             wire.world.trace(request.kind, wire.me, to.node, &request.body);
             let answer = ask(consensus).await.map_err(|e| refused(&to, &e))?;
             let content = request.content.answer((request.word)(&answer));
             let slip = wire.world.sends(content, to.node, wire.me);
-            let sent = wire.carry(&life, to.node, wire.me).await;
-            slip.end(sent.fate());
-            match sent {
-                Sent::Arrived => Ok(answer),
-                Sent::Dead => Err(unreachable(&to, "connection reset")),
-                Sent::Lost | Sent::Cut => pending().await,
-            }
+            wire.carry(&life, to.node, wire.me).await.record(slip).arrival(&to).await?;
+            Ok(answer)
         };
         async move { tokio::time::timeout(within, asking).await.unwrap_or(Err(late)) }.boxed()
     }
@@ -196,9 +193,7 @@ impl Wire {
         let (mut unheard, mut again) = (Duration::ZERO, RETRANSMISSION);
         loop {
             let slip = content.map_or_else(Slip::default, |c| self.world.sends(c, from, towards));
-            let sent = self.carry(to, from, towards).await;
-            slip.end(sent.fate());
-            match sent {
+            match self.carry(to, from, towards).await.record(slip) {
                 Sent::Arrived => return Ok(()),
                 Sent::Dead => return Err(broken("connection reset")),
                 Sent::Lost => self.world.clock.sleep(RETRANSMISSION).await,
@@ -411,9 +406,7 @@ impl RaftTransport for Wire {
             life.over().await;
             // The last packet of a dead process is delivered like any other.
             let slip = wire.world.sends(Content::new("closed", 0), to.node, wire.me);
-            let sent = wire.carry(&Incarnation::default(), to.node, wire.me).await;
-            slip.end(sent.fate());
-            match sent {
+            match wire.carry(&Incarnation::default(), to.node, wire.me).await.record(slip) {
                 Sent::Arrived => Ok(()),
                 Sent::Lost | Sent::Cut | Sent::Dead => pending().await,
             }

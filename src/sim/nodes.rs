@@ -13,8 +13,7 @@ use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{ClusterId, LogIndex, NodeId, SessionId};
 use hustings_core::messages::{Change, Event};
-use hustings_core::record::RecordKind;
-use hustings_core::record::{Cause, Record};
+use hustings_core::record::{Cause, Record, RecordKind};
 use hustings_core::state::command::{AssignCause, Member};
 use hustings_node::blobs::local::Medium;
 use hustings_node::disk_watch::DiskWatch;
@@ -370,8 +369,7 @@ impl Nodes {
     /// Asks the leader to make `name` a voter, or to remove its seat.
     pub(crate) fn change_seat(&self, name: &str, seated: bool) {
         let Some(post) = self.world.post(name) else { return };
-        let leads = |(_, post): &(Arc<str>, SimVoter)| post.consensus.view().ready;
-        for (_, leader) in self.world.living().into_iter().filter(leads) {
+        for leader in self.world.leaders() {
             let (id, member) = (post.id, member(&self.world, post.id, name));
             spawn(async move {
                 // The answer does not matter here: the invariants check the group afterwards.
@@ -433,9 +431,7 @@ async fn take_seat(world: Arc<World>, name: Arc<str>, new: NodeId) {
         if post.life.has_ended() {
             continue;
         }
-        let living = world.living();
-        let leader = living.iter().find(|(_, post)| post.consensus.view().ready);
-        let Some((_, leader)) = leader else { continue };
+        let Some(leader) = world.leaders().next() else { continue };
         if leader.consensus.voters().contains_key(&new) {
             return;
         }

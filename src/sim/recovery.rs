@@ -35,8 +35,7 @@ pub(super) async fn operate(nodes: Nodes, ledger: Arc<Ledger>) {
     let (world, mut before) = (nodes.world.clone(), Diagnosis::Led);
     loop {
         world.clock.sleep(LOOK_EVERY).await;
-        let mut running = world.living();
-        running.retain(|(_, post)| !post.life.is_frozen());
+        let running = world.running();
         let standings: Vec<_> = running.iter().map(|it| standing(&world, it)).collect();
         let diagnosis = diagnose(&standings, &[]);
         if std::mem::replace(&mut before, diagnosis.clone()) != diagnosis {

@@ -8,7 +8,6 @@ use crate::world::{SimVoter, World};
 use hustings_core::ids::{NodeId, Term};
 use hustings_core::record::{Cause, Record};
 use hustings_node::driver::Request;
-use hustings_node::net::faults::LinkFault;
 use hustings_node::platform::{lock, spawn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -121,19 +120,24 @@ impl World {
 }
 
 /// True if the voter has its seat and its large values, and neither it nor its links have a fault.
-pub(super) fn is_well(world: &World, post: &SimVoter) -> bool {
-    let is_whole = |(_, other): &(Arc<str>, SimVoter)| {
-        [(post.id, other.id), (other.id, post.id)]
-            .iter()
-            .all(|(from, to)| world.table.fault(*from, *to) == LinkFault::default())
-    };
+fn is_well(world: &World, post: &SimVoter) -> bool {
     post.life.is_running()
         && !post.clock.is_wrong()
         && lock(&world.obstructed).iter().all(|(node, _)| *node != post.id)
         && post.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
         && post.consensus.voters().contains_key(&post.id)
         && world.place_of(post.id).is_none_or(|place| place.has_caught_up())
-        && world.posts().iter().all(is_whole)
+        && world.posts().iter().all(|(_, other)| world.is_link_sound(post.id, other.id))
+}
+
+/// True if the voter is not paused and has a true clock, and at least two others are there, all of them well.
+pub(super) fn is_replaceable(world: &World, post: &SimVoter) -> bool {
+    let posts = world.posts();
+    let mut others = posts.iter().filter(|(_, other)| other.id != post.id);
+    !post.life.is_frozen()
+        && !post.clock.is_wrong()
+        && posts.len() >= 3
+        && others.all(|(_, other)| is_well(world, other))
 }
 
 /// How far the leader's clock of the log is behind the true time.
@@ -149,20 +153,16 @@ async fn expect_handover(world: Arc<World>, post: SimVoter, disk: SimulatedDisk,
     while disk.is_hung() && !post.life.has_ended() {
         world.clock.sleep(LOOK_EVERY).await;
         let posts = world.posts();
-        let mut others = posts.iter().filter(|(_, other)| other.id != post.id);
+        let others = posts.iter().filter(|(_, other)| other.id != post.id);
         let view = post.consensus.view();
         // With its hung disk it cannot learn of the term of its successor.
         let is_replaced = others
-            .clone()
             .map(|(_, other)| other.consensus.view())
             .any(|other| other.ready && other.term > view.term);
         let could_hand_over = view.ready
             && !is_replaced
-            && !post.life.is_frozen()
-            && !post.clock.is_wrong()
             && storage.health().oldest_operation().is_some()
-            && posts.len() >= 3
-            && others.all(|(_, other)| is_well(&world, other));
+            && is_replaceable(&world, &post);
         stayed = if could_hand_over { stayed + LOOK_EVERY } else { Duration::ZERO };
         if stayed > limit {
             return world.broken("G23", format!("{} leads {stayed:?} with a hung disk", post.id));

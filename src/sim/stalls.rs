@@ -3,7 +3,7 @@
 
 use crate::invariants::Fact;
 use crate::script::Director;
-use crate::sickness::is_well;
+use crate::sickness::is_replaceable;
 use crate::world::{SimVoter, World};
 use hustings_core::election::stalls::Failure;
 use hustings_core::ids::NodeId;
@@ -66,15 +66,10 @@ async fn expect_successor(world: Arc<World>, post: SimVoter, failure: Failure, l
     let mut stayed = Duration::ZERO;
     while world.is_obstructed(post.id, failure) && !post.life.has_ended() {
         world.clock.sleep(LOOK_EVERY).await;
-        let (posts, view) = (world.posts(), post.consensus.view());
-        let mut others = posts.iter().filter(|(_, other)| other.id != post.id);
+        let view = post.consensus.view();
         let is_stalled = failure == Failure::Calls || view.applied < view.last_log;
-        let could_give_way = view.ready
-            && is_stalled
-            && post.life.is_running()
-            && !post.clock.is_wrong()
-            && posts.len() >= 3
-            && others.all(|(_, other)| is_well(&world, other));
+        let could_give_way =
+            view.ready && is_stalled && post.life.is_running() && is_replaceable(&world, &post);
         stayed = if could_give_way { stayed + LOOK_EVERY } else { Duration::ZERO };
         if stayed > limit {
             return world.broken("G35", format!("{} leads {stayed:?} without serving", post.id));

@@ -3,9 +3,9 @@
 use crate::bugs::{Bug, distort};
 use crate::world::World;
 use futures::future::BoxFuture;
-use hustings_core::ids::{FencingToken, TaskId, Term};
+use hustings_core::ids::{TaskId, Term};
 use hustings_core::messages::{Assignment, Event, ToWorker};
-use hustings_core::state::command::{AssignCause, Batch, Command, Rules, TaskSpec};
+use hustings_core::state::command::{AssignCause, Batch, Command};
 use hustings_core::values::ValueCommand;
 use hustings_node::driver::committer::Commit;
 use hustings_node::raft::Consensus;
@@ -70,50 +70,42 @@ impl Commit for Tampering {
 }
 
 impl Tampering {
-    fn change(&self, term: Term, command: Command) -> Option<Command> {
-        Some(match (self.bug, command) {
-            (Bug::TokenIgnored, Command::Complete { task, token, node, report, output }) => {
-                let token = self.live(task).map_or(token, |(_, live, _)| live);
-                Command::Complete { task, token, node, report, output }
+    fn change(&self, term: Term, mut command: Command) -> Option<Command> {
+        match (self.bug, &mut command) {
+            (Bug::TokenIgnored, Command::Complete { task, token, .. }) => {
+                *token = self.live(*task).map_or(*token, |live| live.token);
             }
-            (Bug::DedupeById, Command::Submit { spec, to }) => {
-                let first = self.world.diary(|diary| diary.first(&spec));
-                let spec = Arc::new(TaskSpec { payload: first.payload.clone(), ..(*spec).clone() });
-                Command::Submit { spec, to }
+            (Bug::DedupeById, Command::Submit { spec, .. }) => {
+                let first = self.world.diary(|diary| diary.first(spec));
+                Arc::make_mut(spec).payload = first.payload.clone();
             }
             (
                 Bug::StealWithoutLog,
                 Command::Assign { task, to, cause: AssignCause::Stolen, replaces },
             ) => {
-                let (spec, token, attempt) =
-                    self.live(task).filter(|(_, token, _)| *token == replaces)?;
-                let assignments = vec![Assignment { spec, token, attempt, end_by_ms: 0 }];
+                let assignments = vec![self.live(*task).filter(|live| live.token == *replaces)?];
                 let assigned = Event::FromLeader { term, message: ToWorker::Assign(assignments) };
-                self.world.place_of(to)?.driver.handle(assigned);
+                self.world.place_of(*to)?.driver.handle(assigned);
                 return None;
             }
             (Bug::OutcomeForgotten, Command::Adopt(rules)) => {
-                Command::Adopt(Rules { outcomes: 0, outcome_ttl_ms: 0, ..rules })
+                (rules.outcomes, rules.outcome_ttl_ms) = (0, 0);
             }
-            (Bug::CopyLeaked, Command::Value(ValueCommand::Sweep { .. })) => {
-                Command::Value(ValueCommand::Sweep { floor: 0 })
-            }
-            (Bug::StoreUnbounded, Command::Adopt(rules)) => {
-                Command::Adopt(Rules { blobs_bytes: rules.blobs_bytes * 1_000, ..rules })
-            }
-            (Bug::BundleDropped, Command::Submit { spec, to }) => {
-                Command::Submit { spec: Arc::new(TaskSpec { bundle: None, ..(*spec).clone() }), to }
-            }
+            (Bug::CopyLeaked, Command::Value(ValueCommand::Sweep { floor })) => *floor = 0,
+            (Bug::StoreUnbounded, Command::Adopt(rules)) => rules.blobs_bytes *= 1_000,
+            (Bug::BundleDropped, Command::Submit { spec, .. }) => Arc::make_mut(spec).bundle = None,
             (Bug::FullStoreIgnored, Command::Value(ValueCommand::Abandon { .. })) => return None,
-            (_, command) => command,
-        })
+            _ => {}
+        }
+        Some(command)
     }
 
-    /// The live attempt of a task, with its number.
-    fn live(&self, task: TaskId) -> Option<(Arc<TaskSpec>, FencingToken, u32)> {
+    /// The live attempt of a task.
+    fn live(&self, task: TaskId) -> Option<Assignment> {
         let state = self.consensus.state();
         let state = state.lock();
         let live = state.live().get(&task)?;
-        live.holder.map(|holder| (live.spec.clone(), holder.token, holder.attempt))
+        let (spec, holder) = (live.spec.clone(), live.holder?);
+        Some(Assignment { spec, token: holder.token, attempt: holder.attempt, end_by_ms: 0 })
     }
 }

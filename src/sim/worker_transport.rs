@@ -161,8 +161,7 @@ impl LeaderTransport for WayBack {
         spawn(async move {
             let Some(leader) = leader else { return };
             let slip = back.world.sends(Content::new("work request", 0), back.me, asked.leader);
-            let sent = back.carry(&leader.life, back.me, asked.leader).await;
-            slip.end(sent.fate());
+            let sent = back.carry(&leader.life, back.me, asked.leader).await.record(slip);
             if matches!(sent, Sent::Arrived) && leader.leads() {
                 back.world.trace(WORK, back.me, asked.leader, &[]);
                 leader.driver.handle(asked.into_event());

@@ -8,10 +8,8 @@ use hustings_core::config::ElectionConfig;
 use hustings_core::election::RaftRole;
 use hustings_core::ids::{LogIndex, NodeId, TaskId};
 use hustings_core::state::command::{Batch, Command};
-use hustings_node::net::faults::LinkFault;
-use hustings_node::platform::lock;
 use hustings_node::platform::random::random_range;
-use hustings_node::platform::spawn;
+use hustings_node::platform::{lock, spawn};
 use hustings_node::raft::View;
 use hustings_node::storage::raft_types::{EncodedBatch, Entry};
 use openraft::EntryPayload;
@@ -96,7 +94,7 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     let every = Duration::from_secs_f64(1.0 / rate);
     loop {
         world.clock.sleep(every).await;
-        for (_, post) in ready(&world) {
+        for post in world.leaders().filter(|post| !post.life.is_frozen()) {
             spawn(write_once(world.clone(), ledger.clone(), post));
         }
     }
@@ -104,12 +102,6 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
 
 fn patience(world: &World) -> Duration {
     world.clock.stretch(PATIENCE.max(world.slowest_exchange() * 10))
-}
-
-fn ready(world: &World) -> Vec<(Arc<str>, SimVoter)> {
-    let mut posts = world.living();
-    posts.retain(|(_, post)| !post.life.is_frozen() && post.consensus.view().ready);
-    posts
 }
 
 /// Sends one write. Returns true if it was acknowledged.
@@ -196,13 +188,10 @@ async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) {
 
 /// True if some leader that may dispatch has working links to a majority, and none of these nodes has a fault.
 fn is_sound(world: &World, awake: &[(Arc<str>, SimVoter)], leaders: &[(&SimVoter, View)]) -> bool {
-    let whole = |a: NodeId, b: NodeId| {
-        let fault = |from, to| world.table.fault(from, to) != LinkFault::default();
-        !fault(a, b) && !fault(b, a)
-    };
     leaders.iter().filter(|(post, view)| view.ready && !post.clock.is_wrong()).any(
         |(leader, view)| {
-            let near = |post: &SimVoter| post.id == leader.id || whole(leader.id, post.id);
+            let near =
+                |post: &SimVoter| post.id == leader.id || world.is_link_sound(leader.id, post.id);
             let company = awake.iter().filter(|(_, post)| {
                 view.voters.contains_key(&post.id) && !post.clock.is_wrong() && near(post)
             });
@@ -245,8 +234,7 @@ pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
     let mut groups = BTreeMap::new();
     loop {
         world.clock.sleep(every).await;
-        let mut posts = world.living();
-        posts.retain(|(_, post)| !post.life.is_frozen());
+        let posts = world.running();
         let views = posts.iter().map(|(_, post)| (post, post.consensus.view()));
         let leaders: Vec<_> = views.filter(|(_, view)| view.role == RaftRole::Leader).collect();
         // Without polls, any voter that misses the leader campaigns.

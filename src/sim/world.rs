@@ -24,7 +24,7 @@ use hustings_core::state::command::Batch;
 use hustings_node::blobs::local::Medium;
 use hustings_node::clock::{Clock, START};
 use hustings_node::membership::founding::FoundingState;
-use hustings_node::net::faults::FaultTable;
+use hustings_node::net::faults::{FaultTable, LinkFault};
 use hustings_node::platform::lock;
 use hustings_node::platform::random::random_range;
 use hustings_node::raft::Consensus;
@@ -273,9 +273,17 @@ impl World {
 
     /// The voters that are alive, including paused ones.
     pub(crate) fn living(&self) -> Vec<(Arc<str>, SimVoter)> {
-        let mut posts = self.posts();
-        posts.retain(|(_, post)| !post.life.has_ended());
-        posts
+        self.posts().into_iter().filter(|(_, post)| !post.life.has_ended()).collect()
+    }
+
+    /// The voters that are neither dead nor paused.
+    pub(crate) fn running(&self) -> Vec<(Arc<str>, SimVoter)> {
+        self.posts().into_iter().filter(|(_, post)| post.life.is_running()).collect()
+    }
+
+    /// The living voters that consider themselves ready leaders.
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = SimVoter> + use<> {
+        self.living().into_iter().map(|(_, post)| post).filter(|post| post.consensus.view().ready)
     }
 
     /// Id, life and clock of a node, whether it is a voter or not.
@@ -288,10 +296,12 @@ impl World {
 
     /// The names of all nodes, voters first.
     pub fn names(&self) -> Vec<Arc<str>> {
-        let mut names: Vec<Arc<str>> = lock(&self.posts).keys().cloned().collect();
-        let posts = lock(&self.posts);
-        names.extend(lock(&self.places).keys().filter(|name| !posts.contains_key(*name)).cloned());
-        names
+        let (posts, places) = (lock(&self.posts), lock(&self.places));
+        posts
+            .keys()
+            .chain(places.keys().filter(|name| !posts.contains_key(*name)))
+            .cloned()
+            .collect()
     }
 
     /// The task half of the node `name`.
@@ -320,6 +330,11 @@ impl World {
     /// See [`Slowness::slowest_exchange`].
     pub(crate) fn slowest_exchange(&self) -> Duration {
         self.slowness.slowest_exchange(&self.ways)
+    }
+
+    /// True if the links between two nodes have no fault in either direction.
+    pub(crate) fn is_link_sound(&self, a: NodeId, b: NodeId) -> bool {
+        [self.table.fault(a, b), self.table.fault(b, a)] == [LinkFault::default(); 2]
     }
 
     /// Returns a new number each time.
