@@ -1,77 +1,62 @@
 //! Scripts on simulated voters ask for the leadership: it never overlaps, and passes on when it should.
 
-use crate::simulation::{chaos, secs};
+use crate::simulation::{assert_seen, at, chaos, named, secs, sound};
 use hustings_core::config::Config;
 use hustings_sim::bugs::{Bug, LEADERSHIP_BUGS};
 use hustings_sim::failures::FailureKind;
-use hustings_sim::script::{Action, Step, Who};
+use hustings_sim::script::{Action, Who};
 use hustings_sim::work::Work;
 use hustings_sim::{Spec, simulate};
 
 /// Every fault without disks. Every other clock is fast and the rest are slow, by as much as the promise allows.
-fn hunt(seed: u64, bug: Option<Bug>) -> Spec {
+fn hunt(seed: u64) -> Spec {
     let nodes = [3, 5, 3, 1][seed as usize % 4];
-    let mut spec =
-        Spec { leaderships: true, writes: 2.0, reads: 0.0, bug, ..chaos(nodes, seed, 25.0) };
+    let mut spec = Spec { leaderships: true, writes: 2.0, reads: 0.0, ..chaos(nodes, seed, 25.0) };
     if let Some(failures) = &mut spec.failures {
         failures.kinds.retain(|kind| *kind != FailureKind::Clock);
         failures.mtbf = secs(4.0);
     }
-    let drift = |n: usize| {
-        let rate = [0.9, 1.1][(n + seed as usize) % 2];
-        Step { at: secs(0.5), action: Action::ClockRate(Who::Named(format!("n{n}").into()), rate) }
-    };
+    let drift = |n| at(0.5, Action::ClockRate(named(n), [0.9, 1.1][(n + seed as usize) % 2]));
     spec.script = (1..=nodes).map(drift).collect();
     if seed % 5 == 4 {
         spec.config = Config::profile("raft").unwrap();
     }
-    spec.stop_at_violation = bug.is_some();
     spec
 }
 
 #[test]
 fn leaderships_never_overlap_whatever_fails() {
-    let mut leaderships = 0;
-    for seed in 0..16 {
-        let run = simulate(hunt(seed, None)).unwrap();
-        assert!(run.violations.is_empty(), "seed {seed}: {:#?}", run.violations);
-        leaderships += run.leaderships;
-    }
+    let leaderships: u64 =
+        (0..16).map(|seed| sound(hunt(seed), &format!("seed {seed}")).leaderships).sum();
     assert!(leaderships > 50, "only {leaderships} leaderships were checked");
 }
 
 #[test]
 fn every_bug_planted_in_leaderships_is_seen() {
     for bug in LEADERSHIP_BUGS {
-        let name = bug.into_str();
-        let is_seen = |seed| {
-            let run = simulate(hunt(seed, Some(*bug))).unwrap();
-            run.violations.iter().any(|violation| violation.promise == "G22")
-        };
-        assert!((0..40).any(is_seen), "{name} was not seen");
+        assert_seen(*bug, 40, |_, seed| hunt(seed), Some("G22"));
     }
 }
 
 #[test]
 fn a_planned_change_waits_for_the_step_of_a_job() {
     let run = |bug| {
-        let handover = |n| Step { at: secs(2.0 * f64::from(n)), action: Action::Handover(None) };
+        let handover = |n| at(2.0 * f64::from(n), Action::Handover(None));
         let (script, duration, job_step) = ((1..=3).map(handover).collect(), secs(8.0), secs(1.5));
         simulate(Spec { script, duration, job_step, leaderships: true, bug, ..Spec::default() })
             .unwrap()
     };
-    let sound = run(None);
-    assert_eq!((sound.violations.len(), sound.leaderships), (0, 4), "{:#?}", sound.violations);
+    let plain = run(None);
+    assert_eq!((plain.violations.len(), plain.leaderships), (0, 4), "{:#?}", plain.violations);
     assert!(run(Some(Bug::CallbacksIgnored)).violations.iter().any(|it| it.promise == "G22"));
 }
 
 /// The number of leaderships, if `action` comes after 3 s and the run ends `later` seconds after it.
 fn leaderships(action: Action, later: f64) -> u64 {
-    let script = vec![Step { at: secs(3.0), action }];
+    let script = vec![at(3.0, action)];
     let (duration, work) = (secs(3.0 + later), Some(Work::default()));
     let spec = Spec { duration, script, work, leaderships: true, heal: false, ..Spec::default() };
-    let run = simulate(spec).unwrap();
-    assert!(run.violations.is_empty(), "{:#?}", run.violations);
+    let run = sound(spec, "a change of leader");
     assert_eq!(run.reigns.len(), 2, "Raft waits for no lease");
     run.leaderships
 }

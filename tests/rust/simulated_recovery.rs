@@ -1,7 +1,7 @@
 //! Simulates the loss of a majority, rolled-back and hung disks, and suspends. Once all faults have ended, the cluster
 //! must lead and every future must settle.
 
-use crate::simulation::{chaos, secs};
+use crate::simulation::{assert_seen, chaos, secs};
 use hustings_sim::bugs::{Bug, RECOVERY_BUGS};
 use hustings_sim::failures::{FailureKind, Failures};
 use hustings_sim::work::Work;
@@ -53,13 +53,5 @@ fn after_these_faults_the_cluster_leads_and_every_future_settles() {
 
 #[test]
 fn every_bug_planted_among_recoveries_is_seen() {
-    for bug in RECOVERY_BUGS {
-        let name = bug.into_str();
-        let found = (0..50).find_map(|seed| {
-            let spec = Spec { bug: Some(*bug), stop_at_violation: true, ..faults_for(*bug, seed) };
-            simulate(spec).unwrap().violations.into_iter().next().map(|found| (seed, found))
-        });
-        let (seed, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));
-        eprintln!("{name}: seed {seed}: {} {}", violation.promise, violation.problem);
-    }
+    RECOVERY_BUGS.iter().for_each(|bug| assert_seen(*bug, 50, faults_for, None));
 }

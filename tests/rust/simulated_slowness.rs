@@ -1,7 +1,7 @@
 //! Simulates voters with slow links, disks and processors. They must elect and commit (G30), and be quick again once
 //! the slowness has ended.
 
-use crate::simulation::secs;
+use crate::simulation::{at, named, secs, sound};
 use hustings_node::net::faults::LinkFault;
 use hustings_sim::bugs::Bug;
 use hustings_sim::script::{Action, Step, Who};
@@ -119,8 +119,7 @@ fn a_script_on_slow_machines_gets_and_keeps_its_leadership() {
     for (trips, syncs, pauses) in
         [([1_500; 3], NONE, NONE), (NONE, [1_500; 3], NONE), (NONE, NONE, [500; 3])]
     {
-        let run = simulate(Spec { leaderships: true, ..slow(trips, syncs, pauses, 1) }).unwrap();
-        assert!(run.violations.is_empty(), "{:?}", run.violations);
+        let run = sound(Spec { leaderships: true, ..slow(trips, syncs, pauses, 1) }, "slow");
         let (held, leaders) = (run.leaderships, run.reigns.len() as u64);
         assert!(
             (2..=leaders * 2).contains(&held),
@@ -131,12 +130,11 @@ fn a_script_on_slow_machines_gets_and_keeps_its_leadership() {
 
 #[test]
 fn neither_a_partition_nor_a_pause_nor_past_slowness_delays_the_next_failover() {
-    let node = || Who::Named("n2".into());
     let late = LinkFault { delay: secs(1.0), ..LinkFault::default() };
     let failover = |fault: Option<(Action, Action)>, after: f64| {
         let steps = fault.into_iter().flat_map(|(begin, end)| [(2.0, begin), (20.0, end)]);
         let steps = steps.chain([(20.0 + after, Action::Freeze(Who::Leader))]);
-        let script = steps.map(|(at, action)| Step { at: secs(at), action }).collect();
+        let script = steps.map(|(seconds, action)| at(seconds, action)).collect();
         let spec = Spec {
             nodes: 3,
             script,
@@ -149,8 +147,8 @@ fn neither_a_partition_nor_a_pause_nor_past_slowness_delays_the_next_failover() 
     };
     let usual = failover(None, 2.0);
     for (fault, after) in [
-        ((Action::Isolate(node()), Action::Heal), 2.0),
-        ((Action::Freeze(node()), Action::Resume(node())), 2.0),
+        ((Action::Isolate(named(2)), Action::Heal), 2.0),
+        ((Action::Freeze(named(2)), Action::Resume(named(2))), 2.0),
         ((Action::Link(None, None, late), Action::Heal), 90.0),
     ] {
         let took = failover(Some(fault.clone()), after);

@@ -1,8 +1,8 @@
 //! Asserts the leader after a fault, and the number of terms that pass. Tests of faults on real processes cannot,
 //! because a busy machine may cause an election at any time.
 
-use crate::simulated_faults::{at, check, cut, named, reigns_after, spec};
-use crate::simulation::secs;
+use crate::simulated_faults::{check, check_script, cut, reigns_after, spec};
+use crate::simulation::{at, named, secs};
 use hustings_core::config::Config;
 use hustings_core::record::RecordKind;
 use hustings_node::net::faults::LinkFault;
@@ -56,16 +56,12 @@ fn a_follower_that_alone_suspects_the_leader_causes_no_election() {
 #[test]
 fn in_a_chain_a_voter_with_a_majority_around_it_leads() {
     let script = cut_pairs(|a, b| a.abs_diff(b) > 1);
-    check(
-        "chain",
-        || spec(5, 18.0, script.clone()),
-        |run| {
-            let found = changes(run);
-            std::assert_matches!(found[..], [.., ("n2" | "n3" | "n4", _)]);
-            assert!(found.len() <= 2 && reigns_after(run, 8.0).is_empty(), "{:#?}", run.reigns);
-            format!("{found:?}")
-        },
-    );
+    check_script("chain", 5, 18.0, &script, |run| {
+        let found = changes(run);
+        std::assert_matches!(found[..], [.., ("n2" | "n3" | "n4", _)]);
+        assert!(found.len() <= 2 && reigns_after(run, 8.0).is_empty(), "{:#?}", run.reigns);
+        format!("{found:?}")
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Simulates leaders that answer heartbeats and cannot serve: behind a firewall, or on a link that drops large packets.
 
-use crate::simulated_faults::{at, check, named, reigns_after, spec};
-use crate::simulation::secs;
+use crate::simulated_faults::{check, reigns_after, spec};
+use crate::simulation::{at, named, secs, sound};
 use hustings_core::config::Config;
 use hustings_sim::bugs::Bug;
 use hustings_sim::script::{Action, Who};
@@ -38,8 +38,7 @@ fn a_fault_of_all_voters_moves_nothing_until_a_majority_is_repaired() {
     for fault in FAULTS {
         let broken = (1..=3).map(|n| at(5.0, fault(named(n))));
         let repaired = (2..=3).map(|n| at(40.0, Action::Reconnect(named(n))));
-        let run = simulate(spec(3, 50.0, broken.chain(repaired).collect())).unwrap();
-        assert!(run.violations.is_empty(), "{:#?}", run.violations);
+        let run = sound(spec(3, 50.0, broken.chain(repaired).collect()), "all voters");
         assert!(matches!(leaders_after(&run, 5.0)[..], ["n2" | "n3"]), "{:#?}", run.reigns);
         assert_eq!(leaders_after(&run, 40.0).len(), 1);
     }

@@ -1,7 +1,8 @@
 //! Simulates clusters that run tasks, with faults. No accepted task may be lost or have two outcomes.
 
-use crate::simulated_faults::{at, reigns_after};
-use crate::simulation::{self, distinct, secs};
+use crate::simulated_faults::reigns_after;
+use crate::simulation::{self, assert_nothing_seen, assert_seen, at, secs};
+use crate::value_scenarios::checked;
 use hustings_core::config::{Config, Placement};
 use hustings_core::record::RecordKind;
 use hustings_sim::bugs::{Bug, TASK_BUGS};
@@ -26,16 +27,15 @@ fn chaos(nodes: usize, workers: usize, seed: u64, seconds: f64) -> Spec {
     Spec { workers, work, writes: 0.0, reads: 0.0, ..simulation::chaos(nodes, seed, seconds) }
 }
 
-fn check(run: &Run, what: &str) {
-    assert!(run.violations.is_empty(), "{what}: {:#?}", run.violations);
-    assert!(run.drained.is_some() && run.verdict.accepted > 0, "{what}: {:?}", run.verdict);
+fn check(spec: Spec, what: &str) -> Run {
+    let run = checked(spec, what);
     assert!(run.verdict.findings.is_empty(), "{what}: {:#?}", run.verdict.findings);
+    run
 }
 
 #[test]
 fn a_calm_cluster_runs_every_task_once() {
-    let run = simulate(calm(3, 2, 1, 60.0)).unwrap();
-    check(&run, "calm");
+    let run = check(calm(3, 2, 1, 60.0), "calm");
     eprintln!("{:?}, drained after {:?}", run.verdict, run.drained);
     assert!(run.verdict.submitted > 80, "{:?}", run.verdict);
 }
@@ -89,12 +89,11 @@ fn a_thousand_workers_lose_nothing_when_their_leaders_die() {
 fn tasks_keep_their_promises_whatever_fails() {
     for seed in 0..12 {
         let (nodes, workers) = ([3, 5, 7][seed as usize % 3], seed as usize % 4);
-        let run = simulate(chaos(nodes, workers, seed, 120.0)).unwrap();
+        let run = check(chaos(nodes, workers, seed, 120.0), &format!("seed {seed}"));
         eprintln!(
             "seed {seed} n={nodes}+{workers}: {:?} drained {:?}, {} messages",
             run.verdict, run.drained, run.messages
         );
-        check(&run, &format!("seed {seed}"));
     }
 }
 
@@ -113,12 +112,11 @@ fn failing_disks(nodes: usize, workers: usize, seed: u64, seconds: f64) -> Spec 
 fn tasks_keep_their_promises_when_disks_fail() {
     for seed in 0..8 {
         let (nodes, workers) = ([3, 5][seed as usize % 2], seed as usize % 3);
-        let run = simulate(failing_disks(nodes, workers, seed, 90.0)).unwrap();
+        let run = check(failing_disks(nodes, workers, seed, 90.0), &format!("seed {seed}"));
         eprintln!(
             "seed {seed} n={nodes}+{workers}: {:?} drained {:?}, {:?}",
             run.verdict, run.drained, run.faults
         );
-        check(&run, &format!("seed {seed}"));
     }
 }
 
@@ -163,7 +161,6 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
             failures.kinds = vec![FailureKind::PowerCut, FailureKind::Torn, FailureKind::Kill];
         }
     }
-    (spec.bug, spec.stop_at_violation) = (Some(bug), true);
     spec
 }
 
@@ -173,24 +170,12 @@ fn bugs() -> Vec<Bug> {
 
 #[test]
 fn every_bug_planted_among_tasks_is_seen() {
-    for bug in bugs() {
-        let found = (0..200).find_map(|seed| {
-            let run = simulate(hunt(bug, seed)).unwrap();
-            run.violations.first().map(|violation| (seed + 1, violation.clone()))
-        });
-        let (seeds, violation) = found.unwrap_or_else(|| panic!("{bug:?} was not seen"));
-        eprintln!("{bug:?}: {} after {seeds} seeds: {}", violation.promise, violation.problem);
-    }
+    bugs().into_iter().for_each(|bug| assert_seen(bug, 200, hunt, None));
 }
 
 #[test]
 fn without_a_bug_the_hunts_among_tasks_find_nothing() {
-    for seed in 0..3 {
-        for (text, spec) in distinct(bugs().into_iter().map(|bug| hunt(bug, seed))) {
-            let run = simulate(spec).unwrap();
-            assert!(run.violations.is_empty(), "{text}: {:#?}", run.violations);
-        }
-    }
+    assert_nothing_seen(&bugs(), 3, hunt);
 }
 
 /// Short tasks whose ids are often used again, on streams that often stall.
@@ -204,7 +189,7 @@ fn reordered(seed: u64, connection_s: f64) -> Spec {
 fn every_future_settles_once_however_the_streams_of_its_client_are_delayed() {
     for seed in 0..6 {
         let connection_s = [1e6, 1.0][seed as usize % 2];
-        check(&simulate(reordered(seed, connection_s)).unwrap(), &format!("seed {seed}"));
+        check(reordered(seed, connection_s), &format!("seed {seed}"));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Checks the promises about large values in the simulator.
 
-use crate::value_scenarios::{FATES, STORE_BYTES, checked, spec};
+use crate::simulation::assert_seen;
+use crate::value_scenarios::{FATES, FaultScenario, STORE_BYTES, checked, spec};
 use hustings_sim::bugs::{Bug, STORE_BUGS, VALUE_BUGS};
 use hustings_sim::{Spec, simulate};
 use std::time::Duration;
@@ -25,6 +26,12 @@ fn large_values_keep_their_promises_whatever_fails() {
     }
 }
 
+/// Each scenario with so many seeds, or with as many as the environment variable says.
+fn cases(variable: &str, seeds: u64) -> impl Iterator<Item = (FaultScenario, u64)> {
+    let seeds = std::env::var(variable).map_or(seeds, |count| count.parse().unwrap());
+    FATES.into_iter().flat_map(move |fate| (0..seeds).map(move |seed| (fate, seed)))
+}
+
 /// Most tasks share a limit and wait for others, and the store is often full.
 fn with_limit(mut spec: Spec) -> Spec {
     spec.config.limits.blobs_bytes = STORE_BYTES / 4;
@@ -37,10 +44,8 @@ fn with_limit(mut spec: Spec) -> Spec {
 
 #[test]
 fn tasks_that_share_a_limit_end_although_the_store_is_full() {
-    let seeds = std::env::var("LIMIT_SEEDS").map_or(2, |count| count.parse().unwrap());
     let mut refused = 0;
-    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
-    {
+    for (fate, seed) in cases("LIMIT_SEEDS", 2) {
         let run = checked(with_limit(spec(fate, seed, 15)), &format!("{fate:?}, seed {seed}"));
         refused += run.values.refused;
     }
@@ -62,10 +67,8 @@ fn with_held_futures(mut spec: Spec) -> Spec {
 
 #[test]
 fn results_whose_downloads_are_deferred_stay_readable() {
-    let seeds = std::env::var("HELD_SEEDS").map_or(2, |count| count.parse().unwrap());
     let (mut deferred, mut recalled) = (0, 0);
-    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
-    {
+    for (fate, seed) in cases("HELD_SEEDS", 2) {
         let mut spec = with_held_futures(spec(fate, seed, 60));
         if seed % 2 == 1 {
             spec = with_store(spec);
@@ -83,9 +86,7 @@ fn with_store(mut spec: Spec) -> Spec {
 
 #[test]
 fn large_values_keep_their_promises_in_a_failing_external_store() {
-    let seeds = std::env::var("STORE_SEEDS").map_or(3, |count| count.parse().unwrap());
-    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
-    {
+    for (fate, seed) in cases("STORE_SEEDS", 3) {
         let values =
             checked(with_store(spec(fate, seed, 90)), &format!("{fate:?}, seed {seed}")).values;
         assert!(
@@ -115,10 +116,8 @@ fn with_expiry(spec: Spec) -> Spec {
 
 #[test]
 fn cached_calls_end_although_the_external_store_fills_up_and_loses_old_objects() {
-    let seeds = std::env::var("STORE_SEEDS").map_or(3, |count| count.parse().unwrap());
     let (mut overflows, mut objects, mut markers) = (0, 0, 0);
-    for (fate, seed) in FATES.into_iter().flat_map(|fate| (0..seeds).map(move |seed| (fate, seed)))
-    {
+    for (fate, seed) in cases("STORE_SEEDS", 3) {
         let spec = with_little_room(spec(fate, seed, 60));
         let spec = if seed % 2 == 0 { with_expiry(spec) } else { spec };
         let values = checked(spec, &format!("{fate:?}, seed {seed}")).values;
@@ -140,34 +139,30 @@ fn a_seed_with_large_values_replays_to_the_last_message() {
     }
 }
 
-fn assert_seen(bugs: &[Bug]) {
-    let hunt = |bug: Bug, seed| {
+fn assert_all_seen(bugs: &[Bug]) {
+    let hunt = |bug: Bug, seed: u64| {
         let spec = spec(FATES[seed as usize % 2], seed, 60);
-        let (spec, promise) = match bug {
-            Bug::FullStoreIgnored => (with_limit(spec), "G7"),
-            Bug::RecallSkipped => (with_held_futures(spec), "G19"),
-            Bug::MarkerIgnored => (with_cache(spec), "G19"),
-            Bug::HitUnchecked => (with_expiry(spec), "G19"),
-            Bug::CacheFillsStore => (with_little_room(spec), "G19"),
-            _ if STORE_BUGS.contains(&bug) => (with_store(spec), "G19"),
-            _ => (spec, "G19"),
-        };
-        let run = simulate(Spec { bug: Some(bug), stop_at_violation: true, ..spec }).unwrap();
-        run.violations.into_iter().find(|violation| violation.promise == promise).map(|v| (seed, v))
+        match bug {
+            Bug::FullStoreIgnored => with_limit(spec),
+            Bug::RecallSkipped => with_held_futures(spec),
+            Bug::MarkerIgnored => with_cache(spec),
+            Bug::HitUnchecked => with_expiry(spec),
+            Bug::CacheFillsStore => with_little_room(spec),
+            _ if STORE_BUGS.contains(&bug) => with_store(spec),
+            _ => spec,
+        }
     };
-    for bug in bugs {
-        let (name, found) = (bug.into_str(), (0..50).find_map(|seed| hunt(*bug, seed)));
-        let (seed, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));
-        eprintln!("{name}: seed {seed}: {}", violation.problem);
+    for &bug in bugs {
+        assert_seen(bug, 50, hunt, Some(if bug == Bug::FullStoreIgnored { "G7" } else { "G19" }));
     }
 }
 
 #[test]
 fn every_bug_planted_among_large_values_is_seen() {
-    assert_seen(VALUE_BUGS);
+    assert_all_seen(VALUE_BUGS);
 }
 
 #[test]
 fn every_bug_planted_in_the_external_store_is_seen() {
-    assert_seen(STORE_BUGS);
+    assert_all_seen(STORE_BUGS);
 }

@@ -18,6 +18,43 @@ pub fn secs(n: f64) -> Duration {
     Duration::from_secs_f64(n)
 }
 
+pub fn named(n: usize) -> Who {
+    Who::Named(format!("n{n}").into())
+}
+
+pub fn at(seconds: f64, action: Action) -> Step {
+    Step { at: secs(seconds), action }
+}
+
+/// Runs the simulation, which must keep all promises.
+#[track_caller]
+pub fn sound(spec: Spec, what: &str) -> Run {
+    let run = simulate(spec).unwrap();
+    assert!(run.violations.is_empty(), "{what}: {:#?}", run.violations);
+    run
+}
+
+/// Requires that one of the first `seeds` hunts for a bug breaks `promise`, or any promise if that is `None`.
+pub fn assert_seen(bug: Bug, seeds: u64, hunt: impl Fn(Bug, u64) -> Spec, promise: Option<&str>) {
+    let found = (0..seeds).find_map(|seed| {
+        let spec = Spec { bug: Some(bug), stop_at_violation: true, ..hunt(bug, seed) };
+        let mut violations = simulate(spec).unwrap().violations.into_iter();
+        Some((seed, violations.find(|it| promise.is_none_or(|name| name == it.promise))?))
+    });
+    let (seed, violation) = found.unwrap_or_else(|| panic!("{bug:?} was not seen"));
+    eprintln!("{bug:?}: {} with seed {seed}: {}", violation.promise, violation.problem);
+}
+
+/// Requires that the hunts find nothing without their bugs. Many are the same then, and run only once.
+pub fn assert_nothing_seen(bugs: &[Bug], seeds: u64, hunt: impl Fn(Bug, u64) -> Spec) {
+    for seed in 0..seeds {
+        let specs = bugs.iter().map(|bug| Spec { stop_at_violation: true, ..hunt(*bug, seed) });
+        for (text, spec) in BTreeMap::from_iter(specs.map(|spec| (format!("{spec:?}"), spec))) {
+            sound(spec, &text);
+        }
+    }
+}
+
 /// All kinds of failures, at a high rate.
 pub fn chaos(nodes: usize, seed: u64, seconds: f64) -> Spec {
     let failures = Failures {
@@ -40,16 +77,16 @@ pub fn chaos(nodes: usize, seed: u64, seconds: f64) -> Spec {
     }
 }
 
-fn check(run: &Run, what: &str) {
-    assert!(run.violations.is_empty(), "{what}: {:#?}", run.violations);
+fn check(spec: Spec, what: &str) -> Run {
+    let run = sound(spec, what);
     assert!(run.facts > 0 && run.writes.1 > 0, "{what}: nothing was seen");
     assert!(run.healed.is_some(), "{what}: not healed");
+    run
 }
 
 #[test]
 fn a_calm_cluster_elects_once_and_serves() {
-    let run = simulate(Spec { duration: secs(30.0), ..Spec::default() }).unwrap();
-    check(&run, "calm");
+    let run = check(Spec { duration: secs(30.0), ..Spec::default() }, "calm");
     assert_eq!(run.reigns.len(), 1, "{:?}", run.reigns);
     assert_eq!(run.reigns[0].cause, Cause::Founding);
     assert!(run.writes.1 + 2 >= run.writes.0, "{:?}", run.writes);
@@ -58,20 +95,13 @@ fn a_calm_cluster_elects_once_and_serves() {
 #[test]
 fn the_best_survivor_takes_over_within_milliseconds() {
     let steps = (1..=10u32).flat_map(|n| {
-        let at = |s| secs(f64::from(n) * 10.0 + s);
-        [
-            Step { at: at(0.0137 * f64::from(n)), action: Action::Kill(Who::Leader) },
-            Step { at: at(3.0), action: Action::Restart(Who::Named("n1".into())) },
-            Step { at: at(3.0), action: Action::Restart(Who::Named("n2".into())) },
-            Step { at: at(3.0), action: Action::Restart(Who::Named("n3".into())) },
-            Step { at: at(3.0), action: Action::Restart(Who::Named("n4".into())) },
-            Step { at: at(3.0), action: Action::Restart(Who::Named("n5".into())) },
-        ]
+        let round = f64::from(n) * 10.0;
+        let restarts = (1..=5).map(move |node| at(round + 3.0, Action::Restart(named(node))));
+        [at(round + 0.0137 * f64::from(n), Action::Kill(Who::Leader))].into_iter().chain(restarts)
     });
     let loads = (0..5).map(|n| Loads::noise(0.2 + 0.15 * f64::from(n), 0.0, 1).unwrap()).collect();
     let spec = Spec { duration: secs(120.0), script: steps.collect(), loads, ..Spec::default() };
-    let run = simulate(spec).unwrap();
-    check(&run, "kills");
+    let run = check(spec, "kills");
     let failovers: Vec<_> = run.reigns.iter().filter(|r| r.cause == Cause::Failover).collect();
     assert_eq!(failovers.len(), 10, "{:#?}", run.reigns);
     for reign in failovers {
@@ -97,9 +127,8 @@ fn one_leader_at_any_distance_in_any_profile() {
     for (profile, rtt_ms, nodes) in
         [("lan", 26.0, 3), ("lan", 80.0, 5), ("lan", 300.0, 3), ("wan", 1.0, 3), ("wan", 300.0, 5)]
     {
-        let run = simulate(far_apart(profile, rtt_ms, nodes)).unwrap();
         let what = format!("{profile}, {nodes} voters at {rtt_ms} ms");
-        check(&run, &what);
+        let run = check(far_apart(profile, rtt_ms, nodes), &what);
         assert_eq!(run.reigns.len(), 1, "{what}: {:?}", run.reigns);
     }
 }
@@ -110,8 +139,7 @@ fn a_dead_leader_is_replaced_within_a_few_round_trips() {
         let mut spec = far_apart("lan", rtt_ms, 5);
         spec.ways.loss = 0.0;
         spec.script = vec![Step { at: secs(10.0137), action: Action::Kill(Who::Leader) }];
-        let run = simulate(spec).unwrap();
-        check(&run, &format!("{rtt_ms} ms"));
+        let run = check(spec, &format!("{rtt_ms} ms"));
         let [_, next] = run.reigns.as_slice() else { panic!("{:?}", run.reigns) };
         let took = next.accepted.unwrap() - next.lost.unwrap();
         assert!(took < secs(rtt_ms * most / 1e3), "{took:?} at {rtt_ms} ms");
@@ -122,9 +150,8 @@ fn a_dead_leader_is_replaced_within_a_few_round_trips() {
 fn promises_hold_whatever_fails() {
     for seed in 0..12 {
         let nodes = [3, 5, 7][seed as usize % 3];
-        let run = simulate(chaos(nodes, seed, 60.0)).unwrap();
+        let run = check(chaos(nodes, seed, 60.0), &format!("seed {seed}"));
         eprintln!("seed {seed} n={nodes}: {} reigns, {} messages", run.reigns.len(), run.messages);
-        check(&run, &format!("seed {seed}"));
     }
 }
 
@@ -158,7 +185,7 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
         // such a voter would campaign there.
         (spec.failures, spec.config) = (None, Config::default());
         let fault = LinkFault { cut: true, ..LinkFault::default() };
-        let deaf = Action::Link(Some(Who::Leader), Some(Who::Named("n2".into())), fault);
+        let deaf = Action::Link(Some(Who::Leader), Some(named(2)), fault);
         spec.script = vec![Step { at: secs(20.0), action: deaf }];
     }
     if bug == Bug::HigherTermIgnored {
@@ -166,7 +193,7 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
     }
     if bug == Bug::AddressNotLearned {
         // The first voter gets a new address; the others swap theirs with it.
-        let voters = || (1..=nodes).map(|n| Who::Named(format!("n{n}").into()));
+        let voters = || (1..=nodes).map(named);
         let actions = voters().map(Action::Move).chain(voters().map(Action::Restart));
         spec.script = actions.map(|action| Step { at: secs(20.0), action }).collect();
         spec.failures = None;
@@ -177,37 +204,17 @@ fn hunt(bug: Bug, seed: u64) -> Spec {
         spec.disk = false;
         spec.failures.iter_mut().for_each(|failures| failures.spare_majority = true);
     }
-    (spec.bug, spec.stop_at_violation) = (Some(bug), true);
     spec
 }
 
 #[test]
 fn every_planted_bug_is_seen() {
-    for bug in BUGS {
-        let name = bug.into_str();
-        let found = (0..400).find_map(|seed| {
-            let run = simulate(hunt(*bug, seed)).unwrap();
-            run.violations.first().map(|violation| (seed + 1, violation.clone()))
-        });
-        let (seeds, violation) = found.unwrap_or_else(|| panic!("{name} was not seen"));
-        eprintln!("{name}: {} after {seeds} seeds: {}", violation.promise, violation.problem);
-    }
-}
-
-/// The hunts without their bugs, by their text. Many are the same then.
-pub fn distinct(hunts: impl Iterator<Item = Spec>) -> BTreeMap<String, Spec> {
-    let plain = hunts.map(|hunt| Spec { bug: None, ..hunt });
-    plain.map(|spec| (format!("{spec:?}"), spec)).collect()
+    BUGS.iter().for_each(|bug| assert_seen(*bug, 400, hunt, None));
 }
 
 #[test]
 fn without_a_bug_the_same_hunts_find_nothing() {
-    for seed in 0..6 {
-        for (text, spec) in distinct(BUGS.iter().map(|bug| hunt(*bug, seed))) {
-            let run = simulate(spec).unwrap();
-            assert!(run.violations.is_empty(), "{text}: {:#?}", run.violations);
-        }
-    }
+    assert_nothing_seen(BUGS, 6, hunt);
 }
 
 #[test]
