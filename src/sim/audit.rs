@@ -15,7 +15,7 @@ pub(super) async fn run(world: Arc<World>) {
     loop {
         world.clock.sleep(EVERY).await;
         let open: BTreeSet<TaskId> = world.diary(|diary| diary.open().clone());
-        for place in world.places().into_iter().filter(|place| !place.life.has_ended()) {
+        for place in world.places().into_iter().filter(|place| !place.instance.has_ended()) {
             let Ok(worker) = place.driver.ask(Request::Worker).await else { continue };
             let queued = worker.queued as u64;
             let Some(consensus) = &place.consensus else { continue };

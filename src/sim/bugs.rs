@@ -395,7 +395,7 @@ fn grant(request: &pb::VoteRequest) -> pb::VoteResponse {
 }
 
 fn score_of(world: &World, node: NodeId) -> f64 {
-    world.holder(node).map_or(0.0, |post| post.consensus.own_score())
+    world.voter_of(node).map_or(0.0, |voter| voter.consensus.own_score())
 }
 
 /// Changes a voter's answer to a poll, if the bug demands it.
@@ -423,12 +423,12 @@ pub(super) fn count_the_silent(
 }
 
 /// The id and data with which a dead node restarts, if the bug changes them.
-pub(super) fn surviving(bug: Option<Bug>, post: &SimVoter) -> Option<(NodeId, Stores)> {
+pub(super) fn surviving(bug: Option<Bug>, voter: &SimVoter) -> Option<(NodeId, Stores)> {
     match bug? {
-        Bug::VoteNotPersisted => post.stores.log.forget_vote(),
-        Bug::TornTailAccepted => post.stores.log.tear_tail(),
-        Bug::IdReusedAfterLoss => return Some((post.id, Stores::default())),
+        Bug::VoteNotPersisted => voter.stores.log.forget_vote(),
+        Bug::TornTailAccepted => voter.stores.log.tear_tail(),
+        Bug::IdReusedAfterLoss => return Some((voter.id, Stores::default())),
         _ => return None,
     }
-    Some((post.id, post.stores.clone()))
+    Some((voter.id, voter.stores.clone()))
 }

@@ -149,10 +149,10 @@ impl Chronicle {
 
 /// A leader that died and was started again leads no more.
 fn still_leads(world: &World, reign: &LeadershipPeriod) -> bool {
-    world.holder(reign.leader).is_some_and(|post| {
-        let view = post.consensus.view();
+    world.voter_of(reign.leader).is_some_and(|voter| {
+        let view = voter.consensus.view();
         let leads_on = view.role == RaftRole::Leader && view.term == reign.term;
-        leads_on && reaches_majority(world, &post)
+        leads_on && reaches_majority(world, &voter)
     })
 }
 
@@ -160,27 +160,28 @@ fn in_touch(world: &World, a: NodeId, b: NodeId) -> bool {
     !world.table.fault(a, b).cut && !world.table.fault(b, a).cut
 }
 
-/// Healthy voters with working links to and from `post`, including itself.
-fn companions(world: &World, post: &SimVoter) -> Vec<SimVoter> {
-    let voters = post.consensus.voters();
+/// Healthy voters with working links to and from `voter`, including itself.
+fn companions(world: &World, voter: &SimVoter) -> Vec<SimVoter> {
+    let voters = voter.consensus.voters();
     let mut found = world.living();
     found.retain(|(_, other)| {
-        let near = other.id == post.id || in_touch(world, post.id, other.id);
-        voters.contains_key(&other.id) && other.life.is_running() && near
+        let near = other.id == voter.id || in_touch(world, voter.id, other.id);
+        voters.contains_key(&other.id) && other.instance.is_running() && near
     });
-    found.into_iter().map(|(_, post)| post).collect()
+    found.into_iter().map(|(_, voter)| voter).collect()
 }
 
-fn reaches_majority(world: &World, post: &SimVoter) -> bool {
-    post.life.is_running() && companions(world, post).len() > post.consensus.voters().len() / 2
+fn reaches_majority(world: &World, voter: &SimVoter) -> bool {
+    voter.instance.is_running()
+        && companions(world, voter).len() > voter.consensus.voters().len() / 2
 }
 
-/// True if enough voters could vote for `post` now.
-fn can_win(world: &World, post: &SimVoter) -> bool {
-    let mine = post.consensus.view().last_log;
-    let companions = companions(world, post);
+/// True if enough voters could vote for `voter` now.
+fn can_win(world: &World, voter: &SimVoter) -> bool {
+    let mine = voter.consensus.view().last_log;
+    let companions = companions(world, voter);
     let granting = companions.iter().filter(|other| other.consensus.view().last_log <= mine);
-    post.life.is_running() && granting.count() > post.consensus.voters().len() / 2
+    voter.instance.is_running() && granting.count() > voter.consensus.voters().len() / 2
 }
 
 /// The voter that a majority of the survivors ranks first among those that can win.
@@ -188,14 +189,14 @@ fn best_survivor(world: &World, lost: NodeId) -> Option<NodeId> {
     let survivors: Vec<SimVoter> = world
         .living()
         .into_iter()
-        .map(|(_, post)| post)
-        .filter(|post| post.id != lost && reaches_majority(world, post))
+        .map(|(_, voter)| voter)
+        .filter(|voter| voter.id != lost && reaches_majority(world, voter))
         .collect();
     let able: Vec<NodeId> =
-        survivors.iter().filter(|post| can_win(world, post)).map(|post| post.id).collect();
+        survivors.iter().filter(|voter| can_win(world, voter)).map(|voter| voter.id).collect();
     let mut firsts: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for post in &survivors {
-        let table = post.consensus.table();
+    for voter in &survivors {
+        let table = voter.consensus.table();
         let first = table.iter().find(|row| row.caught_up && able.contains(&row.node));
         if let Some(first) = first {
             *firsts.entry(first.node).or_default() += 1;

@@ -33,7 +33,8 @@ pub(super) async fn serve_again(
         if written.is_none() && workload::write_once(world.clone(), ledger.clone(), leader).await {
             written = Some(ledger.known());
         }
-        let caught_up = |index| living.iter().all(|(_, post)| post.consensus.applied().1 >= index);
+        let caught_up =
+            |index| living.iter().all(|(_, voter)| voter.consensus.applied().1 >= index);
         if written.is_some_and(caught_up) {
             return Some(world.elapsed() - began);
         }
@@ -41,8 +42,8 @@ pub(super) async fn serve_again(
     let views: Vec<String> = world
         .living()
         .iter()
-        .map(|(name, post)| {
-            let view = post.consensus.view();
+        .map(|(name, voter)| {
+            let view = voter.consensus.view();
             format!("{name}: {:?} of term {}, applied {}", view.role, view.term, view.applied.1)
         })
         .collect();
@@ -60,8 +61,8 @@ pub(super) async fn drain(world: &World, crowd: &Crowd) -> Option<Duration> {
     while world.elapsed() < began + DRAINING {
         world.clock.sleep(LOOK_EVERY).await;
         let open = world.diary(|diary| diary.open().len());
-        let live = world.living().into_iter().map(|(name, post)| {
-            let state = post.consensus.state();
+        let live = world.living().into_iter().map(|(name, voter)| {
+            let state = voter.consensus.state();
             let state = state.lock();
             (name, state.live().len() + state.schedules().len())
         });
@@ -80,8 +81,8 @@ pub(super) async fn drain(world: &World, crowd: &Crowd) -> Option<Duration> {
 /// Describes some of the tasks that did not finish.
 async fn stuck(world: &World) -> String {
     let mut found = String::new();
-    for (_, post) in world.living() {
-        let state = post.consensus.state();
+    for (_, voter) in world.living() {
+        let state = voter.consensus.state();
         let state = state.lock();
         for (task, live) in state.live().iter().take(3) {
             let holder = live.holder.map(|holder| (world.name_of(holder.node), holder.token));

@@ -52,7 +52,8 @@ pub(crate) struct Bucket {
 
 /// The names of the objects that only the cache needs, as far as each living voter knows.
 fn unused_cached(world: &World) -> Vec<String> {
-    let states = Vec::from_iter(world.living().into_iter().map(|(_, post)| post.consensus.state()));
+    let states =
+        Vec::from_iter(world.living().into_iter().map(|(_, voter)| voter.consensus.state()));
     let (mut cached, mut used) = (BTreeMap::new(), BTreeSet::new());
     for state in states {
         let state = state.lock();

@@ -106,7 +106,7 @@ impl Director {
             {
                 continue;
             }
-            if self.world().post(&name).is_none() && (harmless || kind.needs_disk()) {
+            if self.world().voter(&name).is_none() && (harmless || kind.needs_disk()) {
                 continue;
             }
             self.fail(&name, *kind, &mut chance).await;
@@ -126,23 +126,27 @@ impl Director {
     /// True if the healthy voters without `name` are a majority. A node that returned without data counts only once it
     /// is a voter again and ready.
     fn majority_stays_without(&self, name: &Arc<str>) -> bool {
-        let (world, posts) = (self.world(), self.world().posts());
-        if !posts.iter().any(|(voter, _)| voter == name) {
+        let (world, voters) = (self.world(), self.world().voters());
+        if !voters.iter().any(|(other, _)| other == name) {
             return true;
         }
         let whole = |id: NodeId| {
-            let faults = posts.iter().map(|(_, other)| world.table.fault(id, other.id));
+            let faults = voters.iter().map(|(_, other)| world.table.fault(id, other.id));
             faults.into_iter().all(|fault| fault == LinkFault::default())
         };
-        let well = posts.iter().filter(|(other, post)| {
-            let seated = || post.consensus.voters().contains_key(&post.id);
+        let well = voters.iter().filter(|(other, voter)| {
+            let seated = || voter.consensus.voters().contains_key(&voter.id);
             let is_ready = || {
                 let has_values = world.count_values(|figures| figures.stored > 0);
                 !has_values || world.place(other).is_none_or(|place| place.has_caught_up())
             };
-            other != name && post.life.is_running() && whole(post.id) && seated() && is_ready()
+            other != name
+                && voter.instance.is_running()
+                && whole(voter.id)
+                && seated()
+                && is_ready()
         });
-        well.count() > posts.len() / 2
+        well.count() > voters.len() / 2
     }
 
     async fn fail(&self, name: &Arc<str>, kind: FailureKind, chance: &mut SeededRng) {
@@ -202,7 +206,7 @@ impl Director {
                 self.perform(Action::Restart(who)).await;
             }
             FailureKind::PowerCut => {
-                for (name, _) in self.world().posts() {
+                for (name, _) in self.world().voters() {
                     self.perform(Action::Restart(Who::Named(name))).await;
                 }
             }
@@ -214,7 +218,7 @@ impl Director {
     }
 
     pub(super) fn repair_links(&self, name: &Arc<str>) {
-        let Some((id, ..)) = self.world().soul(name) else { return };
+        let Some((id, ..)) = self.world().process_of(name) else { return };
         self.world().lags().retain(|(_, voter)| *voter != id);
         lock(&self.world().obstructed).retain(|(node, _)| *node != id);
         for other in self.ids() {

@@ -17,25 +17,25 @@ use std::sync::Arc;
 struct FounderWire<'a> {
     world: &'a Arc<World>,
     me: &'a Member,
-    post: &'a SimVoter,
+    voter: &'a SimVoter,
 }
 
-/// Founds a cluster with the nodes at `addresses`, which are sorted. `me` is one of them and belongs to `post`.
+/// Founds a cluster with the nodes at `addresses`, which are sorted. `me` is one of them and belongs to `voter`.
 pub(super) async fn found(
     world: Arc<World>,
     config: Arc<Config>,
     me: Member,
-    post: SimVoter,
+    voter: SimVoter,
     addresses: Vec<String>,
 ) -> Result<()> {
-    post.founding.lock().begin(addresses, &me);
+    voter.founding.lock().begin(addresses, &me);
     let founder = Founder {
         me: me.clone(),
-        state: &post.founding,
-        consensus: &post.consensus,
-        clock: &post.clock,
+        state: &voter.founding,
+        consensus: &voter.consensus,
+        clock: &voter.clock,
         config: &config,
-        transport: FounderWire { world: &world, me: &me, post: &post },
+        transport: FounderWire { world: &world, me: &me, voter: &voter },
     };
     founder.found().await.map(drop)
 }
@@ -44,20 +44,20 @@ impl FounderTransport for FounderWire<'_> {
     async fn call(&self, address: &str) -> Result<Introduction, Refused> {
         let name = self.world.name_at(address);
         let silent = || Refused::ForNow(format!("{address}: no answer"));
-        let Some(post) = self.world.post(&name) else { return Err(silent()) };
-        let them = member(self.world, post.id, &name);
-        let words = self.post.founding.lock().introduce(self.me.clone(), None);
-        let wire = Wire::new(self.world.clone(), self.me.id, self.post.life.clone());
+        let Some(voter) = self.world.voter(&name) else { return Err(silent()) };
+        let them = member(self.world, voter.id, &name);
+        let words = self.voter.founding.lock().introduce(self.me.clone(), None);
+        let wire = Wire::new(self.world.clone(), self.me.id, self.voter.instance.clone());
         let asking = async {
-            wire.pass(&post.life, self.me.id, them.id).await?;
-            post.founding.on_called(&them, &words);
-            let answer = post.founding.lock().introduce(them.clone(), None);
-            wire.pass(&post.life, them.id, self.me.id).await?;
+            wire.pass(&voter.instance, self.me.id, them.id).await?;
+            voter.founding.on_called(&them, &words);
+            let answer = voter.founding.lock().introduce(them.clone(), None);
+            wire.pass(&voter.instance, them.id, self.me.id).await?;
             Ok::<_, Error>(answer)
         };
         // A real founder measures the exchange, with its late answers.
         let within = Limit::CALL.at_least(CALL).of(self.world.slowest_exchange());
-        let answered = tokio::time::timeout(self.post.clock.stretch(within), asking).await;
+        let answered = tokio::time::timeout(self.voter.clock.stretch(within), asking).await;
         answered.ok().and_then(Result::ok).ok_or_else(silent)
     }
 

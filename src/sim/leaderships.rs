@@ -18,25 +18,25 @@ pub(super) async fn watch(world: Arc<World>, job_step: Duration) {
     loop {
         world.clock.sleep(READ_EVERY).await;
         let mut holders = Vec::new();
-        for (_, post) in world.living() {
-            if (post.clock.rate() - 1.0).abs() > MAX_DRIFT + f64::EPSILON {
+        for (_, voter) in world.living() {
+            if (voter.clock.rate() - 1.0).abs() > MAX_DRIFT + f64::EPSILON {
                 return;
             }
-            post.consensus.want_leadership();
-            let (token, until) = last_read.entry(post.id).or_default();
-            if world.bug != Some(Bug::LeaseClockStops) || !post.life.is_frozen() {
-                let (held, now) = (post.consensus.held_leadership(), world.clock.now());
+            voter.consensus.want_leadership();
+            let (token, until) = last_read.entry(voter.id).or_default();
+            if world.bug != Some(Bug::LeaseClockStops) || !voter.instance.is_frozen() {
+                let (held, now) = (voter.consensus.held_leadership(), world.clock.now());
                 if held != *token && (token.is_none() || now >= *until) {
-                    post.consensus.end_callbacks();
+                    voter.consensus.end_callbacks();
                     let is_ignored = world.bug == Some(Bug::CallbacksIgnored);
                     *token =
-                        held.filter(|held| is_ignored || post.consensus.begin_callbacks(*held));
+                        held.filter(|held| is_ignored || voter.consensus.begin_callbacks(*held));
                 }
                 if held == *token {
                     *until = now.after(job_step);
                 }
             }
-            holders.extend(token.map(|token| (post.id, token)));
+            holders.extend(token.map(|token| (voter.id, token)));
         }
         for (_, token) in &holders {
             if std::mem::replace(&mut newest, *token) != *token {

@@ -364,7 +364,7 @@ async fn play(mut spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Resul
         },
     )??;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
-    workers.iter().for_each(|name| nodes.hire(name));
+    workers.iter().for_each(|name| nodes.start_worker(name));
     let crowd = Arc::new(Crowd::default());
     for number in 0..spec.work.as_ref().map_or(0, |work| work.clients) {
         let work = spec.work.clone().unwrap_or_default();
@@ -441,11 +441,11 @@ async fn wait(world: &World, until: Duration, stop_at_violation: bool) {
 }
 
 async fn end_nodes(world: &World) {
-    world.places().iter().for_each(|place| place.life.end());
-    for (_, post) in world.posts() {
-        post.life.end();
-        post.disk.iter().for_each(|(disk, _)| disk.set_hung(false));
-        post.consensus.shutdown().await;
+    world.places().iter().for_each(|place| place.instance.end());
+    for (_, voter) in world.voters() {
+        voter.instance.end();
+        voter.disk.iter().for_each(|(disk, _)| disk.set_hung(false));
+        voter.consensus.shutdown().await;
     }
     world.clear();
 }

@@ -176,15 +176,15 @@ fn gauss(chance: &mut SeededRng) -> f64 {
     radius * (std::f64::consts::TAU * unit(chance)).cos()
 }
 
-/// Measures for one life of a node. The uptime that `loads` gives it at its start counts only in the first life.
+/// Measures for one instance of a node. The uptime that `loads` gives at the start counts only for the first.
 pub(super) async fn measure(
     loads: Arc<Mutex<Loads>>,
     score_fn: Option<ScoreFn>,
     config: Arc<Config>,
-    post: SimVoter,
+    voter: SimVoter,
     is_restarted: bool,
 ) {
-    let SimVoter { clock, consensus, founding, life, .. } = post;
+    let SimVoter { clock, consensus, founding, instance, .. } = voter;
     let lock = || lock(&loads);
     let skipped = match *lock() {
         Loads::Drawn(_) => {
@@ -195,7 +195,7 @@ pub(super) async fn measure(
     let started = clock.now();
     let before_start = skipped + started.since(START);
     let mut scorer = Scorer::new(&config.score, config.election.score_tau);
-    while !life.has_ended() {
+    while !instance.has_ended() {
         let now = clock.now();
         let mut load = lock().sample(skipped + now.since(START));
         load.uptime_s = match is_restarted {

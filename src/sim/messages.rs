@@ -170,8 +170,8 @@ impl World {
         if !self.is_recorded() {
             return;
         }
-        for (node, post) in self.posts() {
-            let (entries, commit) = (post.stores.log.tail(LOG_TAIL), post.consensus.applied().1);
+        for (node, voter) in self.voters() {
+            let (entries, commit) = (voter.stores.log.tail(LOG_TAIL), voter.consensus.applied().1);
             let kept = &mut *lock(&self.recorder.kept);
             let latest = kept.latest.get(&node).and_then(|place| kept.logs.get(*place));
             let is_same = latest.is_some_and(|old| old.entries == entries && old.commit == commit);
@@ -188,7 +188,8 @@ impl World {
             return;
         }
         self.note_logs();
-        let Some(patience) = self.holder(node).and_then(|post| post.consensus.patience()) else {
+        let Some(patience) = self.voter_of(node).and_then(|voter| voter.consensus.patience())
+        else {
             return;
         };
         let (at, node) = (self.elapsed(), self.name_of(node));

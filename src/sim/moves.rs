@@ -34,15 +34,16 @@ impl Director {
     pub(super) async fn move_node(&self, name: &Arc<str>) {
         self.nodes.kill(name).await;
         let world = self.world();
-        let is_dead =
-            |other: &Arc<str>| world.soul(other).is_some_and(|(_, life, _)| life.has_ended());
+        let is_dead = |other: &Arc<str>| {
+            world.process_of(other).is_some_and(|(_, instance, _)| instance.has_ended())
+        };
         let other = world.names().into_iter().find(|other| other != name && is_dead(other));
         let new = format!("moved:{}", world.number());
         let new = other.as_ref().map_or(new, |other| world.address_of(other));
         let old = world.address_of(name);
         lock(&world.moves)
             .extend(other.map(|other| (other, old)).into_iter().chain([(name.clone(), new)]));
-        if let Some((id, ..)) = world.soul(name) {
+        if let Some((id, ..)) = world.process_of(name) {
             world.record_fault(id, id, Record::fault(Cause::MOVED), 0.0);
         }
     }
@@ -51,23 +52,26 @@ impl Director {
 /// Simulates `Meet` and `Join`. While a voter has no leader, or its seat has another address, the voter exchanges
 /// addresses with the voters at the addresses that its operator gave, and asks the leader to move its seat.
 pub(super) async fn announce(world: Arc<World>, name: Arc<str>) {
-    let Some(post) = world.post(&name) else { return };
-    let (me, wire) =
-        (member(&world, post.id, &name), Wire::new(world.clone(), post.id, post.life.clone()));
-    while post.life.awake().await && world.bug != Some(Bug::AddressNotLearned) {
-        let view = post.consensus.view();
+    let Some(voter) = world.voter(&name) else { return };
+    let (me, wire) = (
+        member(&world, voter.id, &name),
+        Wire::new(world.clone(), voter.id, voter.instance.clone()),
+    );
+    while voter.instance.awake().await && world.bug != Some(Bug::AddressNotLearned) {
+        let view = voter.consensus.view();
         let is_lost = view.leader.is_none() || (view.leader == Some(me.id) && !view.ready);
-        if is_lost || post.consensus.seat_address(me.id).is_some_and(|seat| seat != me.address) {
+        if is_lost || voter.consensus.seat_address(me.id).is_some_and(|seat| seat != me.address) {
             for (other_name, other) in world.living() {
-                let (wire, post, me) = (wire.clone(), post.clone(), me.clone());
+                let (wire, voter, me) = (wire.clone(), voter.clone(), me.clone());
                 let there = world.address_of(&other_name);
                 spawn(async move {
-                    if !matches!(wire.carry(&other.life, me.id, other.id).await, Sent::Arrived) {
+                    if !matches!(wire.carry(&other.instance, me.id, other.id).await, Sent::Arrived)
+                    {
                         return;
                     }
                     other.consensus.hear_address(me.id, &me.address);
-                    if matches!(wire.carry(&other.life, other.id, me.id).await, Sent::Arrived) {
-                        post.consensus.hear_address(other.id, &there);
+                    if matches!(wire.carry(&other.instance, other.id, me.id).await, Sent::Arrived) {
+                        voter.consensus.hear_address(other.id, &there);
                     }
                     if other.consensus.view().ready && other.consensus.seat_address(me.id).is_some()
                     {

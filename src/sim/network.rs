@@ -9,7 +9,7 @@ use crate::bugs::{self, Bug};
 use crate::invariants::{Fact, PaperFact};
 use crate::messages::{Content, Fate, Slip, poll_word};
 use crate::places::Place;
-use crate::world::{Incarnation, World};
+use crate::world::{Instance, World};
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
 use futures::stream::{self, BoxStream};
@@ -59,7 +59,7 @@ const TABLE: u8 = 7;
 pub(crate) struct Wire {
     pub(super) world: Arc<World>,
     pub(super) me: NodeId,
-    life: Arc<Incarnation>,
+    instance: Arc<Instance>,
 }
 
 /// A request and how it is recorded.
@@ -98,18 +98,18 @@ impl Sent {
 }
 
 impl Wire {
-    /// The links of `me` during `life`.
-    pub(crate) fn new(world: Arc<World>, me: NodeId, life: Arc<Incarnation>) -> Self {
-        Wire { world, me, life }
+    /// The links of `me` for one `instance` of it.
+    pub(crate) fn new(world: Arc<World>, me: NodeId, instance: Arc<Instance>) -> Self {
+        Wire { world, me, instance }
     }
 
     /// The links of another node.
     pub(super) fn reversed(&self, other: &Place) -> Wire {
-        Wire::new(self.world.clone(), other.member.id, other.life.clone())
+        Wire::new(self.world.clone(), other.member.id, other.instance.clone())
     }
 
     /// Delivers one message between `from` and `towards`.
-    pub(super) async fn carry(&self, to: &Incarnation, from: NodeId, towards: NodeId) -> Sent {
+    pub(super) async fn carry(&self, to: &Instance, from: NodeId, towards: NodeId) -> Sent {
         let world = &self.world;
         // This node has opened the connection, whichever way the message goes.
         let called = if from == self.me { towards } else { from };
@@ -118,16 +118,16 @@ impl Wire {
         }
         let Passage::After(extra) = world.table.passage(from, towards) else { return Sent::Lost };
         world.clock.sleep(world.draw_way(from, towards) + extra).await;
-        if !self.life.awake().await || !to.awake().await {
+        if !self.instance.awake().await || !to.awake().await {
             return Sent::Dead;
         }
         if world.table.fault(from, towards).cut { Sent::Cut } else { Sent::Arrived }
     }
 
-    fn receiver(&self, to: &Target) -> Result<(Arc<Consensus>, Arc<Incarnation>), PeerError> {
-        match self.world.post(&self.world.name_at(&to.address)) {
-            Some(post) if post.life.has_ended() => Err(unreachable(to, "connection refused")),
-            Some(post) if post.id == to.node => Ok((post.consensus, post.life)),
+    fn receiver(&self, to: &Target) -> Result<(Arc<Consensus>, Arc<Instance>), PeerError> {
+        match self.world.voter(&self.world.name_at(&to.address)) {
+            Some(voter) if voter.instance.has_ended() => Err(unreachable(to, "connection refused")),
+            Some(voter) if voter.id == to.node => Ok((voter.consensus, voter.instance)),
             _ => Err(PeerError::Refused {
                 address: to.address.clone(),
                 reason: format!("it is another node, not {}", to.node),
@@ -152,20 +152,20 @@ impl Wire {
         let late = unreachable(&to, "no answer in time");
         let asking = async move {
             let slip = wire.world.sends(request.content, wire.me, to.node);
-            let life = match wire.receiver(&to) {
-                Ok((_, life)) => life,
+            let instance = match wire.receiver(&to) {
+                Ok((_, instance)) => instance,
                 Err(error) => {
                     slip.end(Fate::Unreachable);
                     return Err(error);
                 }
             };
-            wire.carry(&life, wire.me, to.node).await.record(slip).arrival(&to).await?;
+            wire.carry(&instance, wire.me, to.node).await.record(slip).arrival(&to).await?;
             let (consensus, _) = wire.receiver(&to)?;
             wire.world.trace(request.kind, wire.me, to.node, &request.body);
             let answer = ask(consensus).await.map_err(|e| refused(&to, &e))?;
             let content = request.content.answer((request.word)(&answer));
             let slip = wire.world.sends(content, to.node, wire.me);
-            wire.carry(&life, to.node, wire.me).await.record(slip).arrival(&to).await?;
+            wire.carry(&instance, to.node, wire.me).await.record(slip).arrival(&to).await?;
             Ok(answer)
         };
         async move { tokio::time::timeout(within, asking).await.unwrap_or(Err(late)) }.boxed()
@@ -174,7 +174,7 @@ impl Wire {
     /// Delivers a message on a stream: in order, possibly late. Fails if the stream ends.
     pub(super) async fn pass(
         &self,
-        to: &Incarnation,
+        to: &Instance,
         from: NodeId,
         towards: NodeId,
     ) -> Result<(), Error> {
@@ -184,7 +184,7 @@ impl Wire {
     /// The same. Each attempt to send the message is recorded with its `content`.
     pub(super) async fn pass_recorded(
         &self,
-        to: &Incarnation,
+        to: &Instance,
         from: NodeId,
         towards: NodeId,
         content: Option<Content>,
@@ -237,7 +237,9 @@ impl RaftTransport for Wire {
         self.world.note(Fact::Voted { voter: self.me, term, candidate: self.me, logs: None });
         let (asked, me) = (request, self.me);
         let others = || {
-            self.world.holder(me).map_or(0, |post| post.consensus.voters().len().saturating_sub(1))
+            self.world
+                .voter_of(me)
+                .map_or(0, |voter| voter.consensus.voters().len().saturating_sub(1))
         };
         if self.world.is_plain {
             self.world.note_for_paper(PaperFact::Asks { candidate: me, term, others: others() });
@@ -305,13 +307,13 @@ impl RaftTransport for Wire {
     ) -> Reply<AppendReplies> {
         let (wire, to) = (self.clone(), to.clone());
         async move {
-            let (consensus, life) = wire.receiver(&to)?;
+            let (consensus, instance) = wire.receiver(&to)?;
             // Whoever drops the answers resets the stream, and nobody reads further requests.
             let (open, closed) = oneshot::channel::<()>();
             let requests = requests.take_until(closed).boxed();
             let term = Arc::<AtomicU64>::default();
-            let requests = wire.inbound(&to, &life, (lane, term.clone()), requests);
-            let answers = wire.outbound(&to, &life, term, consensus.on_append(lane, requests));
+            let requests = wire.inbound(&to, &instance, (lane, term.clone()), requests);
+            let answers = wire.outbound(&to, &instance, term, consensus.on_append(lane, requests));
             let keep_open = move |answer| {
                 let _open = &open;
                 answer
@@ -330,14 +332,14 @@ impl RaftTransport for Wire {
         let (wire, to) = (self.clone(), to.clone());
         let content = Content::new("snapshot", head.vote.map_or(0, |vote| vote.term));
         async move {
-            let (consensus, life) = wire.receiver(&to)?;
+            let (consensus, instance) = wire.receiver(&to)?;
             let broken = |error: Error| unreachable(&to, &error.to_string());
-            wire.pass_recorded(&life, wire.me, to.node, Some(content)).await.map_err(broken)?;
+            wire.pass_recorded(&instance, wire.me, to.node, Some(content)).await.map_err(broken)?;
             wire.world.trace(SNAPSHOT, wire.me, to.node, &head.encode_to_vec());
             let vote = consensus.on_install_snapshot(head, pieces.map(Ok).boxed()).await;
             let vote = vote.map_err(|error| refused(&to, &error))?;
             let answer = Some(content.answer("received"));
-            wire.pass_recorded(&life, to.node, wire.me, answer).await.map_err(broken)?;
+            wire.pass_recorded(&instance, to.node, wire.me, answer).await.map_err(broken)?;
             Ok(vote)
         }
         .boxed()
@@ -387,11 +389,11 @@ impl RaftTransport for Wire {
                 wire.dial(&to, LONGEST_EXCHANGE).await;
                 return receiver.map(|_| OwnDelays::default());
             }
-            let (consensus, life) = receiver?;
+            let (consensus, instance) = receiver?;
             let broken = |error: Error| unreachable(&to, &error.to_string());
-            wire.pass(&life, wire.me, to.node).await.map_err(broken)?;
+            wire.pass(&instance, wire.me, to.node).await.map_err(broken)?;
             let delays = consensus.on_probe();
-            wire.pass(&life, to.node, wire.me).await.map_err(broken)?;
+            wire.pass(&instance, to.node, wire.me).await.map_err(broken)?;
             let took = wire.world.elapsed() - begun + delays.disk;
             wire.world.note(Fact::Exchanged { node: wire.me, peer: to.node, is_vote: false, took });
             Ok(delays)
@@ -402,11 +404,11 @@ impl RaftTransport for Wire {
     fn tether(&self, to: &Target) -> Reply<()> {
         let (wire, to) = (self.clone(), to.clone());
         async move {
-            let (_, life) = wire.receiver(&to)?;
-            life.over().await;
+            let (_, instance) = wire.receiver(&to)?;
+            instance.over().await;
             // The last packet of a dead process is delivered like any other.
             let slip = wire.world.sends(Content::new("closed", 0), to.node, wire.me);
-            match wire.carry(&Incarnation::default(), to.node, wire.me).await.record(slip) {
+            match wire.carry(&Instance::default(), to.node, wire.me).await.record(slip) {
                 Sent::Arrived => Ok(()),
                 Sent::Lost | Sent::Cut | Sent::Dead => pending().await,
             }
@@ -423,13 +425,13 @@ impl RaftTransport for Wire {
         let dialling = async move {
             // The kernel accepts connections even for a paused process.
             for (from, towards) in [(wire.me, to.node), (to.node, wire.me)] {
-                match wire.carry(&Incarnation::default(), from, towards).await {
+                match wire.carry(&Instance::default(), from, towards).await {
                     Sent::Arrived => {}
                     Sent::Lost | Sent::Cut | Sent::Dead => return pending().await,
                 }
             }
-            match wire.world.post(&wire.world.name_at(&to.address)) {
-                Some(post) if !post.life.has_ended() => Dialled::Accepted,
+            match wire.world.voter(&wire.world.name_at(&to.address)) {
+                Some(voter) if !voter.instance.has_ended() => Dialled::Accepted,
                 _ => Dialled::Refused,
             }
         };
@@ -438,7 +440,7 @@ impl RaftTransport for Wire {
     }
 
     fn test_link(&self, to: &Target, _: LinkTest, ttl: Duration) -> BoxFuture<'static, bool> {
-        let answers = |(_, life): (_, Arc<Incarnation>)| life.is_running();
+        let answers = |(_, instance): (_, Arc<Instance>)| instance.is_running();
         let takes = self.world.test_link(self.me, to.node);
         let takes = takes.filter(|takes| *takes < ttl && self.receiver(to).is_ok_and(answers));
         let world = self.world.clone();
@@ -460,19 +462,19 @@ impl Wire {
     fn inbound(
         &self,
         to: &Target,
-        life: &Arc<Incarnation>,
+        instance: &Arc<Instance>,
         (lane, sent_in): (Lane, Arc<AtomicU64>),
         requests: BoxStream<'static, pb::AppendEntries>,
     ) -> BoxStream<'static, Result<pb::AppendEntries, Error>> {
-        let (wire, node, life) = (self.clone(), to.node, life.clone());
-        let (mine, world) = (self.life.clone(), self.world.clone());
+        let (wire, node, instance) = (self.clone(), to.node, instance.clone());
+        let (mine, world) = (self.instance.clone(), self.world.clone());
         let last = self.clone();
         let ended = stream::once(async move {
             // If the sender's process died, the stream breaks. If the library only closed the stream, it ends normally.
             if !mine.has_ended() {
                 return None;
             }
-            match last.carry(&Incarnation::default(), last.me, node).await {
+            match last.carry(&Instance::default(), last.me, node).await {
                 Sent::Lost | Sent::Cut => pending().await,
                 Sent::Arrived | Sent::Dead => {
                     Some(Err(Error::Consensus { problem: "connection reset".to_owned() }))
@@ -482,7 +484,7 @@ impl Wire {
         let ended = ended.filter_map(future::ready);
         requests
             .map(move |request| {
-                let (wire, life) = (wire.clone(), life.clone());
+                let (wire, instance) = (wire.clone(), instance.clone());
                 async move {
                     let term = request.vote.map_or(0, |vote| vote.term);
                     let kind = match (lane, request.entries.is_empty()) {
@@ -492,7 +494,7 @@ impl Wire {
                     };
                     let content = Some(Content::new(kind, term));
                     let lags = || wire.world.lags().contains(&(wire.me, node));
-                    while !request.entries.is_empty() && lags() && !wire.life.has_ended() {
+                    while !request.entries.is_empty() && lags() && !wire.instance.has_ended() {
                         wire.world.clock.sleep(LAG_CHECK).await;
                     }
                     if wire.world.loses_as_large(wire.me, &request) {
@@ -500,7 +502,7 @@ impl Wire {
                         wire.world.clock.sleep(KEEP_ALIVE).await;
                         return Err(Error::Consensus { problem: "no acknowledgement".to_owned() });
                     }
-                    wire.pass_recorded(&life, wire.me, node, content).await?;
+                    wire.pass_recorded(&instance, wire.me, node, content).await?;
                     wire.world.trace(APPEND, wire.me, node, &request.encode_to_vec());
                     Ok(request)
                 }
@@ -520,14 +522,14 @@ impl Wire {
     fn outbound(
         &self,
         to: &Target,
-        life: &Arc<Incarnation>,
+        instance: &Arc<Instance>,
         sent_in: Arc<AtomicU64>,
         answers: BoxStream<'static, hustings_core::error::Result<pb::AppendResult>>,
     ) -> AppendReplies {
-        let (wire, to, life) = (self.clone(), to.clone(), life.clone());
+        let (wire, to, instance) = (self.clone(), to.clone(), instance.clone());
         answers
             .map(move |answer| {
-                let (wire, to, life) = (wire.clone(), to.clone(), life.clone());
+                let (wire, to, instance) = (wire.clone(), to.clone(), instance.clone());
                 let (voter, term) = (to.node, sent_in.load(SeqCst));
                 if let Ok(answer) = &answer {
                     let refused_in = answer.higher_vote.map(|vote| vote.term);
@@ -540,7 +542,7 @@ impl Wire {
                 async move {
                     wire.world.waits(to.node);
                     let content = answer.as_ref().ok().map(|answer| append_answer(answer, term));
-                    let sent = wire.pass_recorded(&life, to.node, wire.me, content).await;
+                    let sent = wire.pass_recorded(&instance, to.node, wire.me, content).await;
                     sent.map_err(|e| unreachable(&to, &e.to_string()))?;
                     let answer = answer.map_err(|e| refused(&to, &e))?;
                     wire.world.trace(APPENDED, to.node, wire.me, &answer.encode_to_vec());

@@ -7,7 +7,7 @@ use crate::loads::{Loads, ScoreFn, measure};
 use crate::network::Wire;
 use crate::places::{Place, Tenant};
 use crate::work::{Work, content, word};
-use crate::world::{Incarnation, SimVoter, World};
+use crate::world::{Instance, SimVoter, World};
 use crate::{Spec, founding, moves, timetable};
 use hustings_core::config::Config;
 use hustings_core::error::{Error, Result};
@@ -55,7 +55,7 @@ pub(crate) struct Nodes {
     work: Option<Work>,
     loads: Arc<BTreeMap<Arc<str>, Arc<Mutex<Loads>>>>,
     score_fn: Option<ScoreFn>,
-    lives: Arc<Mutex<u64>>,
+    instances: Arc<Mutex<u64>>,
 }
 
 impl Nodes {
@@ -70,7 +70,7 @@ impl Nodes {
             work: spec.work.clone(),
             loads: Arc::new(names.iter().cloned().zip(loads).collect()),
             score_fn: spec.score_fn.clone(),
-            lives: Arc::default(),
+            instances: Arc::default(),
         }
     }
 
@@ -83,8 +83,8 @@ impl Nodes {
 
     /// New ids for all voters.
     pub(crate) fn new_founders(&self) -> Vec<(NodeId, Arc<str>)> {
-        let names = self.world.posts().into_iter().map(|(name, _)| name);
-        names.map(|name| (NodeId(NEWCOMERS + self.next_life()), name)).collect()
+        let names = self.world.voters().into_iter().map(|(name, _)| name);
+        names.map(|name| (NodeId(NEWCOMERS + self.next_instance()), name)).collect()
     }
 
     /// Starts the dead voters empty, and lets them found a new cluster in the background.
@@ -96,13 +96,13 @@ impl Nodes {
         }
     }
 
-    /// Starts the dead voter `post` as the only voter of a cluster that continues its log.
-    pub(crate) async fn continue_alone(&self, name: &Arc<str>, post: &SimVoter) -> Result<()> {
-        let voter = Voter { address: self.world.address_of(name), name: name.to_string() };
+    /// Starts the dead `voter` as the only voter of a cluster that continues its log.
+    pub(crate) async fn continue_alone(&self, name: &Arc<str>, voter: &SimVoter) -> Result<()> {
+        let seat = Voter { address: self.world.address_of(name), name: name.to_string() };
         let (former, wall_ms) =
-            (ClusterId(self.next_life().into()), self.world.clock.today_us() / 1_000);
-        force_in_memory(&post.stores, former, (post.id, voter), wall_ms)?;
-        self.start(name, post.id, Home::Memory(post.stores.clone(), post.medium.clone())).await
+            (ClusterId(self.next_instance().into()), self.world.clock.today_us() / 1_000);
+        force_in_memory(&voter.stores, former, (voter.id, seat), wall_ms)?;
+        self.start(name, voter.id, Home::Memory(voter.stores.clone(), voter.medium.clone())).await
     }
 
     async fn start_founders(&self, founders: &[(NodeId, Arc<str>)]) -> Result<()> {
@@ -122,9 +122,9 @@ impl Nodes {
         let mut addresses: Vec<String> = members.iter().map(|m| m.address.clone()).collect();
         addresses.sort();
         let founding = members.into_iter().filter_map(|me| {
-            let (world, config, post) =
-                (self.world.clone(), self.config.clone(), self.world.post(&me.name)?);
-            Some(founding::found(world, config, me, post, addresses.clone()))
+            let (world, config, voter) =
+                (self.world.clone(), self.config.clone(), self.world.voter(&me.name)?);
+            Some(founding::found(world, config, me, voter, addresses.clone()))
         });
         futures::future::try_join_all(founding).await.map(drop)
     }
@@ -146,31 +146,31 @@ impl Nodes {
                 (stores, Medium::Disk(storage.clone()), Some((disk, storage)))
             }
         };
-        let life = Arc::new(Incarnation::default());
+        let instance = Arc::new(Instance::default());
         let clock = world.clock.twin();
         let (applied, changes) = unbounded_channel();
-        let (told, teller, writer) = (world.clone(), name.clone(), life.clone());
+        let (told, writer_name, writer) = (world.clone(), name.clone(), instance.clone());
         let consensus = Consensus::start(ConsensusOptions {
             me: id,
             address: world.address_of(name),
             config: self.config.clone(),
             clock: clock.clone(),
-            peers: Arc::new(Wire::new(world.clone(), id, life.clone())),
+            peers: Arc::new(Wire::new(world.clone(), id, instance.clone())),
             stores: stores.clone(),
             records: Arc::new(move |record| {
                 // Nobody reads what a process writes while it dies.
                 if !writer.has_ended() {
-                    told.record(id, &teller, record);
+                    told.record(id, &writer_name, record);
                 }
             }),
             applied,
         })
         .await?;
-        let number = self.next_life();
+        let number = self.next_instance();
         let (founding, started) = (Arc::default(), world.elapsed());
-        let post = SimVoter {
+        let voter = SimVoter {
             id,
-            life: life.clone(),
+            instance: instance.clone(),
             consensus,
             clock,
             founding,
@@ -179,16 +179,17 @@ impl Nodes {
             medium,
             started,
         };
-        spawn(self.clone().end_with_disk(name.clone(), post.clone()));
-        self.watch_log(name.clone(), post.clone());
-        let is_restarted = world.post(name).is_some();
-        world.take_post(name, post.clone());
+        spawn(self.clone().end_with_disk(name.clone(), voter.clone()));
+        self.watch_log(name.clone(), voter.clone());
+        let is_restarted = world.voter(name).is_some();
+        world.insert_voter(name, voter.clone());
         world.note(Fact::Started { node: id });
         world.record(id, name, Record::new(RecordKind::NodeStarted));
         let place = self.work.as_ref().map(|work| {
-            let (name, clock) = (name.clone(), post.clock.clone());
-            let (consensus, medium) = (Some(post.consensus.clone()), post.medium.clone());
-            let tenant = Tenant { id, name, incarnation: number, life, clock, consensus, medium };
+            let (name, clock) = (name.clone(), voter.clock.clone());
+            let (consensus, medium) = (Some(voter.consensus.clone()), voter.medium.clone());
+            let tenant =
+                Tenant { id, name, incarnation: number, instance, clock, consensus, medium };
             Place::open(&world, &self.config, work, tenant)
         });
         let Ok(place) = place.transpose() else {
@@ -196,41 +197,41 @@ impl Nodes {
             self.kill(name).await;
             return Ok(());
         };
-        self.watch_disk(name, &post, place.as_ref());
-        spawn(watch_applied(world, name.clone(), post.clone(), place, number, changes));
-        self.measure(name, post, is_restarted);
+        self.watch_disk(name, &voter, place.as_ref());
+        spawn(watch_applied(world, name.clone(), voter.clone(), place, number, changes));
+        self.measure(name, voter, is_restarted);
         Ok(())
     }
 
-    fn watch_disk(&self, name: &Arc<str>, post: &SimVoter, place: Option<&Place>) {
+    fn watch_disk(&self, name: &Arc<str>, voter: &SimVoter, place: Option<&Place>) {
         let is_watched = self.world.bug != Some(Bug::HungDiskIgnored);
-        let Some((_, storage)) = post.disk.clone().filter(|_| is_watched) else { return };
-        let (world, id, name) = (self.world.clone(), post.id, name.clone());
+        let Some((_, storage)) = voter.disk.clone().filter(|_| is_watched) else { return };
+        let (world, id, name) = (self.world.clone(), voter.id, name.clone());
         let watch = DiskWatch {
             storage,
-            consensus: Some(post.consensus.clone()),
+            consensus: Some(voter.consensus.clone()),
             driver: place.map(|place| place.driver.clone()),
-            clock: post.clock.clone(),
+            clock: voter.clock.clone(),
             timeout: self.config.limits.disk_timeout,
             records: Box::new(move |record| world.record(id, &name, record)),
         };
-        spawn(post.life.clone().run(watch.run()));
+        spawn(voter.instance.clone().run(watch.run()));
     }
 
     /// Lets a voter that has lost confirmed entries rejoin under a new id, as a real node does. Without a rollback of
     /// its disk, no voter may find that, or that a leader contradicts it.
-    fn watch_log(&self, name: Arc<str>, post: SimVoter) {
+    fn watch_log(&self, name: Arc<str>, voter: SimVoter) {
         let this = self.clone();
         let watch = async move {
-            let found = post.life.clone().run(post.consensus.inconsistency());
+            let found = voter.instance.clone().run(voter.consensus.inconsistency());
             let Some(found) = found.await else { return };
             let is_explained = matches!(found, Inconsistency::RolledBack { .. })
-                && lock(&this.world.rolled_back).contains(&post.id);
+                && lock(&this.world.rolled_back).contains(&voter.id);
             if !is_explained {
                 this.world.broken("G5", format!("{name} has lost what it confirmed: {found:?}"));
             }
             if this.world.bug != Some(Bug::RollbackIgnored) && this.kill(&name).await {
-                let id = NodeId(NEWCOMERS + this.next_life());
+                let id = NodeId(NEWCOMERS + this.next_instance());
                 this.world.record(id, &name, Record::new(RecordKind::Rejoined));
                 if this.start(&name, id, this.new_home()).await.is_ok() {
                     spawn(take_seat(this.world.clone(), name, id));
@@ -242,57 +243,59 @@ impl Nodes {
 
     /// Gives the dead voter `name` an earlier copy of its disk.
     pub(crate) fn replace_disk(&self, name: &Arc<str>, disk: SimulatedDisk) {
-        let Some(mut post) = self.world.post(name) else { return };
-        post.disk = post.disk.map(|(_, storage)| (disk, storage));
-        lock(&self.world.rolled_back).insert(post.id);
-        self.world.take_post(name, post);
+        let Some(mut voter) = self.world.voter(name) else { return };
+        voter.disk = voter.disk.map(|(_, storage)| (disk, storage));
+        lock(&self.world.rolled_back).insert(voter.id);
+        self.world.insert_voter(name, voter);
     }
 
     /// Starts a node that does not vote, with an id of its own.
-    pub(crate) fn hire(&self, name: &Arc<str>) {
+    pub(crate) fn start_worker(&self, name: &Arc<str>) {
         let Some(work) = &self.work else { return };
-        let incarnation = self.next_life();
+        let incarnation = self.next_instance();
         let (id, clock) = (NodeId(WORKERS + incarnation), self.world.clock.twin());
-        let (life, name) = (Arc::default(), name.clone());
+        let (instance, name) = (Arc::default(), name.clone());
         let (consensus, medium) = Default::default();
-        let tenant = Tenant { id, name: name.clone(), incarnation, life, clock, consensus, medium };
+        let tenant =
+            Tenant { id, name: name.clone(), incarnation, instance, clock, consensus, medium };
         if Place::open(&self.world, &self.config, work, tenant).is_ok() {
             self.world.record(id, &name, Record::new(RecordKind::NodeStarted));
         }
     }
 
-    fn next_life(&self) -> u64 {
-        let mut lives = lock(&self.lives);
-        *lives += 1;
-        *lives
+    fn next_instance(&self) -> u64 {
+        let mut instances = lock(&self.instances);
+        *instances += 1;
+        *instances
     }
 
-    fn measure(&self, name: &Arc<str>, post: SimVoter, is_restarted: bool) {
+    fn measure(&self, name: &Arc<str>, voter: SimVoter, is_restarted: bool) {
         let (loads, score_fn) = (self.loads.get(name).cloned(), self.score_fn.clone());
         let config = self.config.clone();
         spawn(async move {
             match loads {
-                Some(loads) => measure(loads, score_fn, config, post, is_restarted).await,
+                Some(loads) => measure(loads, score_fn, config, voter, is_restarted).await,
                 // All nodes measure the same.
-                None => post.founding.on_score(post.consensus.own_score()),
+                None => voter.founding.on_score(voter.consensus.own_score()),
             }
         });
     }
 
     /// Ends a node without a shutdown.
     pub(crate) async fn kill(&self, name: &str) -> bool {
-        let Some((id, life, _)) = self.world.soul(name).filter(|(_, life, _)| !life.has_ended())
+        let Some((id, instance, _)) =
+            self.world.process_of(name).filter(|(_, instance, _)| !instance.has_ended())
         else {
             return false;
         };
-        life.end();
+        instance.end();
         self.world.record_fault(id, id, Record::fault(Cause::KILLED), 0.0);
-        if let Some(post) = self.world.post(name) {
-            if let Some((disk, storage)) = &post.disk {
+        if let Some(voter) = self.world.voter(name) {
+            if let Some((disk, storage)) = &voter.disk {
                 disk.set_hung(false);
                 storage.halt();
             }
-            post.consensus.shutdown().await;
+            voter.consensus.shutdown().await;
         }
         true
     }
@@ -302,51 +305,51 @@ impl Nodes {
         if !self.kill(name).await {
             return false;
         }
-        if let Some(mut post) = self.world.post(name)
-            && let Some((disk, storage)) = post.disk
+        if let Some(mut voter) = self.world.voter(name)
+            && let Some((disk, storage)) = voter.disk
         {
-            post.disk = Some((disk.reopened(Down::Power(seed)), storage));
-            self.world.take_post(&Arc::from(name), post);
+            voter.disk = Some((disk.reopened(Down::Power(seed)), storage));
+            self.world.insert_voter(&Arc::from(name), voter);
         }
         true
     }
 
     /// The simulated disk of a voter, if it has one.
     pub(crate) fn disk(&self, name: &str) -> Option<(NodeId, SimulatedDisk)> {
-        let post = self.world.post(name)?;
-        post.disk.map(|(disk, _)| (post.id, disk))
+        let voter = self.world.voter(name)?;
+        voter.disk.map(|(disk, _)| (voter.id, disk))
     }
 
     /// Ends a node whose disk fails, as a real node does. Unsynced data may be lost.
-    async fn end_with_disk(self, name: Arc<str>, post: SimVoter) {
-        let Some((_, storage)) = &post.disk else { return };
-        if post.life.clone().run(storage.health().wait()).await.is_some() {
-            self.world.record_fault(post.id, post.id, Record::fault(Cause::DISK_FAILED), 0.0);
+    async fn end_with_disk(self, name: Arc<str>, voter: SimVoter) {
+        let Some((_, storage)) = &voter.disk else { return };
+        if voter.instance.clone().run(storage.health().wait()).await.is_some() {
+            self.world.record_fault(voter.id, voter.id, Record::fault(Cause::DISK_FAILED), 0.0);
             self.cut_power(&name, random_u64()).await;
         }
     }
 
     /// Restarts a dead node.
     pub(crate) async fn restart(&self, name: &str) -> Result<bool> {
-        if self.world.soul(name).is_none_or(|(_, life, _)| !life.has_ended()) {
+        if self.world.process_of(name).is_none_or(|(_, instance, _)| !instance.has_ended()) {
             return Ok(false);
         }
         let name: Arc<str> = Arc::from(name);
-        let Some(post) = self.world.post(&name) else {
-            self.hire(&name);
+        let Some(voter) = self.world.voter(&name) else {
+            self.start_worker(&name);
             return Ok(true);
         };
-        let kept = match (crate::bugs::surviving(self.world.bug, &post), &post.disk) {
+        let kept = match (crate::bugs::surviving(self.world.bug, &voter), &voter.disk) {
             (Some((id, stores)), _) => Some((id, Home::Memory(stores, Medium::default()))),
-            (None, Some((disk, _))) => Some((post.id, Home::Disk(disk.reopened(Down::Process)))),
-            (None, None) => {
-                self.disk.then(|| (post.id, Home::Memory(post.stores.clone(), post.medium.clone())))
-            }
+            (None, Some((disk, _))) => Some((voter.id, Home::Disk(disk.reopened(Down::Process)))),
+            (None, None) => self
+                .disk
+                .then(|| (voter.id, Home::Memory(voter.stores.clone(), voter.medium.clone()))),
         };
-        let newcomer = || (NodeId(NEWCOMERS + self.next_life()), self.new_home());
+        let newcomer = || (NodeId(NEWCOMERS + self.next_instance()), self.new_home());
         let (mut id, home) = kept.unwrap_or_else(newcomer);
         self.world.record_fault(id, id, Record::fault(Cause::RESTARTED), 0.0);
-        let full = post.disk.as_ref().is_some_and(|(disk, _)| disk.is_full());
+        let full = voter.disk.as_ref().is_some_and(|(disk, _)| disk.is_full());
         match self.start(&name, id, home).await {
             // A node does not start with damaged data. Its operator gives it an empty disk and a new id.
             Err(Error::CorruptLog { .. } | Error::Storage { .. }) if !full => {
@@ -360,7 +363,7 @@ impl Nodes {
         if lock(&self.world.moves).contains_key(&name) {
             spawn(moves::announce(self.world.clone(), name.clone()));
         }
-        if id != post.id {
+        if id != voter.id {
             spawn(take_seat(self.world.clone(), name, id));
         }
         Ok(true)
@@ -368,9 +371,9 @@ impl Nodes {
 
     /// Asks the leader to make `name` a voter, or to remove its seat.
     pub(crate) fn change_seat(&self, name: &str, seated: bool) {
-        let Some(post) = self.world.post(name) else { return };
+        let Some(voter) = self.world.voter(name) else { return };
         for leader in self.world.leaders() {
-            let (id, member) = (post.id, member(&self.world, post.id, name));
+            let (id, member) = (voter.id, member(&self.world, voter.id, name));
             spawn(async move {
                 // The answer does not matter here: the invariants check the group afterwards.
                 let _ = match seated {
@@ -383,11 +386,11 @@ impl Nodes {
 
     /// Pauses a node. Messages to it are delayed, not lost.
     pub(crate) fn freeze(&self, name: &str) -> bool {
-        let Some((id, life, clock)) = self.world.soul(name) else { return false };
-        if life.has_ended() || life.is_frozen() {
+        let Some((id, instance, clock)) = self.world.process_of(name) else { return false };
+        if instance.has_ended() || instance.is_frozen() {
             return false;
         }
-        life.set_frozen(true);
+        instance.set_frozen(true);
         clock.freeze();
         self.world.record_fault(id, id, Record::fault(Cause::FROZEN), 0.0);
         true
@@ -395,12 +398,13 @@ impl Nodes {
 
     /// Resumes a paused node.
     pub(crate) fn resume(&self, name: &str) -> bool {
-        let Some((id, life, clock)) = self.world.soul(name).filter(|(_, life, _)| life.is_frozen())
+        let Some((id, instance, clock)) =
+            self.world.process_of(name).filter(|(_, instance, _)| instance.is_frozen())
         else {
             return false;
         };
         clock.resume();
-        life.set_frozen(false);
+        instance.set_frozen(false);
         self.nudge(name);
         self.world.record_fault(id, id, Record::fault(Cause::RESUMED), 0.0);
         true
@@ -408,8 +412,8 @@ impl Nodes {
 
     /// Wakes all timers of a node, because its clock has changed.
     pub(crate) fn nudge(&self, name: &str) {
-        if let Some(post) = self.world.post(name) {
-            post.consensus.nudge();
+        if let Some(voter) = self.world.voter(name) {
+            voter.consensus.nudge();
         }
         if let Some(place) = self.world.place(name) {
             place.driver.handle(Event::TimerFired);
@@ -427,8 +431,8 @@ pub(super) fn member(world: &World, id: NodeId, name: &str) -> Member {
 async fn take_seat(world: Arc<World>, name: Arc<str>, new: NodeId) {
     loop {
         world.clock.sleep(JOIN_EVERY).await;
-        let Some(post) = world.post(&name).filter(|post| post.id == new) else { return };
-        if post.life.has_ended() {
+        let Some(voter) = world.voter(&name).filter(|voter| voter.id == new) else { return };
+        if voter.instance.has_ended() {
             continue;
         }
         let Some(leader) = world.leaders().next() else { continue };
@@ -476,26 +480,26 @@ fn note_changes(world: &World, name: &Arc<str>, node: NodeId, index: LogIndex, c
     }
 }
 
-/// Passes the entries that one life of a node applies to the invariants.
+/// Passes the entries that one instance of a node applies to the invariants.
 async fn watch_applied(
     world: Arc<World>,
     name: Arc<str>,
-    post: SimVoter,
+    voter: SimVoter,
     place: Option<Place>,
-    life: u64,
+    number: u64,
     mut changes: UnboundedReceiver<(LogIndex, Vec<Change>)>,
 ) {
     while let Some((index, changes)) = changes.recv().await {
-        if post.life.has_ended() {
+        if voter.instance.has_ended() {
             return;
         }
         world.note_logs();
-        let entry = post.stores.log.entry(index);
+        let entry = voter.stores.log.entry(index);
         if let Some(place) = &place {
             if let Some(entry) = &entry {
-                world.read(&post, entry, &changes);
+                world.read(&voter, entry, &changes);
             }
-            note_changes(&world, &name, post.id, index, &changes);
+            note_changes(&world, &name, voter.id, index, &changes);
             place.driver.handle(Event::Applied { index, changes });
         }
         // Entries that came in a snapshot or were already purged are not checked.
@@ -511,8 +515,13 @@ async fn watch_applied(
                 .iter()
                 .map(|set| set.iter().copied().map(NodeId).collect())
                 .collect();
-            world.note(Fact::Grouped { node: post.id, index, voters });
+            world.note(Fact::Grouped { node: voter.id, index, voters });
         }
-        world.note(Fact::Applied { node: post.id, life, index, entry: (term, content) });
+        world.note(Fact::Applied {
+            node: voter.id,
+            instance: number,
+            index,
+            entry: (term, content),
+        });
     }
 }

@@ -5,7 +5,7 @@ use crate::network::{Sent, Wire};
 use crate::runners::Runners;
 use crate::tampering;
 use crate::work::Work;
-use crate::world::{Incarnation, World};
+use crate::world::{Instance, World};
 use bytes::Bytes;
 use hustings_core::config::Config;
 use hustings_core::error::Result;
@@ -42,11 +42,11 @@ const IDLE: f64 = 0.9;
 /// A node caches this fraction of the store.
 const CACHE_SHARE: u64 = 8;
 
-/// The task half of a node, for one life of the node.
+/// The task half of a node, for one instance of the node.
 #[derive(Clone)]
 pub struct Place {
     pub member: Member,
-    pub(crate) life: Arc<Incarnation>,
+    pub(crate) instance: Arc<Instance>,
     pub clock: Clock,
     pub config: Arc<Config>,
     /// Only on voters.
@@ -61,7 +61,7 @@ pub struct Tenant {
     pub name: Arc<str>,
     /// Counts the starts under this id.
     pub incarnation: u64,
-    pub(crate) life: Arc<Incarnation>,
+    pub(crate) instance: Arc<Instance>,
     pub clock: Clock,
     /// Only on voters.
     pub consensus: Option<Arc<Consensus>>,
@@ -76,7 +76,7 @@ impl Place {
         work: &Work,
         tenant: Tenant,
     ) -> Result<Place> {
-        let Tenant { id, name, incarnation, life, clock, consensus, medium } = tenant;
+        let Tenant { id, name, incarnation, instance, clock, consensus, medium } = tenant;
         let (driver, inputs) = DriverHandle::new(&name);
         let member = Member {
             id,
@@ -90,7 +90,7 @@ impl Place {
             ..Member::default()
         };
         let state = consensus.as_ref().map_or_else(Replica::default, |c| c.state());
-        let wire = Arc::new(Wire::new(world.clone(), id, life.clone()));
+        let wire = Arc::new(Wire::new(world.clone(), id, instance.clone()));
         let values = Values::start(ValuesOptions {
             me: id,
             config: config.clone(),
@@ -109,7 +109,7 @@ impl Place {
         let place = Place {
             values: values.clone(),
             member: member.clone(),
-            life: life.clone(),
+            instance: instance.clone(),
             clock: clock.clone(),
             config: config.clone(),
             consensus: consensus.clone(),
@@ -120,7 +120,7 @@ impl Place {
         let history = Arc::new(History::with_clock(id, &name, ROWS, move || wall.today_us()));
         let (ends, ended) = unbounded_channel();
         let runners =
-            Runners::new(world.clone(), (id, name.clone()), life.clone(), work.clone(), ends);
+            Runners::new(world.clone(), (id, name.clone()), instance.clone(), work.clone(), ends);
         let commit = consensus.clone().map(|consensus| {
             let committer = Arc::new(Committer::start(consensus.clone()));
             tampering::between(world, committer, consensus)
@@ -145,13 +145,13 @@ impl Place {
             cluster_id: Arc::default(),
             observers: Vec::new(),
         });
-        spawn(life.clone().run(task_loop.run(inputs)));
+        spawn(instance.clone().run(task_loop.run(inputs)));
         let load = Load { cpu_available: IDLE, ..Load::default() };
         driver.handle(Event::Measured { load, score: IDLE });
         spawn(copy_rows(world.clone(), place.clone(), name.clone(), history));
-        spawn(life.run(place.leader.clone().follow(driver)));
+        spawn(instance.run(place.leader.clone().follow(driver)));
         spawn(place.clone().stay_joined(world.clone()));
-        world.take_place(&name, place.clone());
+        world.insert_place(&name, place.clone());
         Ok(place)
     }
 
@@ -162,16 +162,16 @@ impl Place {
 
     /// True if the task loop leads and has the lease of its quorum.
     pub fn leads(&self) -> bool {
-        self.leader.leads() && !self.life.has_ended()
+        self.leader.leads() && !self.instance.has_ended()
     }
 
     /// Asks the leader to admit this node, at least once, and again whenever no leader's stream is open.
     async fn stay_joined(self, world: Arc<World>) {
         let (mut wait, mut introduced) = (ROUND, false);
-        let wire = Wire::new(world.clone(), self.member.id, self.life.clone());
+        let wire = Wire::new(world.clone(), self.member.id, self.instance.clone());
         loop {
             world.clock.sleep(wait).await;
-            if !self.life.awake().await {
+            if !self.instance.awake().await {
                 return;
             }
             if introduced && self.leader.is_connected() {
@@ -187,7 +187,8 @@ impl Place {
 
     async fn join(&self, wire: &Wire, leader: &Place) -> bool {
         let (me, them) = (self.member.id, leader.member.id);
-        if !matches!(wire.carry(&leader.life, me, them).await, Sent::Arrived) || !leader.leads() {
+        if !matches!(wire.carry(&leader.instance, me, them).await, Sent::Arrived) || !leader.leads()
+        {
             return false;
         }
         let check = |answer| Request::CheckNewcomer(self.member.clone(), answer);
@@ -195,14 +196,14 @@ impl Place {
             return false;
         }
         leader.driver.handle(Event::JoinAsked { member: self.member.clone() });
-        matches!(wire.carry(&leader.life, them, me).await, Sent::Arrived)
+        matches!(wire.carry(&leader.instance, them, me).await, Sent::Arrived)
     }
 }
 
 /// Copies the history of the task loop to the world, without the loads that have not changed.
 async fn copy_rows(world: Arc<World>, place: Place, name: Arc<str>, history: Arc<History>) {
     let (mut after, mut loads) = (0, BTreeMap::new());
-    while place.life.clone().run(history.grown(after)).await.is_some() {
+    while place.instance.clone().run(history.grown(after)).await.is_some() {
         let (rows, next) = history.after(after, ROWS as usize);
         after = next;
         for record in rows.iter().map(|row| &row.record) {

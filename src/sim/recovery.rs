@@ -48,7 +48,7 @@ pub(super) async fn operate(nodes: Nodes, ledger: Arc<Ledger>) {
                 let wrong = oldest.filter(|_| world.bug == Some(Bug::OlderLogContinued));
                 force(&nodes, &ledger, wrong.unwrap_or(survivor), &running).await;
             }
-            Diagnosis::Empty if running.len() == world.posts().len() => {
+            Diagnosis::Empty if running.len() == world.voters().len() => {
                 let stopped = stop_all(&nodes).await;
                 let founders = nodes.new_founders();
                 let voters = founders.iter().map(|(id, _)| *id).collect();
@@ -62,25 +62,27 @@ pub(super) async fn operate(nodes: Nodes, ledger: Arc<Ledger>) {
     }
 }
 
-fn standing(world: &World, (name, post): &(Arc<str>, SimVoter)) -> Standing {
+fn standing(world: &World, (name, voter): &(Arc<str>, SimVoter)) -> Standing {
     let info = VoterInfo { name: name.to_string(), address: world.address_of(name) };
-    Standing { info, ..post.consensus.standing() }
+    Standing { info, ..voter.consensus.standing() }
 }
 
 async fn force(nodes: &Nodes, ledger: &Ledger, survivor: NodeId, running: &[(Arc<str>, SimVoter)]) {
     let world = &nodes.world;
-    let Some((name, post)) = running.iter().find(|(_, post)| post.id == survivor) else { return };
+    let Some((name, voter)) = running.iter().find(|(_, voter)| voter.id == survivor) else {
+        return;
+    };
     let stopped = stop_all(nodes).await;
-    let last = position(post.stores.last_log().as_ref());
+    let last = position(voter.stores.last_log().as_ref());
     for (other, known) in running.iter().filter(|(_, known)| known.consensus.applied() > last) {
         let applied = known.consensus.applied();
         let problem =
             format!("{name} continues from {last:?}, and {other} has applied {applied:?}");
         world.broken("G5", problem);
     }
-    let (common, voters) = (post.consensus.applied().1, BTreeSet::from([survivor]));
+    let (common, voters) = (voter.consensus.applied().1, BTreeSet::from([survivor]));
     rewind(world, ledger, &Cut { common, last: last.1, voters });
-    if let Err(error) = nodes.continue_alone(name, post).await {
+    if let Err(error) = nodes.continue_alone(name, voter).await {
         world.broken("G16", format!("{name} cannot continue alone: {error}"));
     }
     restart(nodes, stopped).await;

@@ -4,7 +4,7 @@
 use crate::invariants::{Fact, TaskFact, ValueFact};
 use crate::total_queue::Kind;
 use crate::work::{Work, has_its_bundle, is_intact};
-use crate::world::{Incarnation, World};
+use crate::world::{Instance, World};
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::messages::{Assignment, Ended};
 use hustings_core::state::command::{Function, Report};
@@ -18,12 +18,12 @@ use tokio::sync::mpsc::UnboundedSender;
 /// Running attempts, with a signal to kill each.
 type Busy = BTreeMap<(TaskId, FencingToken), Arc<Notify>>;
 
-/// The runners of one life of a node.
+/// The runners of one instance of a node.
 pub(crate) struct Runners {
     world: Arc<World>,
     node: NodeId,
     name: Arc<str>,
-    life: Arc<Incarnation>,
+    instance: Arc<Instance>,
     work: Work,
     ends: UnboundedSender<Vec<Ended>>,
     /// A map of plain values is consistent even after a panic.
@@ -35,11 +35,11 @@ impl Runners {
     pub(crate) fn new(
         world: Arc<World>,
         (node, name): (NodeId, Arc<str>),
-        life: Arc<Incarnation>,
+        instance: Arc<Instance>,
         work: Work,
         ends: UnboundedSender<Vec<Ended>>,
     ) -> Self {
-        Runners { world, node, name, life, work, ends, busy: Arc::default() }
+        Runners { world, node, name, instance, work, ends, busy: Arc::default() }
     }
 
     fn begin(&self, assignment: Assignment) {
@@ -59,16 +59,16 @@ impl Runners {
         let (world, node, name) = (self.world.clone(), self.node, self.name.clone());
         world.note(Fact::Task(TaskFact::Began { node, task, token }));
         world.tell(Kind::Started, task, &name, Some(token));
-        let (life, ends, busy) = (self.life.clone(), self.ends.clone(), self.busy.clone());
+        let (instance, ends, busy) = (self.instance.clone(), self.ends.clone(), self.busy.clone());
         spawn(async move {
             tokio::select! {
                 biased;
                 // A runner does not outlive its node.
-                () = life.over() => return,
+                () = instance.over() => return,
                 () = killed.notified() => report = Report::Crashed("killed".to_owned()),
                 () = world.clock.sleep(takes) => {}
             }
-            if !life.awake().await {
+            if !instance.awake().await {
                 return;
             }
             lock(&busy).remove(&(task, token));

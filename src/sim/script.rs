@@ -181,18 +181,18 @@ impl Director {
         let living = self.world().living();
         let leader = living
             .iter()
-            .filter(|(_, post)| post.consensus.view().leader == Some(post.id))
-            .max_by_key(|(_, post)| post.consensus.view().term);
+            .filter(|(_, voter)| voter.consensus.view().leader == Some(voter.id))
+            .max_by_key(|(_, voter)| voter.consensus.view().term);
         match who {
             Who::Named(name) => Some(name.clone()),
             Who::Leader => leader.map(|(name, _)| name.clone()),
             Who::Follower => {
-                let (leader, lags) = (leader.map(|(_, post)| post.id), self.world().lags());
-                let follows = |post: &SimVoter| {
-                    let lags = leader.is_some_and(|leader| lags.contains(&(leader, post.id)));
-                    Some(post.id) != leader && !lags && !post.life.is_frozen()
+                let (leader, lags) = (leader.map(|(_, voter)| voter.id), self.world().lags());
+                let follows = |voter: &SimVoter| {
+                    let lags = leader.is_some_and(|leader| lags.contains(&(leader, voter.id)));
+                    Some(voter.id) != leader && !lags && !voter.instance.is_frozen()
                 };
-                let found: Vec<_> = living.iter().filter(|(_, post)| follows(post)).collect();
+                let found: Vec<_> = living.iter().filter(|(_, voter)| follows(voter)).collect();
                 let drawn = random_u64().checked_rem(found.len() as u64)?;
                 found.get(drawn as usize).map(|(name, _)| name.clone())
             }
@@ -200,7 +200,7 @@ impl Director {
                 let (_, leader) = leader?;
                 let table = leader.consensus.table();
                 let best = table.iter().map(|row| row.node).find(|node| {
-                    *node != leader.id && living.iter().any(|(_, post)| post.id == *node)
+                    *node != leader.id && living.iter().any(|(_, voter)| voter.id == *node)
                 });
                 best.map(|node| self.world().name_of(node))
             }
@@ -208,11 +208,11 @@ impl Director {
     }
 
     fn id(&self, who: &Who) -> Option<NodeId> {
-        self.world().soul(&self.name(who)?).map(|(id, ..)| id)
+        self.world().process_of(&self.name(who)?).map(|(id, ..)| id)
     }
 
     fn voter(&self, who: &Who) -> Option<SimVoter> {
-        self.world().post(&self.name(who)?)
+        self.world().voter(&self.name(who)?)
     }
 
     /// Does nothing if the action names a node that does not exist now.
@@ -276,7 +276,7 @@ impl Director {
 
     pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
         let names = self.world().names().into_iter();
-        names.filter_map(|name| self.world().soul(&name).map(|(id, ..)| id))
+        names.filter_map(|name| self.world().process_of(&name).map(|(id, ..)| id))
     }
 
     fn partition(&self, groups: &[Vec<Who>]) {
@@ -299,11 +299,11 @@ impl Director {
         self.partition(&[vec![Who::Named(name)], others]);
     }
 
-    fn campaign(&self, post: &SimVoter) {
-        if post.life.is_running() {
+    fn campaign(&self, voter: &SimVoter) {
+        if voter.instance.is_running() {
             self.world().note(Fact::Disturbed);
-            self.world().note_for_paper(PaperFact::Interrupted { node: post.id });
-            post.consensus.campaign();
+            self.world().note_for_paper(PaperFact::Interrupted { node: voter.id });
+            voter.consensus.campaign();
         }
     }
 
@@ -333,19 +333,19 @@ impl Director {
     }
 
     fn set_rate(&self, who: &Who, rate: f64) {
-        let Some(post) = self.voter(who) else { return };
-        post.clock.set_rate(rate);
+        let Some(voter) = self.voter(who) else { return };
+        voter.clock.set_rate(rate);
         self.name(who).iter().for_each(|name| self.nodes.nudge(name));
-        self.world().record_fault(post.id, post.id, Record::fault(Cause::CLOCK), rate);
+        self.world().record_fault(voter.id, voter.id, Record::fault(Cause::CLOCK), rate);
     }
 
     async fn cut_power(&self, who: Option<&Who>) {
-        let all = || self.world().posts().into_iter().map(|(name, _)| name).collect();
+        let all = || self.world().voters().into_iter().map(|(name, _)| name).collect();
         let names: Vec<Arc<str>> = who.map_or_else(all, |who| self.name(who).into_iter().collect());
         // All nodes end before anything else happens.
-        for (_, post) in self.world().living() {
+        for (_, voter) in self.world().living() {
             if names.len() > 1 {
-                self.world().record_fault(post.id, post.id, Record::fault(Cause::POWER_CUT), 0.0);
+                self.world().record_fault(voter.id, voter.id, Record::fault(Cause::POWER_CUT), 0.0);
             }
         }
         for name in names {
@@ -397,7 +397,7 @@ impl Director {
         for name in self.world().names() {
             self.nodes.resume(&name);
             self.repair_disk(&name);
-            if let Some((_, _, clock)) = self.world().soul(&name) {
+            if let Some((_, _, clock)) = self.world().process_of(&name) {
                 clock.set_rate(1.0);
             }
             self.nodes.nudge(&name);

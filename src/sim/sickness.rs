@@ -32,7 +32,7 @@ impl Director {
     /// Pauses all nodes for `length`, as on one machine that is suspended.
     pub(super) async fn suspend(self, length: Duration) {
         let world = self.world();
-        let was_well = world.posts().iter().all(|(_, post)| is_well(world, post));
+        let was_well = world.voters().iter().all(|(_, voter)| is_well(world, voter));
         let lag = log_lag_ms(world).await.filter(|_| was_well);
         if world.is_repaired.load(SeqCst) {
             return;
@@ -48,7 +48,8 @@ impl Director {
         asleep.retain(|name| self.nodes.freeze(name));
         world.clock.sleep(length).await;
         for name in &asleep {
-            if let (Some(Bug::SuspendNotCounted), Some((.., clock))) = (world.bug, world.soul(name))
+            if let (Some(Bug::SuspendNotCounted), Some((.., clock))) =
+                (world.bug, world.process_of(name))
             {
                 clock.resume_unaware();
             }
@@ -73,32 +74,32 @@ impl Director {
         disk.set_hung(true);
         self.world().record_fault(id, id, Record::fault(Cause::HUNG_DISK), 0.0);
         let limit = self.nodes.config.limits.disk_timeout + HANDOVER;
-        if let Some(post) = self.world().post(name) {
-            spawn(expect_handover(self.world().clone(), post, disk, limit));
+        if let Some(voter) = self.world().voter(name) {
+            spawn(expect_handover(self.world().clone(), voter, disk, limit));
         }
     }
 
     /// Copies the disk of `name`, as a snapshot of its machine does.
     pub(super) fn take_image(&self, name: &str) -> Option<Image> {
-        let (post, (node, disk)) = (self.world().post(name)?, self.nodes.disk(name)?);
-        Some(Image { node, term: post.consensus.view().term, disk: disk.reopened(Down::Process) })
+        let (voter, (node, disk)) = (self.world().voter(name)?, self.nodes.disk(name)?);
+        Some(Image { node, term: voter.consensus.view().term, disk: disk.reopened(Down::Process) })
     }
 
     /// Restarts a follower with an earlier copy of its disk, if its leader can detect that: the term is the same, and
     /// all voters are well. Other rollbacks break Raft's assumptions.
     pub(super) async fn roll_back(&self, name: &Arc<str>, image: Image) {
         let world = self.world();
-        let posts = world.posts();
-        let is_steady = |(_, post): &(Arc<str>, SimVoter)| {
-            let view = post.consensus.view();
+        let voters = world.voters();
+        let is_steady = |(_, voter): &(Arc<str>, SimVoter)| {
+            let view = voter.consensus.view();
             let has_leader = view.leader.is_some_and(|leader| leader != image.node);
-            is_well(world, post) && view.term == image.term && has_leader
+            is_well(world, voter) && view.term == image.term && has_leader
         };
-        let is_same = world.post(name).is_some_and(|post| post.id == image.node);
+        let is_same = world.voter(name).is_some_and(|voter| voter.id == image.node);
         if world.is_repaired.load(SeqCst)
-            || posts.len() < 3
+            || voters.len() < 3
             || !is_same
-            || !posts.iter().all(is_steady)
+            || !voters.iter().all(is_steady)
         {
             return;
         }
@@ -114,47 +115,47 @@ impl World {
     /// True if a disk hangs, and its voter's `limits.disk_timeout_s` has not passed yet. A leader may then have its
     /// lease although it cannot commit.
     pub(crate) fn has_unnoticed_hung_disk(&self) -> bool {
-        let mut disks = self.living().into_iter().filter_map(|(_, post)| post.disk);
+        let mut disks = self.living().into_iter().filter_map(|(_, voter)| voter.disk);
         disks.any(|(disk, storage)| disk.is_hung() && !storage.health().is_hung())
     }
 }
 
 /// True if the voter has its seat and its large values, and neither it nor its links have a fault.
-fn is_well(world: &World, post: &SimVoter) -> bool {
-    post.life.is_running()
-        && !post.clock.is_wrong()
-        && lock(&world.obstructed).iter().all(|(node, _)| *node != post.id)
-        && post.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
-        && post.consensus.voters().contains_key(&post.id)
-        && world.place_of(post.id).is_none_or(|place| place.has_caught_up())
-        && world.posts().iter().all(|(_, other)| world.is_link_sound(post.id, other.id))
+fn is_well(world: &World, voter: &SimVoter) -> bool {
+    voter.instance.is_running()
+        && !voter.clock.is_wrong()
+        && lock(&world.obstructed).iter().all(|(node, _)| *node != voter.id)
+        && voter.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
+        && voter.consensus.voters().contains_key(&voter.id)
+        && world.place_of(voter.id).is_none_or(|place| place.has_caught_up())
+        && world.voters().iter().all(|(_, other)| world.is_link_sound(voter.id, other.id))
 }
 
 /// True if the voter is not paused and has a true clock, and at least two others are there, all of them well.
-pub(super) fn is_replaceable(world: &World, post: &SimVoter) -> bool {
-    let posts = world.posts();
-    let mut others = posts.iter().filter(|(_, other)| other.id != post.id);
-    !post.life.is_frozen()
-        && !post.clock.is_wrong()
-        && posts.len() >= 3
+pub(super) fn is_replaceable(world: &World, voter: &SimVoter) -> bool {
+    let voters = world.voters();
+    let mut others = voters.iter().filter(|(_, other)| other.id != voter.id);
+    !voter.instance.is_frozen()
+        && !voter.clock.is_wrong()
+        && voters.len() >= 3
         && others.all(|(_, other)| is_well(world, other))
 }
 
 /// How far the leader's clock of the log is behind the true time.
 async fn log_lag_ms(world: &World) -> Option<i64> {
-    let leader = world.places().into_iter().find(|it| it.leads() && !it.life.is_frozen())?;
+    let leader = world.places().into_iter().find(|it| it.leads() && !it.instance.is_frozen())?;
     let log_ms = leader.driver.ask(Request::LogTime).await.ok()?;
     Some((world.clock.today_us() / 1_000) as i64 - log_ms as i64)
 }
 
-async fn expect_handover(world: Arc<World>, post: SimVoter, disk: SimulatedDisk, limit: Duration) {
-    let Some((_, storage)) = &post.disk else { return };
+async fn expect_handover(world: Arc<World>, voter: SimVoter, disk: SimulatedDisk, limit: Duration) {
+    let Some((_, storage)) = &voter.disk else { return };
     let mut stayed = Duration::ZERO;
-    while disk.is_hung() && !post.life.has_ended() {
+    while disk.is_hung() && !voter.instance.has_ended() {
         world.clock.sleep(LOOK_EVERY).await;
-        let posts = world.posts();
-        let others = posts.iter().filter(|(_, other)| other.id != post.id);
-        let view = post.consensus.view();
+        let voters = world.voters();
+        let others = voters.iter().filter(|(_, other)| other.id != voter.id);
+        let view = voter.consensus.view();
         // With its hung disk it cannot learn of the term of its successor.
         let is_replaced = others
             .map(|(_, other)| other.consensus.view())
@@ -162,10 +163,10 @@ async fn expect_handover(world: Arc<World>, post: SimVoter, disk: SimulatedDisk,
         let could_hand_over = view.ready
             && !is_replaced
             && storage.health().oldest_operation().is_some()
-            && is_replaceable(&world, &post);
+            && is_replaceable(&world, &voter);
         stayed = if could_hand_over { stayed + LOOK_EVERY } else { Duration::ZERO };
         if stayed > limit {
-            return world.broken("G23", format!("{} leads {stayed:?} with a hung disk", post.id));
+            return world.broken("G23", format!("{} leads {stayed:?} with a hung disk", voter.id));
         }
     }
 }

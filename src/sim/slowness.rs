@@ -51,7 +51,7 @@ pub(super) async fn expect_commits(world: Arc<World>, ledger: Arc<Ledger>) {
     let (mut commits, mut since, mut first_term) = (0, world.elapsed(), 0);
     loop {
         world.clock.sleep(limit / (4 * EXCHANGES)).await;
-        let terms = world.living().into_iter().map(|(_, post)| post.consensus.view().term);
+        let terms = world.living().into_iter().map(|(_, voter)| voter.consensus.view().term);
         let term = terms.max().unwrap_or_default();
         let (waited, terms) = (world.elapsed() - since, term.saturating_sub(first_term));
         if waited > limit || terms > TERMS {

@@ -23,7 +23,7 @@ impl Director {
     /// Gives the node `name` this fault until its links are repaired.
     pub(super) fn obstruct(&self, name: &str, failure: Failure) {
         let world = self.world();
-        let Some((id, ..)) = world.soul(name) else { return };
+        let Some((id, ..)) = world.process_of(name) else { return };
         lock(&world.obstructed).push((id, failure));
         let cause = match failure {
             Failure::Calls => Cause::FIREWALL,
@@ -31,8 +31,8 @@ impl Director {
         };
         world.record_fault(id, id, Record::fault(cause), 0.0);
         let limit = self.nodes.config.election.suspicion_max * REPLACED_WITHIN;
-        if let Some(post) = world.post(name).filter(|_| !world.is_plain) {
-            spawn(expect_successor(world.clone(), post, failure, limit));
+        if let Some(voter) = world.voter(name).filter(|_| !world.is_plain) {
+            spawn(expect_successor(world.clone(), voter, failure, limit));
         }
     }
 }
@@ -62,17 +62,19 @@ impl World {
     }
 }
 
-async fn expect_successor(world: Arc<World>, post: SimVoter, failure: Failure, limit: Duration) {
+async fn expect_successor(world: Arc<World>, voter: SimVoter, failure: Failure, limit: Duration) {
     let mut stayed = Duration::ZERO;
-    while world.is_obstructed(post.id, failure) && !post.life.has_ended() {
+    while world.is_obstructed(voter.id, failure) && !voter.instance.has_ended() {
         world.clock.sleep(LOOK_EVERY).await;
-        let view = post.consensus.view();
+        let view = voter.consensus.view();
         let is_stalled = failure == Failure::Calls || view.applied < view.last_log;
-        let could_give_way =
-            view.ready && is_stalled && post.life.is_running() && is_replaceable(&world, &post);
+        let could_give_way = view.ready
+            && is_stalled
+            && voter.instance.is_running()
+            && is_replaceable(&world, &voter);
         stayed = if could_give_way { stayed + LOOK_EVERY } else { Duration::ZERO };
         if stayed > limit {
-            return world.broken("G35", format!("{} leads {stayed:?} without serving", post.id));
+            return world.broken("G35", format!("{} leads {stayed:?} without serving", voter.id));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Records the state of every node at chosen times.
 
-use crate::world::{Incarnation, SimVoter, World};
+use crate::world::{Instance, SimVoter, World};
 use hustings_core::election::RaftRole;
 use hustings_core::ids::{LogIndex, Term};
 use std::sync::Arc;
@@ -61,29 +61,29 @@ impl Sampler {
 
 fn states(world: &World) -> Vec<NodeState> {
     let state = |node: Arc<str>| {
-        let (_, life, _) = world.soul(&node)?;
-        let voter = world.post(&node).as_ref().map(voter_state);
-        Some(NodeState { node, status: status(&life), voter })
+        let (_, instance, _) = world.process_of(&node)?;
+        let voter = world.voter(&node).as_ref().map(voter_state);
+        Some(NodeState { node, status: status(&instance), voter })
     };
     world.names().into_iter().filter_map(state).collect()
 }
 
-fn status(life: &Incarnation) -> &'static str {
-    match (life.has_ended(), life.is_frozen()) {
+fn status(instance: &Instance) -> &'static str {
+    match (instance.has_ended(), instance.is_frozen()) {
         (true, _) => "dead",
         (false, true) => "frozen",
         (false, false) => "running",
     }
 }
 
-fn voter_state(post: &SimVoter) -> VoterState {
-    let view = post.consensus.view();
+fn voter_state(voter: &SimVoter) -> VoterState {
+    let view = voter.consensus.view();
     let role = match view.role {
         RaftRole::Follower => "follower",
         RaftRole::Candidate => "candidate",
         RaftRole::Leader => "leader",
         RaftRole::Learner => "learner",
     };
-    let (score, commit) = (post.consensus.own_score(), view.applied.1);
+    let (score, commit) = (voter.consensus.own_score(), view.applied.1);
     VoterState { role, term: view.term, score, last_log: view.last_log, commit }
 }

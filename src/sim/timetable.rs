@@ -75,7 +75,7 @@ pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
     let (mut last, mut looks) = ((NodeId(0), 0), 0);
     loop {
         world.clock.sleep(LOOK).await;
-        let leader = world.places().into_iter().find(|p| p.leads() && !p.life.is_frozen());
+        let leader = world.places().into_iter().find(|p| p.leads() && !p.instance.is_frozen());
         let Some(leader) = leader.filter(|_| !world.has_unnoticed_hung_disk()) else {
             looks = 0;
             continue;

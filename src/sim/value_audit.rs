@@ -41,12 +41,12 @@ pub struct ValueFigures {
 }
 
 /// The values in the memory or on the disk of a voter; `None` if the disk cannot be read now.
-fn copies_of(post: &SimVoter) -> Option<BTreeSet<BlobId>> {
-    post.medium.list().ok().map(|blobs| blobs.into_iter().map(|blob| blob.id).collect())
+fn copies_of(voter: &SimVoter) -> Option<BTreeSet<BlobId>> {
+    voter.medium.list().ok().map(|blobs| blobs.into_iter().map(|blob| blob.id).collect())
 }
 
 /// Counts the copies of the values that an entry lists or refers to. Call it when the first node applies the entry.
-pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
+pub(super) fn count_copies(world: &World, voter: &SimVoter, changes: &[Change]) {
     let mut ids = BTreeSet::new();
     for change in changes {
         match change {
@@ -55,7 +55,7 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
                 ids.insert(*id);
             }
             &Change::Value(ValueChange::Listing(value)) => {
-                let listed = post.consensus.state().lock().blobs().get(value).copied();
+                let listed = voter.consensus.state().lock().blobs().get(value).copied();
                 let object = listed.filter(|it| it.is_lost).and_then(|it| it.object);
                 if object
                     .is_some_and(|it| lock(&world.bucket).objects.contains_key(&it.name(value)))
@@ -73,7 +73,7 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
         }
     }
     // The node may have applied later entries, which free the value.
-    let state = post.consensus.state();
+    let state = voter.consensus.state();
     for &value in &ids {
         let object = state.lock().blobs().get(value).and_then(|listed| listed.object);
         if object.is_some_and(|it| !lock(&world.bucket).objects.contains_key(&it.name(value))) {
@@ -84,15 +84,15 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
     if ids.is_empty() {
         return;
     }
-    let is_excused = |post: &SimVoter| {
-        post.started > Duration::ZERO && world.elapsed() < post.started + CATCHING_UP
+    let is_excused = |voter: &SimVoter| {
+        voter.started > Duration::ZERO && world.elapsed() < voter.started + CATCHING_UP
     };
-    let posts = world.posts();
-    let known = posts.iter().filter(|(_, post)| !is_excused(post));
-    let known: Vec<_> = known.filter_map(|(_, post)| copies_of(post)).collect();
+    let voters = world.voters();
+    let known = voters.iter().filter(|(_, voter)| !is_excused(voter));
+    let known: Vec<_> = known.filter_map(|(_, voter)| copies_of(voter)).collect();
     for value in ids {
         let without = known.iter().filter(|copies| !copies.contains(&value)).count();
-        world.note(Fact::Value(ValueFact::Needed { value, without, voters: posts.len() }));
+        world.note(Fact::Value(ValueFact::Needed { value, without, voters: voters.len() }));
     }
 }
 
@@ -100,12 +100,12 @@ pub(super) fn count_copies(world: &World, post: &SimVoter, changes: &[Change]) {
 pub(super) async fn settle(world: &World) {
     let end = world.elapsed() + SETTLING;
     loop {
-        let differences = world.living().into_iter().filter_map(|(_, post)| {
-            let state = post.consensus.state();
+        let differences = world.living().into_iter().filter_map(|(_, voter)| {
+            let state = voter.consensus.state();
             let mut listed: BTreeSet<_> =
                 state.lock().blobs().iter().map(|(blob, value)| (blob.id, value.object)).collect();
             let mut held =
-                BTreeSet::from_iter(copies_of(&post).into_iter().flatten().map(|id| (id, None)));
+                BTreeSet::from_iter(copies_of(&voter).into_iter().flatten().map(|id| (id, None)));
             let bucket = lock(&world.bucket);
             held.extend(
                 bucket
@@ -119,7 +119,7 @@ pub(super) async fn settle(world: &World) {
                 object.is_none_or(|it| !bucket.expired.contains(&it.name(*id)))
             });
             let (missing, unused) = (listed.difference(&held), held.difference(&listed));
-            let (node, missing, unused) = (post.id, missing.count(), unused.count());
+            let (node, missing, unused) = (voter.id, missing.count(), unused.count());
             (missing + unused > 0).then_some(ValueFact::Unsettled { node, missing, unused })
         });
         let Some(fact) = differences.into_iter().next() else { return };

@@ -33,11 +33,11 @@ impl Wire {
         let place = self.world.place(&self.world.name_at(&to.address));
         let call = async move {
             let place = place.filter(|place| place.member.id == node)?;
-            let life = place.life.clone();
-            wire.pass(&life, wire.me, node).await.ok()?;
+            let instance = place.instance.clone();
+            wire.pass(&instance, wire.me, node).await.ok()?;
             wire.world.trace(VALUE, wire.me, node, &[]);
-            let answer = life.clone().run(serve(place)).await?;
-            wire.pass(&life, node, wire.me).await.ok().map(|()| answer)
+            let answer = instance.clone().run(serve(place)).await?;
+            wire.pass(&instance, node, wire.me).await.ok().map(|()| answer)
         };
         let answer = tokio::time::timeout(self.world.clock.stretch(PATIENCE), call);
         let broken = || Err(TransferError::Unavailable("no answer".to_owned()));
@@ -67,7 +67,7 @@ impl ValueTransport for Wire {
 
     fn get(&self, from: &Peer, blob: BlobRef) -> BoxFuture<'static, Transfer<Bytes>> {
         let world = self.world.clone();
-        let is_voter = world.holder(self.me).is_some();
+        let is_voter = world.voter_of(self.me).is_some();
         self.call_place(from, move |place| async move {
             if is_voter && world.bug == Some(Bug::RepairSkipped) {
                 return Err(TransferError::Unavailable("skipped".to_owned()));

@@ -39,7 +39,7 @@ impl Wire {
             other => other,
         };
         match dialled {
-            Sent::Arrived if place.life.has_ended() => Err(End::Refused),
+            Sent::Arrived if place.instance.has_ended() => Err(End::Refused),
             Sent::Arrived if place.member.id != to.id => Err(End::Gone),
             Sent::Arrived => Ok(place),
             Sent::Lost | Sent::Cut => {
@@ -56,14 +56,16 @@ impl Wire {
         place: &Place,
         said: LeaderMessages,
     ) -> BoxStream<'static, LeaderMessage> {
-        let (wire, life, node) = (self.clone(), place.life.clone(), place.member.id);
+        let (wire, instance, node) = (self.clone(), place.instance.clone(), place.member.id);
         let carried = said.map(move |said| {
-            let (wire, life) = (wire.clone(), life.clone());
+            let (wire, instance) = (wire.clone(), instance.clone());
             async move {
                 let (revoked, assigned) = (said.revoked.len(), said.assignments.len());
                 let both = ("revoke and assign", revoked.min(assigned));
                 let kinds = [both, ("revoke", revoked), ("assign", assigned)];
-                wire.pass_recorded(&life, wire.me, node, content(&kinds, said.term)).await.ok()?;
+                wire.pass_recorded(&instance, wire.me, node, content(&kinds, said.term))
+                    .await
+                    .ok()?;
                 wire.world.trace(ASSIGN, wire.me, node, &digest(&said).to_le_bytes());
                 wire.world.weigh(said.encoded_len());
                 Some(said)
@@ -101,9 +103,9 @@ impl WorkerTransport for Wire {
             let upstream = Upstream::new(&hello, stream, outbox, back);
             place.driver.tell(Input::UpstreamOpened(Box::new(upstream)));
             spawn(read(wire.clone(), place.clone(), stream, heard));
-            let (back, node, life) = (wire.clone(), to.id, place.life.clone());
+            let (back, node, instance) = (wire.clone(), to.id, place.instance.clone());
             let answers = UnboundedReceiverStream::new(answers).map(move |answer| {
-                let (wire, life) = (back.clone(), life.clone());
+                let (wire, instance) = (back.clone(), instance.clone());
                 async move {
                     let recorded = answer.as_ref().ok().and_then(|answer| {
                         let kinds = [
@@ -113,7 +115,7 @@ impl WorkerTransport for Wire {
                         ];
                         content(&kinds, answer.term)
                     });
-                    let passed = wire.pass_recorded(&life, node, wire.me, recorded).await;
+                    let passed = wire.pass_recorded(&instance, node, wire.me, recorded).await;
                     passed.map_err(|_| End::Broken)?;
                     let answer = answer.map_err(|status| end_of(&status))?;
                     wire.world.trace(ASSIGNED, node, wire.me, &digest(&answer).to_le_bytes());
@@ -139,7 +141,7 @@ fn content(kinds: &[(&'static str, usize)], term: Term) -> Option<Content> {
 /// Reads the leader's messages on a member, until the member or the stream ends.
 async fn read(wire: Wire, place: Place, stream: u64, mut heard: BoxStream<'static, LeaderMessage>) {
     loop {
-        let Some(said) = place.life.clone().run(heard.next()).await else { return };
+        let Some(said) = place.instance.clone().run(heard.next()).await else { return };
         let Some(said) = said else { break };
         let instructions = upstream::instructions(said, &place.config.limits);
         place.driver.tell(Input::FromUpstream(stream, instructions));
@@ -161,7 +163,7 @@ impl LeaderTransport for WayBack {
         spawn(async move {
             let Some(leader) = leader else { return };
             let slip = back.world.sends(Content::new("work request", 0), back.me, asked.leader);
-            let sent = back.carry(&leader.life, back.me, asked.leader).await.record(slip);
+            let sent = back.carry(&leader.instance, back.me, asked.leader).await.record(slip);
             if matches!(sent, Sent::Arrived) && leader.leads() {
                 back.world.trace(WORK, back.me, asked.leader, &[]);
                 leader.driver.handle(asked.into_event());

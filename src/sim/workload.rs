@@ -94,8 +94,8 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     let every = Duration::from_secs_f64(1.0 / rate);
     loop {
         world.clock.sleep(every).await;
-        for post in world.leaders().filter(|post| !post.life.is_frozen()) {
-            spawn(write_once(world.clone(), ledger.clone(), post));
+        for voter in world.leaders().filter(|voter| !voter.instance.is_frozen()) {
+            spawn(write_once(world.clone(), ledger.clone(), voter));
         }
     }
 }
@@ -105,19 +105,19 @@ fn patience(world: &World) -> Duration {
 }
 
 /// Sends one write. Returns true if it was acknowledged.
-pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) -> bool {
+pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, voter: SimVoter) -> bool {
     let number = ledger.asked.fetch_add(1, SeqCst) + 1;
     let command = Command::Cancel { task: TaskId(number.into()) };
     let batch = Batch { at_ms: world.elapsed().as_millis() as u64, commands: vec![command] };
     let content = digest(&EncodedBatch::from(&batch));
-    let term = post.consensus.view().term;
-    let proposal = post.consensus.propose(term, batch).await;
+    let term = voter.consensus.view().term;
+    let proposal = voter.consensus.propose(term, batch).await;
     if world.bug == Some(Bug::AckBeforeCommit) {
-        return acknowledge_early(&world, &ledger, &post, content, term).await;
+        return acknowledge_early(&world, &ledger, &voter, content, term).await;
     }
     let patience = patience(&world);
     match tokio::time::timeout(patience, proposal).await {
-        Ok(Ok(index)) if post.life.awake().await => {
+        Ok(Ok(index)) if voter.instance.awake().await => {
             ledger.acknowledge(&world, index, content, term);
             true
         }
@@ -130,19 +130,19 @@ pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, post: Sim
 async fn acknowledge_early(
     world: &World,
     ledger: &Ledger,
-    post: &SimVoter,
+    voter: &SimVoter,
     content: u64,
     term: u64,
 ) -> bool {
     for _ in 0..EARLY_LOOKS {
-        let (_, last) = post.consensus.view().last_log;
+        let (_, last) = voter.consensus.view().last_log;
         for index in last.saturating_sub(EARLY_ENTRIES)..=last {
-            let entry = post.stores.log.entry(index);
+            let entry = voter.stores.log.entry(index);
             let mine = |entry: Entry| match entry.payload {
                 EntryPayload::Normal(batch) => digest(&batch) == content,
                 _ => false,
             };
-            if entry.is_some_and(mine) && !post.life.has_ended() {
+            if entry.is_some_and(mine) && !voter.instance.has_ended() {
                 ledger.acknowledge(world, index, content, term);
                 return true;
             }
@@ -160,27 +160,27 @@ pub(super) async fn read(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     let every = Duration::from_secs_f64(1.0 / rate);
     loop {
         world.clock.sleep(every).await;
-        let posts = world.living();
-        let last = posts.len().saturating_sub(1) as u64;
-        let drawn = posts.into_iter().nth(random_range(0..=last) as usize);
-        if let Some((_, post)) = drawn {
-            spawn(read_once(world.clone(), ledger.clone(), post));
+        let voters = world.living();
+        let last = voters.len().saturating_sub(1) as u64;
+        let drawn = voters.into_iter().nth(random_range(0..=last) as usize);
+        if let Some((_, voter)) = drawn {
+            spawn(read_once(world.clone(), ledger.clone(), voter));
         }
     }
 }
 
-async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) {
+async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, voter: SimVoter) {
     let known = ledger.known();
-    let node = post.id;
+    let node = voter.id;
     if world.bug == Some(Bug::StaleRead) {
-        world.note(Fact::Read { node, known, seen: post.consensus.applied().1 });
+        world.note(Fact::Read { node, known, seen: voter.consensus.applied().1 });
         return;
     }
     let patience = patience(&world);
-    let confirmed = tokio::time::timeout(patience, post.consensus.confirm()).await;
-    let seen = post.consensus.applied().1;
+    let confirmed = tokio::time::timeout(patience, voter.consensus.confirm()).await;
+    let seen = voter.consensus.applied().1;
     if let Ok(Ok(())) = confirmed
-        && post.life.awake().await
+        && voter.instance.awake().await
     {
         world.note(Fact::Read { node, known, seen });
     }
@@ -188,12 +188,13 @@ async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, post: SimVoter) {
 
 /// True if some leader that may dispatch has working links to a majority, and none of these nodes has a fault.
 fn is_sound(world: &World, awake: &[(Arc<str>, SimVoter)], leaders: &[(&SimVoter, View)]) -> bool {
-    leaders.iter().filter(|(post, view)| view.ready && !post.clock.is_wrong()).any(
+    leaders.iter().filter(|(voter, view)| view.ready && !voter.clock.is_wrong()).any(
         |(leader, view)| {
-            let near =
-                |post: &SimVoter| post.id == leader.id || world.is_link_sound(leader.id, post.id);
-            let company = awake.iter().filter(|(_, post)| {
-                view.voters.contains_key(&post.id) && !post.clock.is_wrong() && near(post)
+            let near = |voter: &SimVoter| {
+                voter.id == leader.id || world.is_link_sound(leader.id, voter.id)
+            };
+            let company = awake.iter().filter(|(_, voter)| {
+                view.voters.contains_key(&voter.id) && !voter.clock.is_wrong() && near(voter)
             });
             company.count() > view.voters.len() / 2
         },
@@ -234,39 +235,39 @@ pub(super) async fn dispatch(world: Arc<World>, election: ElectionConfig) {
     let mut groups = BTreeMap::new();
     loop {
         world.clock.sleep(every).await;
-        let posts = world.running();
-        let views = posts.iter().map(|(_, post)| (post, post.consensus.view()));
+        let voters = world.running();
+        let views = voters.iter().map(|(_, voter)| (voter, voter.consensus.view()));
         let leaders: Vec<_> = views.filter(|(_, view)| view.role == RaftRole::Leader).collect();
         // Without polls, any voter that misses the leader campaigns.
         let may_miss = election.plain && !world.table.faults().is_empty();
-        if may_miss || !is_sound(&world, &posts, &leaders) {
+        if may_miss || !is_sound(&world, &voters, &leaders) {
             world.note(Fact::Disturbed);
         }
-        for (post, view) in leaders {
+        for (voter, view) in leaders {
             let may = match world.bug {
                 Some(Bug::DispatchOnServerState) => true,
                 Some(Bug::LeaseOnWallClock) => {
-                    let wall = wall_leases.entry(post.id).or_default();
+                    let wall = wall_leases.entry(voter.id).or_default();
                     wall.lasts(&world, lease, view.ready)
                 }
                 _ => view.ready,
             };
             // The lease is measured by the node's own clock, so it is only valid if that clock is right.
-            if may && !post.clock.is_wrong() {
-                let known = groups.insert(post.id, view.voters.clone());
+            if may && !voter.clock.is_wrong() {
+                let known = groups.insert(voter.id, view.voters.clone());
                 if known.is_none_or(|known| !Arc::ptr_eq(&known, &view.voters)) {
-                    world.note_group(post);
+                    world.note_group(voter);
                 }
-                if post.disk.is_some() {
-                    let took = post.consensus.on_probe().disk;
+                if voter.disk.is_some() {
+                    let took = voter.consensus.on_probe().disk;
                     world.note(Fact::Exchanged {
-                        node: post.id,
-                        peer: post.id,
+                        node: voter.id,
+                        peer: voter.id,
                         is_vote: false,
                         took,
                     });
                 }
-                world.note(Fact::Dispatched { node: post.id, term: view.term });
+                world.note(Fact::Dispatched { node: voter.id, term: view.term });
             }
         }
     }

@@ -68,15 +68,15 @@ impl NetworkModel {
     }
 }
 
-/// One life of a node, from its start to its end.
+/// One instance of a node: its process, from the start to the end.
 #[derive(Debug, Default)]
-pub(crate) struct Incarnation {
+pub(crate) struct Instance {
     ended: AtomicBool,
     frozen: AtomicBool,
     changed: Notify,
 }
 
-impl Incarnation {
+impl Instance {
     /// True if the node was killed.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended.load(SeqCst)
@@ -135,7 +135,7 @@ impl Incarnation {
 #[derive(Clone)]
 pub(crate) struct SimVoter {
     pub id: NodeId,
-    pub(crate) life: Arc<Incarnation>,
+    pub(crate) instance: Arc<Instance>,
     pub consensus: Arc<Consensus>,
     pub clock: Clock,
     /// State of the founding protocol on this node.
@@ -206,7 +206,7 @@ pub struct World {
     /// The addresses of the nodes that have moved.
     pub(crate) moves: Mutex<BTreeMap<Arc<str>, String>>,
     ways: NetworkModel,
-    posts: Mutex<BTreeMap<Arc<str>, SimVoter>>,
+    voters: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
     diary: Mutex<Diary>,
     numbers: AtomicU64,
@@ -246,7 +246,7 @@ impl World {
             skipped: Mutex::default(),
             bucket: Mutex::new(Bucket::new(spec)),
             ways: spec.ways.clone(),
-            posts: Mutex::default(),
+            voters: Mutex::default(),
             places: Mutex::default(),
             moves: Mutex::default(),
             diary: Mutex::default(),
@@ -263,43 +263,46 @@ impl World {
         self.clock.now().since(START)
     }
 
-    pub(crate) fn post(&self, name: &str) -> Option<SimVoter> {
-        lock(&self.posts).get(name).cloned()
+    pub(crate) fn voter(&self, name: &str) -> Option<SimVoter> {
+        lock(&self.voters).get(name).cloned()
     }
 
-    pub(crate) fn posts(&self) -> Vec<(Arc<str>, SimVoter)> {
-        lock(&self.posts).iter().map(|(name, post)| (name.clone(), post.clone())).collect()
+    pub(crate) fn voters(&self) -> Vec<(Arc<str>, SimVoter)> {
+        lock(&self.voters).iter().map(|(name, voter)| (name.clone(), voter.clone())).collect()
     }
 
     /// The voters that are alive, including paused ones.
     pub(crate) fn living(&self) -> Vec<(Arc<str>, SimVoter)> {
-        self.posts().into_iter().filter(|(_, post)| !post.life.has_ended()).collect()
+        self.voters().into_iter().filter(|(_, voter)| !voter.instance.has_ended()).collect()
     }
 
     /// The voters that are neither dead nor paused.
     pub(crate) fn running(&self) -> Vec<(Arc<str>, SimVoter)> {
-        self.posts().into_iter().filter(|(_, post)| post.life.is_running()).collect()
+        self.voters().into_iter().filter(|(_, voter)| voter.instance.is_running()).collect()
     }
 
     /// The living voters that consider themselves ready leaders.
     pub(crate) fn leaders(&self) -> impl Iterator<Item = SimVoter> + use<> {
-        self.living().into_iter().map(|(_, post)| post).filter(|post| post.consensus.view().ready)
+        self.living()
+            .into_iter()
+            .map(|(_, voter)| voter)
+            .filter(|voter| voter.consensus.view().ready)
     }
 
-    /// Id, life and clock of a node, whether it is a voter or not.
-    pub(crate) fn soul(&self, name: &str) -> Option<(NodeId, Arc<Incarnation>, Clock)> {
-        if let Some(post) = self.post(name) {
-            return Some((post.id, post.life, post.clock));
+    /// Id, instance and clock of a node, whether it is a voter or not.
+    pub(crate) fn process_of(&self, name: &str) -> Option<(NodeId, Arc<Instance>, Clock)> {
+        if let Some(voter) = self.voter(name) {
+            return Some((voter.id, voter.instance, voter.clock));
         }
-        self.place(name).map(|place| (place.member.id, place.life, place.clock))
+        self.place(name).map(|place| (place.member.id, place.instance, place.clock))
     }
 
     /// The names of all nodes, voters first.
     pub fn names(&self) -> Vec<Arc<str>> {
-        let (posts, places) = (lock(&self.posts), lock(&self.places));
-        posts
+        let (voters, places) = (lock(&self.voters), lock(&self.places));
+        voters
             .keys()
-            .chain(places.keys().filter(|name| !posts.contains_key(*name)))
+            .chain(places.keys().filter(|name| !voters.contains_key(*name)))
             .cloned()
             .collect()
     }
@@ -319,7 +322,7 @@ impl World {
         lock(&self.places).values().cloned().collect()
     }
 
-    pub(super) fn take_place(&self, name: &Arc<str>, place: Place) {
+    pub(super) fn insert_place(&self, name: &Arc<str>, place: Place) {
         lock(&self.places).insert(name.clone(), place);
     }
 
@@ -384,13 +387,13 @@ impl World {
     }
 
     /// The voter that has `id` now.
-    pub(crate) fn holder(&self, id: NodeId) -> Option<SimVoter> {
-        lock(&self.posts).values().find(|post| post.id == id).cloned()
+    pub(crate) fn voter_of(&self, id: NodeId) -> Option<SimVoter> {
+        lock(&self.voters).values().find(|voter| voter.id == id).cloned()
     }
 
     /// The name of the node `id`.
     pub(crate) fn name_of(&self, id: NodeId) -> Arc<str> {
-        if let Some((name, _)) = lock(&self.posts).iter().find(|(_, post)| post.id == id) {
+        if let Some((name, _)) = lock(&self.voters).iter().find(|(_, voter)| voter.id == id) {
             return name.clone();
         }
         let places = lock(&self.places);
@@ -398,13 +401,13 @@ impl World {
         found.map_or_else(|| Arc::from(""), |(name, _)| name.clone())
     }
 
-    pub(super) fn take_post(&self, name: &Arc<str>, post: SimVoter) {
-        lock(&self.posts).insert(name.clone(), post);
+    pub(super) fn insert_voter(&self, name: &Arc<str>, voter: SimVoter) {
+        lock(&self.voters).insert(name.clone(), voter);
     }
 
     /// Removes all nodes. They and the world refer to each other, so they would never be freed.
     pub(super) fn clear(&self) {
-        lock(&self.posts).clear();
+        lock(&self.voters).clear();
         lock(&self.places).clear();
     }
 
@@ -412,7 +415,7 @@ impl World {
     pub fn record(&self, node: NodeId, name: &Arc<str>, record: Record) {
         let at_us = self.elapsed().as_micros() as u64;
         if record.kind == RecordKind::BecameLeader {
-            self.holder(node).iter().for_each(|post| self.note_group(post));
+            self.voter_of(node).iter().for_each(|voter| self.note_group(voter));
             self.note(Fact::Led { node, term: record.term });
         }
         if matches!(record.kind, RecordKind::HandoverStarted | RecordKind::Fault) {
@@ -446,9 +449,9 @@ impl World {
         lock(&self.seen).faults
     }
 
-    /// Tells the invariants the voters in the log of `post`. Raft uses them before they are committed.
-    pub(crate) fn note_group(&self, post: &SimVoter) {
-        let sets = post.consensus.voter_sets();
+    /// Tells the invariants the voters in the log of `voter`. Raft uses them before they are committed.
+    pub(crate) fn note_group(&self, voter: &SimVoter) {
+        let sets = voter.consensus.voter_sets();
         self.note(Fact::Appended(sets.iter().map(|set| set.iter().copied().collect()).collect()));
     }
 
@@ -509,12 +512,12 @@ impl World {
     }
 
     /// Passes an entry of the log to the invariants, if no node has applied it before.
-    pub(super) fn read(&self, post: &SimVoter, entry: &Entry, changes: &[Change]) {
+    pub(super) fn read(&self, voter: &SimVoter, entry: &Entry, changes: &[Change]) {
         let index = entry.log_id.index();
         if self.read.fetch_max(index, SeqCst) >= index {
             return;
         }
-        crate::value_audit::count_copies(self, post, changes);
+        crate::value_audit::count_copies(self, voter, changes);
         let batch = match &entry.payload {
             EntryPayload::Normal(encoded) => encoded.decode().unwrap_or_default(),
             EntryPayload::Blank | EntryPayload::Membership(_) => Batch::default(),

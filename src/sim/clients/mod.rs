@@ -122,7 +122,7 @@ impl Client {
         let place = places.get(self.chance.below(places.len()))?.clone();
         self.world.clock.sleep(self.world.draw_latency()).await;
         let leader = match &place.consensus {
-            _ if !place.life.is_running() => None,
+            _ if !place.instance.is_running() => None,
             _ if serves(&place) => Some(place),
             Some(consensus) => {
                 let leader = consensus.view().leader;
@@ -326,5 +326,5 @@ impl Client {
 
 /// True for a leader that answers.
 fn serves(place: &Place) -> bool {
-    place.leads() && !place.life.is_frozen()
+    place.leads() && !place.instance.is_frozen()
 }

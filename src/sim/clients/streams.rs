@@ -123,7 +123,7 @@ impl Streams {
             (self.world.clone(), self.place.clone(), self.to_client.clone());
         spawn(async move {
             world.clock.sleep(world.draw_latency()).await;
-            if !place.life.awake().await {
+            if !place.instance.awake().await {
                 return;
             }
             let (answer, answered) = oneshot::channel();
@@ -142,9 +142,9 @@ impl Streams {
             (self.world.clone(), self.place.clone(), self.to_client.clone());
         spawn(async move {
             let takes =
-                if place.life.is_frozen() { PROBE_TIMEOUT } else { world.draw_latency() * 2 };
+                if place.instance.is_frozen() { PROBE_TIMEOUT } else { world.draw_latency() * 2 };
             world.clock.sleep(takes).await;
-            let has_answered = place.life.is_running();
+            let has_answered = place.instance.is_running();
             let stays = serves(&place) || !world.places().iter().any(serves);
             let _ = to_client.send(stays.then_some(Event::Probed { has_answered }));
         });
@@ -201,7 +201,7 @@ impl Direction {
     async fn delay(&mut self) -> bool {
         if unit(&mut self.chance) < self.stalls {
             self.world.clock.sleep(exponential(&mut self.chance, STALL)).await;
-            if self.place.life.has_ended() {
+            if self.place.instance.has_ended() {
                 return false;
             }
         }
@@ -216,12 +216,12 @@ impl Direction {
         spawn(async move {
             let mut inputs = Vec::new();
             while queue.recv_many(&mut inputs, usize::MAX).await > 0 {
-                if !self.delay().await || !self.place.life.awake().await {
+                if !self.delay().await || !self.place.instance.awake().await {
                     return;
                 }
                 inputs.drain(..).for_each(|input| self.place.driver.tell(input));
             }
-            if self.delay().await && !self.place.life.has_ended() {
+            if self.delay().await && !self.place.instance.has_ended() {
                 self.place.driver.tell(last);
             }
         });

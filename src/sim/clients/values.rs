@@ -28,10 +28,10 @@ async fn call<T>(
 ) -> Transfer<T> {
     let broken = || Err(TransferError::Unavailable("no answer".to_owned()));
     world.clock.sleep(world.draw_latency()).await;
-    if !place.life.awake().await {
+    if !place.instance.awake().await {
         return broken();
     }
-    let Some(answer) = place.life.clone().run(request).await else { return broken() };
+    let Some(answer) = place.instance.clone().run(request).await else { return broken() };
     world.clock.sleep(world.draw_latency()).await;
     answer
 }
@@ -76,7 +76,7 @@ pub(super) async fn download(
     let lost = || Err(Error::ValueLost { task: task.to_string() });
     loop {
         let voters = world.places().into_iter().filter(|place| place.consensus.is_some());
-        for place in voters.filter(|place| !place.life.is_frozen()) {
+        for place in voters.filter(|place| !place.instance.is_frozen()) {
             let (fact, content) = match call(world, &place, place.values.get(blob)).await {
                 Ok(content) => (
                     ValueFact::Received { task, is_intact: is_intact(blob, &content) },

@@ -1,6 +1,6 @@
 //! Thousands of virtual hours of schedules, of workflows and of tasks that wait for others, in minutes.
 //!
-//! The log of its [`Driver`] is encoded and restored as nodes do it. An entry is committed while a majority
+//! The log of its [`Driver`] is encoded and restored as on real nodes. An entry is committed while a majority
 //! of voters is together. A leader that loses them goes on for a while; a part of what it had proposed may still enter
 //! the log under the next leader, and neither knows. Time jumps from event to event, and statuses are rare, so an hour
 //! takes some milliseconds.

@@ -14,8 +14,8 @@ pub(crate) struct LogSafety {
 
 impl Promise for LogSafety {
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
-        let Fact::Applied { node, life, index, entry } = *fact else { return None };
-        let before = self.applied.insert((node, life), index);
+        let Fact::Applied { node, instance, index, entry } = *fact else { return None };
+        let before = self.applied.insert((node, instance), index);
         if before.is_some_and(|before| before >= index) {
             return Some(format!("{node} applies {index} after {before:?}"));
         }

@@ -63,7 +63,7 @@ pub enum Fact {
     Applied {
         node: NodeId,
         /// Counts the starts of the node, from 0.
-        life: u64,
+        instance: u64,
         index: LogIndex,
         /// The term of the entry and a hash of its content.
         entry: (Term, u64),
