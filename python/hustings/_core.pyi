@@ -718,19 +718,8 @@ class Client:
     def status(self, address: str | None = None, timeout: float = ...) -> dict[str, Any]:
         """The view of the node at ``address``, or of the leader (or any node, if none leads).
 
-        Keys: ``me`` (member), ``cluster_id``, ``role``, ``term``, ``leader_node``,
-        ``leader_address``, ``leader_ready``, ``score``, ``load``, ``members`` (list of ``{id, name,
-        address, slots, x, y, labels, resources, voter, pid, alive, score, queued, running,
-        missing_copies, load}``), ``store`` (``{values, bytes, limit, lost}`` of the large values,
-        or ``None``), ``voters``, ``voters_reachable``, ``counters``, ``version``, ``draining``,
-        ``uptime_s``, ``allow_pickle``, ``allow_faults``, ``faults`` (list of ``{source, target,
-        cut, drop, delay_s, jitter_s}``), ``clock_rate``, ``removed``, ``problem`` (why it can never
-        be a member, or ``None``), ``refusals`` (``{wrong_cluster, wrong_node, strangers}``),
-        ``conditions`` (list of ``{kind, subject, text, is_severe, task_id, node_name}``),
-        ``steals`` (``{asked, granted, refused}``, or ``None`` where it does not lead), ``limits``
-        (``{key, concurrent, per_second, running, tasks}`` of those with most unfinished tasks),
-        ``limited_keys`` (how many limits there are),
-        ``last_log_index``, ``applied_index``. Ids are 16-digit hex strings, ``None`` for nobody.
+        The keys are the fields of ``Status`` in ``src/node/client/json.rs``. Ids of nodes are
+        16-digit hex strings, ``None`` for nobody.
         """
     def tasks(
         self,
@@ -1088,6 +1077,6 @@ class StoredTask:
 class Problems:
     KINDS: list[str]
     def __new__(cls, has_tls: bool) -> Problems: ...
-    def add_rows(self, rows: list[str]) -> None: ...
+    def add_rows(self, rows: str) -> None: ...
     def note_tasks(self, trouble: str) -> None: ...
     def verdict(self, status: str, apart: list[str]) -> str: ...

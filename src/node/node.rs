@@ -547,8 +547,7 @@ fn check_offer(options: &NodeOptions) -> Result<()> {
     for (field, checked) in checked {
         checked.map_err(|problem| {
             // `Error::config` adds the field name; the problem has it already.
-            let problem =
-                problem.trim_prefix(&format!("{field}: ")).to_owned();
+            let problem = problem.trim_prefix(&format!("{field}: ")).to_owned();
             Error::config(field, problem)
         })?;
     }

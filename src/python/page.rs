@@ -7,7 +7,6 @@ use hustings_node::dashboard::{Question, ScriptServer};
 use hustings_node::platform::lock;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 
@@ -98,8 +97,8 @@ impl KeptRows {
 #[pyclass(module = "hustings._core")]
 pub(super) struct Problems(dashboard::Problems);
 
-fn parse(text: &str) -> PyResult<Value> {
-    serde_json::from_str(text).map_err(|error| PyValueError::new_err(error.to_string()))
+fn invalid(error: serde_json::Error) -> PyErr {
+    PyValueError::new_err(error.to_string())
 }
 
 #[pymethods]
@@ -112,16 +111,15 @@ impl Problems {
         Problems(dashboard::Problems::new(has_tls))
     }
 
-    fn add_rows(&mut self, rows: Vec<String>) -> PyResult<()> {
-        self.0.add_rows(rows.iter().map(|row| parse(row)).collect::<PyResult<Vec<_>>>()?);
-        Ok(())
+    fn add_rows(&mut self, rows: &str) -> PyResult<()> {
+        serde_json::from_str::<Vec<_>>(rows).map(|rows| self.0.add_rows(rows)).map_err(invalid)
     }
 
     fn note_tasks(&mut self, trouble: &str) -> PyResult<()> {
-        parse(trouble).map(|trouble| self.0.note_tasks(trouble))
+        serde_json::from_str(trouble).map(|trouble| self.0.note_tasks(trouble)).map_err(invalid)
     }
 
     fn verdict(&mut self, status: &str, apart: Vec<String>) -> PyResult<String> {
-        Ok(self.0.verdict(&parse(status)?, &apart).to_string())
+        Ok(self.0.verdict(&serde_json::from_str(status).map_err(invalid)?, &apart).to_string())
     }
 }

@@ -1,15 +1,16 @@
-//! Converts protobuf messages to Python dicts. Statuses and tasks take their format from `json`. Records are built
-//! directly, since a simulation has millions, and so are explanations, whose numbers may be infinite.
+//! Converts protobuf messages to Python dicts, mostly through the views of `json`. Records bypass JSON, since a
+//! simulation has millions.
 
 use super::attempt::codec_name;
 use hustings_core::load::Load;
 use hustings_core::record::Fields;
 use hustings_core::state::output;
 use hustings_core::task::Codec;
+use hustings_node::client::json::{self, Event, View, seconds};
 use hustings_node::client::messages::{
-    ExplainResponse, FailedTask, Record, ScheduleInfo, TaskEvent, fact, outcome,
+    ExplainResponse, FailedTask, Record, ScheduleInfo, fact, outcome,
 };
-use hustings_node::client::words::{author, condense, node_text, number, task_text};
+use hustings_node::client::words::{condense, node_text, number, task_text};
 use hustings_sim::world::Row;
 use pyo3::IntoPyObjectExt;
 use pyo3::intern;
@@ -59,22 +60,12 @@ pub(super) fn load_dict<'py>(py: Python<'py>, load: &Load) -> PyResult<Dict<'py>
 }
 
 /// A history record.
-pub(super) fn record_dict<'py>(py: Python<'py>, row: &Record) -> PyResult<Dict<'py>> {
-    let (node, node_name) = author(row);
-    let dict = dict!(py, row => {
-        seq, at_us,
-        node: node,
-        node_name: node_name,
-        kind, term,
-        subject: node_text(row.subject),
-        score: number(row.score),
-        rank,
-        task_id: task_text(&row.task_id),
-        attempt,
-        value: number(row.value),
-        detail,
-    });
-    with_fields(dict, &Fields::of(row))
+fn record_dict<'py>(py: Python<'py>, row: &Record) -> PyResult<Dict<'py>> {
+    let event = Event::of(row);
+    Ok(dict!(py, event => {
+        seq, at_us, node, node_name, kind, term, subject, score, rank, task_id, attempt, value,
+        detail, cause, name, groups,
+    }))
 }
 
 /// Returns the typed fields of a row that has only its text.
@@ -153,8 +144,8 @@ pub(super) fn failed_dict<'py>(py: Python<'py>, failed: &FailedTask) -> PyResult
         client: (!failed.client.is_empty()).then_some(&failed.client),
         limit_key: task.limit.as_ref().map(|limit| &limit.key),
         text_id: (!task.text_id.is_empty()).then_some(&task.text_id),
-        submitted_at: failed.submitted_ms as f64 / 1_000.0,
-        failed_at: failed.finished_ms as f64 / 1_000.0,
+        submitted_at: seconds(failed.submitted_ms),
+        failed_at: seconds(failed.finished_ms),
         retried_as: task_text(&failed.retried_as),
         retry_of: task_text(&task.renews),
         has_arguments,
@@ -169,29 +160,14 @@ pub(super) fn explanation_dict<'py>(
     py: Python<'py>,
     told: &ExplainResponse,
 ) -> PyResult<Dict<'py>> {
-    let facts = PyDict::new(py);
+    let dict = from_json(py, &json::explanation(told))?;
+    // JSON has no infinite numbers.
     for fact in &told.facts {
-        match &fact.value {
-            Some(fact::Value::Text(text)) => facts.set_item(&fact.name, text)?,
-            Some(fact::Value::Number(number)) => facts.set_item(&fact.name, number)?,
-            None => {}
+        if let Some(fact::Value::Number(number)) = &fact.value {
+            dict.get_item("facts")?.set_item(&fact.name, number)?;
         }
     }
-    let event = |event: &TaskEvent| {
-        Ok(dict!(py, event => {
-            at_ms, kind,
-            node: node_text(event.node),
-            node_name: (!event.node_name.is_empty()).then_some(&event.node_name),
-            attempt,
-        }))
-    };
-    let history = told.history.iter().map(event).collect::<PyResult<Vec<_>>>()?;
-    Ok(dict!(py, told => {
-        kind, sentence,
-        facts: facts,
-        history: history,
-        skipped,
-    }))
+    Ok(dict.cast_into::<PyDict>()?)
 }
 
 /// A status or a task, which Python gets as a dict.

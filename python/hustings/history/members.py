@@ -5,10 +5,14 @@ from __future__ import annotations
 import html
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 from .._base.stored_names import pin_module
+
+_UNKNOWN_MEMBER: dict[str, Any] = {"name": "", "address": "", "voter": False, "alive": False}
+_UNKNOWN_MEMBER |= {"pid": 0, "slots": 0, "score": 0.0, "queued": 0, "running": 0}
+"""The values of the fields that a member's row lacks."""
 
 
 @dataclass(frozen=True)
@@ -108,26 +112,9 @@ class Member:
     @classmethod
     def from_row(cls, row: Mapping[str, Any]) -> Member:
         """Build a member from a row of a status."""
-        return cls(
-            id=str(row["id"]),
-            name=str(row.get("name") or ""),
-            address=str(row.get("address") or ""),
-            pid=int(row.get("pid") or 0),
-            slots=int(row.get("slots") or 0),
-            position=(float(row.get("x") or 0.0), float(row.get("y") or 0.0)),
-            voter=bool(row.get("voter")),
-            alive=bool(row.get("alive")),
-            draining=bool(row.get("draining")),
-            missing_copies=int(row.get("missing_copies") or 0),
-            synthetic=bool(row.get("synthetic")),
-            certificate_expires_at=row.get("certificate_expires_at"),
-            score=float(row.get("score") or 0.0),
-            queued=int(row.get("queued") or 0),
-            running=int(row.get("running") or 0),
-            load=dict(row.get("load") or {}),
-            labels=dict(row.get("labels") or {}),
-            resources=dict(row.get("resources") or {}),
-        )
+        given = {x.name: row[x.name] for x in fields(cls) if row.get(x.name) is not None}
+        position = (row.get("x") or 0.0, row.get("y") or 0.0)
+        return cls(**{**_UNKNOWN_MEMBER, "load": {}, **given, "position": position})
 
 
 @dataclass(frozen=True)
@@ -144,14 +131,8 @@ class LinkFault:
     @classmethod
     def from_row(cls, row: Mapping[str, Any], names: Mapping[str, str]) -> LinkFault:
         """Build a fault from a row of a status. ``names`` maps node ids to names."""
-        return cls(
-            source=names.get(str(row["source"]), str(row["source"])),
-            target=names.get(str(row["target"]), str(row["target"])),
-            cut=bool(row["cut"]),
-            drop=float(row["drop"]),
-            delay_s=float(row["delay_s"]),
-            jitter_s=float(row["jitter_s"]),
-        )
+        ends = {end: names.get(row[end], row[end]) for end in ("source", "target")}
+        return cls(**{**row, **ends})
 
     @property
     def quiet(self) -> bool:
@@ -196,9 +177,7 @@ class StealCounts:
     @classmethod
     def from_row(cls, row: Mapping[str, Any] | None) -> StealCounts | None:
         """Build the counts from a row of a status."""
-        if row is None:
-            return None
-        return cls(int(row["asked"]), int(row["granted"]), dict(row["refused"]))
+        return None if row is None else cls(**row)
 
 
 @dataclass(frozen=True)
@@ -278,7 +257,7 @@ class Snapshot:
             term=int(status.get("term") or 0),
             quorum=quorum_text(status),
             members=tuple(sorted(members, key=lambda m: m.name)),
-            counters={k: int(v) for k, v in (status.get("counters") or {}).items()},
+            counters=dict(status.get("counters") or {}),
             faults=tuple(faults),
             node=me,
             role=str(status.get("role") or ""),

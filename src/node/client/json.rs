@@ -1,297 +1,286 @@
-//! Converts a cluster's answers to JSON, for the dashboard and for Python.
+//! The views of a cluster's answers: what `--json`, the dashboard and Python show of each protobuf message.
+//!
+//! A view is a struct whose fields are the keys of its JSON. The type of a field selects its conversion from the
+//! message; see [`View`]. Views can also be read from JSON, since a script passes them back to find problems.
 
 use crate::client::messages::{
-    ClientStatus, Counters, ExplainResponse, LimitStatus, LinkFault, Load, Member, MemberStatus,
-    RankedVoter, Record, Refusals, StatusResponse, Steals, TaskEvent, TaskInfo, fact,
+    self, ClientStatus, ExplainResponse, LimitStatus, LinkFault, MemberStatus, RankedVoter, Record,
+    StatusResponse, TaskEvent, TaskInfo, fact,
 };
 use crate::client::words::{author, node_text, number, task_text};
-use crate::proto::SlowPart;
-use hustings_core::conditions::Condition;
+use bytes::Bytes;
 use hustings_core::ids::ClusterId;
-use hustings_core::proto::{Recovery, StoreStatus, WaitingTasks};
+use hustings_core::proto as pb;
 use hustings_core::record::Fields;
 use hustings_core::state::needs::THOUSANDTHS;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
-/// A JSON object. A key without a value is a field of the source.
-macro_rules! object {
-    ($source:ident => { $($key:ident $(: $value:expr)?,)* }) => {
-        Value::from_iter([$((stringify!($key), object!($($value,)? $source.$key))),*])
-    };
-    ($value:expr $(, $($_field:tt)*)?) => { json!($value) };
+/// How readers see a message, or a field of one.
+pub trait View<Source> {
+    fn of(source: &Source) -> Self;
 }
 
-fn text(value: &str) -> Option<&str> {
-    Some(value).filter(|text| !text.is_empty())
+/// `None` for an empty text.
+pub(crate) type Text = Option<String>;
+/// The id of a node or of a task as text; `None` if there is none.
+pub(crate) type Id = Option<String>;
+/// JSON has null in place of an infinite number.
+type Number = Option<f64>;
+/// Keeps the order of its entries.
+type Object = Map<String, Value>;
+
+macro_rules! conversions {
+    ($($source:ty => $view:ty: |$it:ident| $value:expr,)*) => {$(
+        impl View<$source> for $view {
+            fn of($it: &$source) -> Self {
+                $value
+            }
+        }
+    )*};
 }
 
-/// A history record that stands for `count` similar ones.
-pub fn record(row: &Record, count: u64) -> Value {
-    let Fields { cause, name, groups } = Fields::of(row);
-    let (node, node_name) = author(row);
-    object!(row => {
-        seq, at_us,
-        node: node,
-        node_name: node_name,
-        kind, term,
-        subject: node_text(row.subject),
-        score: number(row.score),
-        rank,
-        task_id: task_text(&row.task_id),
-        attempt,
-        value: number(row.value),
-        detail,
-        cause: cause.as_str(),
-        name: name,
-        groups: groups,
-        count: count,
-    })
+conversions! {
+    bool => bool: |it| *it,
+    u32 => u32: |it| *it,
+    u64 => u64: |it| *it,
+    f64 => f64: |it| number(*it),
+    f64 => Number: |it| Some(number(*it)),
+    String => String: |it| it.clone(),
+    String => Text: |it| (!it.is_empty()).then(|| it.clone()),
+    u64 => Id: |it| node_text(*it),
+    Bytes => Id: |it| task_text(it),
+    Vec<pb::WaitingTasks> => Object: |all| {
+        all.iter().map(|it| (it.function_name.clone(), json!(it.tasks))).collect()
+    },
+    Vec<pb::PausedWorkflows> => BTreeMap<String, PausedRuns>: |all| {
+        all.iter().map(|it| (it.function_name.clone(), PausedRuns::of(it))).collect()
+    },
 }
 
-pub fn task(task: &TaskInfo) -> Value {
-    object!(task => {
-        task_id: task_text(&task.task_id),
-        function: task.function_name,
-        state: task.state().into_str(),
-        node: node_text(task.node),
-        attempt, token,
-        key: text(&task.key),
-        node_name: text(&task.node_name),
-        submitted_at: task.submitted_ms as f64 / 1_000.0,
-        finished_at: (task.finished_ms > 0).then_some(task.finished_ms as f64 / 1_000.0),
-        error: text(&task.error),
-        waits_for: text(&task.waits_for),
-        is_cleanup,
-        cached_code: (task.cached_code != 0).then(|| format!("{:016x}", task.cached_code)),
-        client: text(&task.client),
-        limit_key: text(&task.limit_key),
-        text_id: text(&task.text_id),
-    })
+impl<S, V: View<S>> View<Vec<S>> for Vec<V> {
+    fn of(source: &Vec<S>) -> Self {
+        source.iter().map(V::of).collect()
+    }
 }
 
-pub fn explanation(told: &ExplainResponse) -> Value {
-    let fact = |fact: &fact::Value| match fact {
+impl<S, V: View<S>> View<Option<S>> for Option<V> {
+    fn of(source: &Option<S>) -> Self {
+        source.as_ref().map(V::of)
+    }
+}
+
+/// Defines views. A field without a value is the [`View`] of the source's field of that name. Local variables may
+/// follow the source.
+macro_rules! views {
+    (@value $field:expr) => { $crate::client::json::View::of(&$field) };
+    (@value $field:expr, $value:expr) => { $value };
+    ($(
+        $(#[$meta:meta])*
+        $visibility:vis struct $name:ident($it:ident: $source:ty $(, $local:pat = $init:expr)*) {
+            $($(#[$key_meta:meta])* $key:ident: $type:ty $(= $value:expr)?,)*
+        }
+    )*) => {$(
+        $(#[$meta])*
+        #[derive(Default, serde::Serialize, serde::Deserialize)]
+        #[serde(default)]
+        $visibility struct $name {
+            $($(#[$key_meta])* pub $key: $type,)*
+        }
+
+        impl $crate::client::json::View<$source> for $name {
+            fn of($it: &$source) -> Self {
+                $(let $local = $init;)*
+                $name { $($key: views!(@value $it.$key $(, $value)?),)* }
+            }
+        }
+    )*};
+}
+pub(crate) use views;
+
+views! {
+    pub struct Event(it: Record, author = author(it), fields = Fields::of(it)) {
+        seq: u64, at_us: u64,
+        node: Id = author.0,
+        node_name: String = author.1.to_owned(),
+        kind: String, term: u64, subject: Id, score: f64, rank: u32, task_id: Id, attempt: u32,
+        value: f64, detail: String,
+        cause: String = fields.cause.as_str().to_owned(),
+        name: String = fields.name,
+        groups: Vec<Vec<String>> = fields.groups,
+        /// The number of similar records that the event stands for.
+        count: u64 = 1,
+    }
+
+    pub(crate) struct Task(it: TaskInfo) {
+        task_id: Id,
+        function: String = it.function_name.clone(),
+        state: String = it.state().into_str().to_owned(),
+        node: Id, attempt: u32, token: u64, key: Text, node_name: Text,
+        submitted_at: f64 = seconds(it.submitted_ms),
+        finished_at: Option<f64> = (it.finished_ms > 0).then(|| seconds(it.finished_ms)),
+        error: Text, waits_for: Text, is_cleanup: bool,
+        cached_code: Text = (it.cached_code != 0).then(|| format!("{:016x}", it.cached_code)),
+        client: Text, limit_key: Text, text_id: Text,
+    }
+
+    pub(crate) struct Explanation(it: ExplainResponse) {
+        kind: String, sentence: String,
+        facts: Object = it.facts.iter().filter_map(named_fact).collect(),
+        history: Vec<Step>, skipped: u32,
+    }
+
+    pub(crate) struct Step(it: TaskEvent) {
+        at_ms: u64, kind: String, node: Id, node_name: Text, attempt: u32,
+    }
+
+    pub struct Status(it: StatusResponse) {
+        me: Option<Node>, external_store: Text,
+        cluster_id: Text = cluster_text(&it.cluster_id),
+        role: String = it.role().into_str().to_owned(),
+        term: u64, leader_node: Id, leader_address: Text, leader_ready: bool, score: Number,
+        load: Option<Load>, last_log_index: u64, applied_index: u64, members: Vec<Member>,
+        voters: u32, voters_reachable: u32,
+        counters: Counters = View::of(&it.counters.unwrap_or_default()),
+        version: String, feature_level: u32, draining: bool,
+        uptime_s: f64 = seconds(it.uptime_ms),
+        allow_pickle: bool, allow_faults: bool, faults: Vec<Fault>, clock_rate: Number,
+        removed: bool, problem: Text,
+        refusals: Refusals = View::of(&it.refusals.unwrap_or_default()),
+        steals: Option<Steals>, limits: Vec<Limit>, limited_keys: u64, clients: Vec<ClientUsage>,
+        client_count: u64, missing_functions: Object, paused_functions: Object,
+        paused_workflows: BTreeMap<String, PausedRuns>, avoided_nodes: Vec<AvoidedNode>,
+        evicted_failures: Object, departed: Vec<Departed>,
+        reach: [Number; 2] = [it.assign_reach, it.steal_reach],
+        callback_error: Text,
+        idle_s: f64 = seconds(it.idle_ms),
+        store: Option<Store>,
+        seated: bool = it.is_seated,
+        recovery: Option<Recovery>, slow: Vec<SlowPart>, missing_founders: Vec<String>,
+        conditions: Vec<Condition>, ranking: Vec<Rank>,
+    }
+
+    pub struct Node(it: pb::Member) {
+        id: Id, name: String, address: String, slots: u32, x: Number, y: Number, voter: bool,
+        pid: u32,
+        feature_level: u32 = it.level.max(1),
+        labels: Object = it.labels.iter().map(|one| (one.name.clone(), json!(one.value))).collect(),
+        resources: Object = it.resources.iter().map(named_amount).collect(),
+    }
+
+    pub struct Member(it: MemberStatus) {
+        #[serde(flatten)]
+        node: Node = View::of(it.member.as_ref().unwrap_or(&pb::Member::default())),
+        alive: bool, draining: bool, score: Number, queued: u32, running: u32, missing_copies: u64,
+        disk_full: bool = it.is_disk_full,
+        store_problem: Text, assignments: u64,
+        certificate_expires_at: Option<u64> = Some(it.certificate_expires_s).filter(|s| *s > 0),
+        synthetic: bool = it.synthetic || it.load.is_some_and(|load| load.synthetic),
+        load: Option<Load>,
+    }
+
+    pub struct Departed(it: pb::Member) { id: Id, name: String, x: Number, y: Number, }
+
+    pub struct Load(it: pb::Load) {
+        cpu_available: Number, memory_available: Number, uptime_s: Number, synthetic: bool,
+    }
+
+    pub struct Counters(it: messages::Counters) {
+        accepted: u64, succeeded: u64, failed: u64, cancelled: u64, expired: u64, lost: u64,
+        retries: u64, reassigned: u64, steals: u64, copies: u64, copies_first: u64,
+        late_completions: u64, duplicates: u64, pending: u64, assigned: u64, delayed: u64,
+        blocked: u64,
+    }
+
+    pub struct Refusals(it: messages::Refusals) {
+        wrong_cluster: u64, wrong_node: u64, strangers: u64,
+    }
+
+    pub struct Steals(it: messages::Steals) {
+        asked: u64, granted: u64,
+        refused: Object = it.refused.iter().map(|r| (r.reason.clone(), json!(r.count))).collect(),
+    }
+
+    pub struct Fault(it: LinkFault) {
+        source: Id = node_text(it.from_node),
+        target: Id = node_text(it.to_node),
+        cut: bool,
+        drop: Number = View::of(&it.drop_ratio),
+        delay_s: Number, jitter_s: Number,
+    }
+
+    pub struct Rank(it: RankedVoter) { node: Id, score: Number, caught_up: bool, }
+
+    pub struct Limit(it: LimitStatus, limit = it.limit.clone().unwrap_or_default()) {
+        key: String = limit.key,
+        concurrent: Option<u32> = Some(limit.concurrent).filter(|most| *most > 0),
+        per_second: Number = Some(amount(limit.per_second_thousandths)).filter(|most| *most > 0.0),
+        running: u32, tasks: u64,
+    }
+
+    pub struct ClientUsage(it: ClientStatus) { name: String, slots: Number, waiting: u64, }
+
+    pub struct Store(it: pb::StoreStatus) {
+        values: u64, bytes: u64, limit: u64, lost: u64,
+        overfull: bool = it.is_overfull,
+    }
+
+    pub struct Recovery(it: pb::Recovery) {
+        former_cluster_id: Text = cluster_text(&it.former_cluster_id),
+        last_index: u64 = it.last_log_index,
+        at: f64 = seconds(it.wall_ms),
+    }
+
+    pub struct AvoidedNode(it: pb::AvoidedNode) {
+        node: String = it.node_name.clone(),
+        function: String = it.function_name.clone(),
+        cannot_load: bool, error: String,
+    }
+
+    pub struct PausedRuns(it: pb::PausedWorkflows) { tasks: u64, task_id: Id, difference: String, }
+
+    pub struct SlowPart(it: pb::SlowPart) {
+        node: Id, name: String, part: String, seconds: Number, text: String,
+    }
+
+    pub struct Condition(it: pb::Condition) {
+        kind: String, subject: String, text: String, is_severe: bool, task_id: Text,
+        node_name: Text,
+    }
+}
+
+pub fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1_000.0
+}
+
+fn amount(thousandths: u64) -> f64 {
+    thousandths as f64 / THOUSANDTHS as f64
+}
+
+fn cluster_text(id: &[u8]) -> Text {
+    ClusterId::from_bytes(id).map(|id| id.to_string())
+}
+
+fn named_amount(resource: &pb::Resource) -> (String, Value) {
+    (resource.name.clone(), json!(amount(resource.thousandths)))
+}
+
+fn named_fact(fact: &pb::Fact) -> Option<(String, Value)> {
+    let value = match fact.value.as_ref()? {
         fact::Value::Text(text) => json!(text),
         fact::Value::Number(number) => json!(number),
     };
-    let facts = told.facts.iter().filter_map(|f| Some((f.name.clone(), fact(f.value.as_ref()?))));
-    let event = |event: &TaskEvent| {
-        object!(event => {
-            at_ms, kind,
-            node: node_text(event.node),
-            node_name: text(&event.node_name),
-            attempt,
-        })
-    };
-    object!(told => {
-        kind, sentence,
-        facts: facts.collect::<Map<String, Value>>(),
-        history: told.history.iter().map(event).collect::<Vec<_>>(),
-        skipped,
-    })
-}
-
-fn departed(member: &Member) -> Value {
-    json!({"id": node_text(member.id), "name": member.name, "x": member.x, "y": member.y})
-}
-
-fn load(load: &Load) -> Value {
-    object!(load => {
-        cpu_available: number(load.cpu_available),
-        memory_available: number(load.memory_available),
-        uptime_s: number(load.uptime_s),
-        synthetic,
-    })
-}
-
-fn me(member: &Member) -> Value {
-    let labels = member.labels.iter().map(|label| (label.name.clone(), json!(label.value)));
-    let amount = |thousandths: u64| thousandths as f64 / THOUSANDTHS as f64;
-    let resources = member.resources.iter().map(|r| (r.name.clone(), json!(amount(r.thousandths))));
-    object!(member => {
-        id: node_text(member.id),
-        name, address, slots,
-        x: number(member.x),
-        y: number(member.y),
-        voter, pid,
-        feature_level: member.level.max(1),
-        labels: Value::Object(labels.collect()),
-        resources: Value::Object(resources.collect()),
-    })
-}
-
-fn member(status: &MemberStatus) -> Value {
-    let fields = me(status.member.as_ref().unwrap_or(&Member::default()));
-    let rest = object!(status => {
-        alive, draining,
-        score: number(status.score),
-        queued, running, missing_copies,
-        disk_full: status.is_disk_full,
-        store_problem: text(&status.store_problem),
-        assignments,
-        certificate_expires_at: Some(status.certificate_expires_s).filter(|s| *s > 0),
-        synthetic: status.synthetic || status.load.is_some_and(|load| load.synthetic),
-        load: status.load.as_ref().map(load),
-    });
-    [fields, rest].iter().filter_map(Value::as_object).flat_map(Map::clone).collect()
-}
-
-fn counters(c: &Counters) -> Value {
-    object!(c => {
-        accepted, succeeded, failed, cancelled, expired, lost, retries, reassigned, steals, copies,
-        copies_first, late_completions, duplicates, pending, assigned, delayed, blocked,
-    })
-}
-
-fn refusals(refusals: &Refusals) -> Value {
-    object!(refusals => {
-        wrong_cluster, wrong_node, strangers,
-    })
-}
-
-fn steals(steals: &Steals) -> Value {
-    let refused = steals.refused.iter().map(|r| (r.reason.clone(), json!(r.count)));
-    object!(steals => {
-        asked, granted,
-        refused: refused.collect::<Map<String, Value>>(),
-    })
-}
-
-fn fault(fault: &LinkFault) -> Value {
-    json!({
-        "source": node_text(fault.from_node),
-        "target": node_text(fault.to_node),
-        "cut": fault.cut,
-        "drop": number(fault.drop_ratio),
-        "delay_s": number(fault.delay_s),
-        "jitter_s": number(fault.jitter_s),
-    })
-}
-
-fn ranked(voter: &RankedVoter) -> Value {
-    json!({
-        "node": node_text(voter.node),
-        "score": number(voter.score),
-        "caught_up": voter.caught_up,
-    })
-}
-
-fn limit(status: &LimitStatus) -> Value {
-    let limit = status.limit.clone().unwrap_or_default();
-    let per_second = limit.per_second_thousandths as f64 / 1_000.0;
-    object!(status => {
-        key: limit.key,
-        concurrent: Some(limit.concurrent).filter(|most| *most > 0),
-        per_second: Some(per_second).filter(|most| *most > 0.0),
-        running, tasks,
-    })
-}
-
-fn client(status: &ClientStatus) -> Value {
-    object!(status => {
-        name,
-        slots: number(status.slots),
-        waiting,
-    })
-}
-
-fn store(StoreStatus { values, bytes, limit, lost, is_overfull: overfull }: StoreStatus) -> Value {
-    json!({ "values": values, "bytes": bytes, "limit": limit, "lost": lost, "overfull": overfull })
-}
-
-fn recovery(recovery: &Recovery) -> Value {
-    json!({
-        "former_cluster_id": ClusterId::from_bytes(&recovery.former_cluster_id).map(|id| id.to_string()),
-        "last_index": recovery.last_log_index,
-        "at": recovery.wall_ms as f64 / 1_000.0,
-    })
-}
-
-fn waiting(functions: &[WaitingTasks]) -> Value {
-    functions.iter().map(|one| (one.function_name.clone(), json!(one.tasks))).collect()
-}
-
-fn avoided_nodes(status: &StatusResponse) -> Value {
-    let all = status.avoided_nodes.iter().map(|one| {
-        object!(one => {
-            node: one.node_name,
-            function: one.function_name,
-            cannot_load, error,
-        })
-    });
-    all.collect()
-}
-
-fn paused_workflows(status: &StatusResponse) -> Value {
-    let paused = status.paused_workflows.iter().map(|one| {
-        let example = hustings_core::ids::TaskId::from_bytes(&one.task_id).map(|id| id.to_string());
-        let runs = json!({"tasks": one.tasks, "task_id": example, "difference": one.difference});
-        (one.function_name.clone(), runs)
-    });
-    paused.collect()
-}
-
-fn slow_part(slow: &SlowPart) -> Value {
-    object!(slow => {
-        node: node_text(slow.node),
-        name, part,
-        seconds: number(slow.seconds),
-        text,
-    })
-}
-
-fn condition(it: &Condition) -> Value {
-    object!(it => {
-        kind, subject, text, is_severe,
-        task_id: text(&it.task_id),
-        node_name: text(&it.node_name),
-    })
+    Some((fact.name.clone(), value))
 }
 
 pub fn status(status: &StatusResponse) -> Value {
-    object!(status => {
-        me: status.me.as_ref().map(me),
-        external_store: text(&status.external_store),
-        cluster_id: ClusterId::from_bytes(&status.cluster_id).map(|id| id.to_string()),
-        role: status.role().into_str(),
-        term,
-        leader_node: node_text(status.leader_node),
-        leader_address: text(&status.leader_address),
-        leader_ready,
-        score: number(status.score),
-        load: status.load.as_ref().map(load),
-        last_log_index, applied_index,
-        members: status.members.iter().map(member).collect::<Vec<_>>(),
-        voters, voters_reachable,
-        counters: counters(status.counters.as_ref().unwrap_or(&Counters::default())),
-        version, feature_level, draining,
-        uptime_s: status.uptime_ms as f64 / 1_000.0,
-        allow_pickle, allow_faults,
-        faults: status.faults.iter().map(fault).collect::<Vec<_>>(),
-        clock_rate: number(status.clock_rate),
-        removed,
-        problem: text(&status.problem),
-        refusals: refusals(status.refusals.as_ref().unwrap_or(&Refusals::default())),
-        steals: status.steals.as_ref().map(steals),
-        limits: status.limits.iter().map(limit).collect::<Vec<_>>(),
-        limited_keys,
-        clients: status.clients.iter().map(client).collect::<Vec<_>>(),
-        client_count,
-        missing_functions: waiting(&status.missing_functions),
-        paused_functions: waiting(&status.paused_functions),
-        paused_workflows: paused_workflows(status),
-        avoided_nodes: avoided_nodes(status),
-        evicted_failures: waiting(&status.evicted_failures),
-        departed: status.departed.iter().map(departed).collect::<Vec<_>>(),
-        reach: [status.assign_reach, status.steal_reach],
-        callback_error: text(&status.callback_error),
-        idle_s: status.idle_ms as f64 / 1_000.0,
-        store: status.store.map(store),
-        seated: status.is_seated,
-        recovery: status.recovery.as_ref().map(recovery),
-        slow: status.slow.iter().map(slow_part).collect::<Vec<_>>(),
-        missing_founders,
-        conditions: status.conditions.iter().map(condition).collect::<Vec<_>>(),
-        ranking: status.ranking.iter().map(ranked).collect::<Vec<_>>(),
-    })
+    json!(Status::of(status))
+}
+
+pub fn task(task: &TaskInfo) -> Value {
+    json!(Task::of(task))
+}
+
+pub fn explanation(explanation: &ExplainResponse) -> Value {
+    json!(Explanation::of(explanation))
 }

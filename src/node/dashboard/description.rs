@@ -4,7 +4,8 @@
 
 use super::trouble::{self, Texts};
 use super::values;
-use crate::client::json;
+use super::work::Runner;
+use crate::client::json::{self, Step, View};
 use crate::client::words::task_text;
 use hustings_core::proto::{self as pb, EntryState, outcome};
 use hustings_core::state::output;
@@ -12,7 +13,7 @@ use hustings_core::task::{DEFAULT_PRIORITY, OptionValue};
 use serde_json::{Map, Value, json};
 
 fn seconds(ms: u64) -> Option<f64> {
-    (ms > 0).then(|| ms as f64 / 1_000.0)
+    (ms > 0).then(|| json::seconds(ms))
 }
 
 /// `running` is the answer of the task's node, if it runs. `None`: the cluster does not hold the task.
@@ -47,12 +48,11 @@ pub fn describe(
     let children = Vec::from_iter(stored.children.iter().map(|it| trouble::listed(it, texts)));
     let steps = Vec::from_iter(entries.into_iter().map(|entry| {
         let mut step = step(entry, texts, shows_calls);
-        let child = children.iter().find(|child| child["task_id"] == step["child"]);
+        let child = children.iter().find(|child| child.task_id == task_text(&entry.child));
         // The entry only says when the workflow has looked.
-        if let Some(child) = child.filter(|child| child["finished_at"].is_number()) {
-            step["state"] = json!(if child["error"].is_string() { "raised" } else { "ended" });
-            (step["error"], step["ended_at"]) =
-                (child["error"].clone(), child["finished_at"].clone());
+        if let Some(child) = child.filter(|child| child.finished_at.is_some()) {
+            step["state"] = json!(if child.error.is_some() { "raised" } else { "ended" });
+            (step["error"], step["ended_at"]) = (json!(child.error), json!(child.finished_at));
         }
         step
     }));
@@ -65,26 +65,26 @@ pub fn describe(
     });
     let inputs = spec.into_iter().flat_map(|spec| &spec.inputs).map(|it| task_text(&it.task_id));
     Some(json!({
-        "task_id": row["task_id"],
-        "function": row["function"],
-        "state": if runner.is_some() && outcome.result.is_none() { json!("running") } else { row["state"].clone() },
+        "task_id": row.task_id,
+        "function": row.function,
+        "state": if runner.is_some() && outcome.result.is_none() { "running" } else { row.state.as_str() },
         "why": why.sentence,
-        "key": row["key"],
-        "client": row["client"],
-        "limit_key": row["limit_key"],
-        "text_id": row["text_id"],
-        "node": row["node_name"],
-        "submitted_at": row["submitted_at"],
-        "finished_at": row["finished_at"],
+        "key": row.key,
+        "client": row.client,
+        "limit_key": row.limit_key,
+        "text_id": row.text_id,
+        "node": row.node_name,
+        "submitted_at": row.submitted_at,
+        "finished_at": row.finished_at,
         "attempts": info.attempt,
-        "history": json::explanation(&why)["history"],
+        "history": Vec::<Step>::of(&why.history),
         "progress": progress,
-        "runner": runner.map(super::work::runner),
+        "runner": runner.map(Runner::of),
         "options": spec.map(|spec| options(spec, has_texts)),
         "arguments": arguments,
         "inputs": Vec::from_iter(inputs),
         "result": result,
-        "error": row["error"],
+        "error": row.error,
         "traceback": if has_texts { traceback } else { "" },
         "output": if has_texts { &printed } else { "" },
         "parent": spec.and_then(|spec| task_text(&spec.parent.as_ref()?.task_id)),

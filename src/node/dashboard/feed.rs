@@ -8,7 +8,7 @@
 use super::Problems;
 use super::kept_rows::KeptRows;
 use super::trouble::{Texts, detail};
-use crate::client::json;
+use crate::client::json::{Event, Status, View};
 use crate::client::messages::Record;
 use crate::client::words::condense;
 use crate::client::{Client, ClientOptions};
@@ -159,8 +159,9 @@ impl Feed {
                 match client.status(None, STATUS_TTL).await {
                     Ok(mut status) => {
                         super::trouble::hide_keys(&mut status, self.texts);
-                        let mut status = json::status(&status);
-                        status["verdict"] = lock(&self.problems).verdict(&status, &[]);
+                        let view = Status::of(&status);
+                        let mut status = json!(view);
+                        status["verdict"] = lock(&self.problems).verdict(&view, &[]);
                         self.tell(status);
                     }
                     Err(error) => self.tell(json!({ "error": error.to_string() })),
@@ -175,7 +176,7 @@ impl Feed {
                 after = next;
                 let full = rows.len() == READ;
                 let marks = rows.iter().filter(|row| Problems::KINDS.contains(&row.kind.as_str()));
-                lock(&self.problems).add_rows(marks.map(|row| json::record(row, 1)));
+                lock(&self.problems).add_rows(marks.map(Event::of));
                 self.add(&rows);
                 unwatched = if self.is_wanted() { 0 } else { unwatched + 1 };
                 if !full {
@@ -213,9 +214,8 @@ impl Feed {
         }
         let mut kept = lock(&self.kept);
         for (row, count) in rows {
-            let mut told = json::record(row, count);
-            told["detail"] = json!(detail(row, self.texts));
-            kept.rows.add(&row.kind, told.to_string());
+            let event = Event { count, detail: detail(row, self.texts), ..Event::of(row) };
+            kept.rows.add(&row.kind, json!(event).to_string());
         }
         drop(kept);
         self.rung.notify_waiters();

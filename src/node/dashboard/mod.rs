@@ -28,7 +28,7 @@ pub use files::{MODULE, STYLE};
 pub use problems::Problems;
 pub(crate) use scrape::Scrape;
 pub use script::{MAX_ACTION_BYTES, Question, ScriptServer};
-pub use trouble::{QUESTIONS, Texts, answer as answer_page};
+pub use trouble::{QUESTIONS, Texts, Trouble, answer as answer_page};
 pub use work::description;
 
 use crate::client;

@@ -3,7 +3,7 @@
 use super::answer::{self, Answer, JSON};
 use super::feed::{Feed, Viewer};
 use super::server::Line;
-use super::trouble::{self, Parameters, Texts, task_id};
+use super::trouble::{self, Parameters, Texts, Trouble, task_id};
 use super::{events, files};
 use crate::client::json;
 use crate::client::words;
@@ -109,14 +109,16 @@ async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result
             trouble::hide(&mut told, texts);
             Ok(json::explanation(&told))
         }
+        "trouble" if query.is_empty() => {
+            let (all, terms) = (&Parameters::new(), (texts, ASK_TTL));
+            let trouble = feed.ask(async |client| Trouble::ask(&client, all, terms).await).await?;
+            let answer = json!(trouble);
+            lock(&feed.problems).note_tasks(trouble);
+            Ok(answer)
+        }
         _ => {
             let (given, terms) = (&parameters(query), (texts, ASK_TTL));
-            let answer =
-                feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await?;
-            if what == "trouble" && query.is_empty() {
-                lock(&feed.problems).note_tasks(answer.clone());
-            }
-            Ok(answer)
+            feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await
         }
     }
 }

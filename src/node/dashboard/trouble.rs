@@ -1,8 +1,8 @@
 //! Answers what the page asks about trouble: which tasks failed, in groups; all about one task; and what waiting tasks
 //! wait for. Notebooks ask the same.
 
-use super::work;
-use crate::client::json;
+use super::work::{self, Summary};
+use crate::client::json::{self, Explanation, Id, Task, Text, View, seconds, views};
 use crate::client::messages::{
     ExplainResponse, FailedFilter, FailedTask, Record, TaskInfo, TaskState, outcome,
 };
@@ -18,6 +18,7 @@ use hustings_core::proto::StackKind;
 use hustings_core::proto::StatusResponse;
 use hustings_core::record::Fields;
 use hustings_core::state::output;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,7 +42,6 @@ const EXPLAINED: usize = 12;
 const FOR_A_NODE: [&str; 5] = ["queued", "full", "infeasible", "out_of_reach", "no_node"];
 /// Failures in this time are the present ones.
 const MINUTE_MS: u64 = 60_000;
-const SECONDS: f64 = 1_000.0;
 
 /// What is shown of tasks. Each includes those before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,12 +79,7 @@ pub async fn answer(
         task_id(given("task")).ok_or_else(|| Error::config("task", "give the id of a task, a UUID"))
     };
     match what {
-        "trouble" => {
-            let failed = failed(client, search, filter(parameters, texts)?, terms).await?;
-            let waiting = waiting(client, texts, timeout).await?;
-            let summary = work::summary(client, terms).await?;
-            Ok(json!({ "failed": failed, "waiting": waiting, "summary": summary }))
-        }
+        "trouble" => Ok(json!(Trouble::ask(client, parameters, terms).await?)),
         "task" => one(client, task()?, terms).await,
         "describe" => work::description(client, (task()?, STEPS), terms).await,
         "stack" => {
@@ -97,6 +92,29 @@ pub async fn answer(
             work::search(client, (search, given("state")), names, terms).await
         }
         _ => Err(Error::config("what", format!("give one of {}", QUESTIONS.join(", ")))),
+    }
+}
+
+/// The answer to the question `trouble`.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Trouble {
+    pub(super) failed: Failures,
+    pub(super) waiting: Waiting,
+    pub(super) summary: Summary,
+}
+
+impl Trouble {
+    pub(super) async fn ask(
+        client: &Client,
+        parameters: &Parameters,
+        terms @ (texts, timeout): (Texts, Duration),
+    ) -> Result<Self> {
+        let search = parameters.get("search").map_or("", String::as_str);
+        Ok(Trouble {
+            failed: failed(client, search, filter(parameters, texts)?, terms).await?,
+            waiting: waiting(client, texts, timeout).await?,
+            summary: work::summary(client, terms).await?,
+        })
     }
 }
 
@@ -133,11 +151,50 @@ fn filter(parameters: &Parameters, texts: Texts) -> Result<FailedFilter> {
 
 // --- failed tasks --------------------------------------------------------------------------------
 
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Failures {
+    total: u64,
+    looked_at: usize,
+    found: usize,
+    kinds: usize,
+    minute: usize,
+    pub groups: Vec<FailedGroup>,
+}
+
 /// Failed tasks of one function with the same error.
-struct Group<'a> {
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct FailedGroup {
+    pub function: String,
+    /// Of the latest task.
+    pub error: String,
+    alike: String,
+    count: usize,
+    minute: usize,
+    pub first: f64,
+    pub last: f64,
+    nodes: Vec<String>,
+    /// The tasks that were neither retried nor handled, and those of them that have their arguments.
+    pub due: usize,
+    pub retryable: usize,
+    /// `hustings retry --name` runs exactly this group again.
+    pub alone: bool,
     /// The latest first.
-    tasks: Vec<&'a FailedTask>,
-    error: String,
+    pub tasks: Vec<Failure>,
+    advice: String,
+    command: Option<Vec<String>>,
+}
+
+views! {
+    pub(super) struct Failure(it: FailedTask) {
+        task_id: Id = id_of(it),
+        text_id: Text = it.task.as_ref().and_then(|spec| Text::of(&spec.text_id)),
+        at: f64 = seconds(it.finished_ms),
+        node: String = it.node_name.clone(),
+        handled: bool = it.is_handled,
+        has_arguments: bool,
+        retried: bool = !it.retried_as.is_empty(),
+    }
 }
 
 async fn failed(
@@ -145,75 +202,47 @@ async fn failed(
     search: &str,
     filter: FailedFilter,
     (texts, timeout): (Texts, Duration),
-) -> Result<Value> {
+) -> Result<Failures> {
     let is_whole = search.is_empty() && filter.client.is_empty() && filter.limit_key.is_empty();
     let hustings_core::proto::ListFailedResponse { tasks, total, .. } =
         client.failed(filter, (LOOKED_AT, false), timeout).await?;
     let now_ms = Clock::wall_us() / 1_000;
     let recent = |task: &FailedTask| task.finished_ms.saturating_add(MINUTE_MS) >= now_ms;
     let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
-    let fits: Vec<&FailedTask> = tasks.iter().filter(|task| matches(task, &words, texts)).collect();
+    let mut groups: BTreeMap<(&str, String), FailedGroup> = BTreeMap::new();
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut groups: BTreeMap<(&str, String), Group<'_>> = BTreeMap::new();
-    for task in &fits {
+    // The latest task comes first.
+    for task in tasks.iter().filter(|task| matches(task, &words, texts)) {
         let (function, error) = (function_of(task), error_of(task, texts));
-        let group = groups.entry((function, alike(&error)));
-        let group = group.or_insert_with(|| {
+        let (mut failure, alike) = (Failure::of(task), alike(&error));
+        let group = groups.entry((function, alike.clone())).or_insert_with(|| {
             *kinds.entry(function).or_default() += 1;
-            Group { tasks: Vec::new(), error }
+            let (function, last) = (function.to_owned(), failure.at);
+            FailedGroup { function, error, alike, last, ..FailedGroup::default() }
         });
-        group.tasks.push(task);
+        let is_due = !failure.retried && !failure.handled;
+        group.count += 1;
+        group.minute += usize::from(recent(task));
+        group.due += usize::from(is_due);
+        group.retryable += usize::from(is_due && failure.has_arguments);
+        group.first = failure.at;
+        failure.text_id.take_if(|_| texts < Texts::All);
+        group.tasks.push(failure);
     }
     let mut groups: Vec<_> = groups.into_values().collect();
+    let (found, group_count) = (groups.iter().map(|group| group.count).sum(), groups.len());
     // What fails now comes first, then what failed most.
-    groups.sort_by_key(|group| {
-        let now = group.tasks.iter().filter(|task| recent(task)).count();
-        std::cmp::Reverse((now > 0, group.tasks.len()))
-    });
-    let told = groups.iter().take(GROUPS).map(|group| {
-        let (latest, first) = (group.tasks.first(), group.tasks.last());
-        let at = |task: Option<&&FailedTask>| task.map_or(0.0, |t| t.finished_ms as f64 / SECONDS);
-        let function = latest.map_or("", |task| function_of(task));
-        let due = |task: &&&FailedTask| task.retried_as.is_empty() && !task.is_handled;
-        let names = group.tasks.iter().map(|task| task.node_name.as_str());
-        let nodes: BTreeSet<&str> = names.collect();
-        json!({
-            "function": function,
-            "error": group.error,
-            "alike": alike(&group.error),
-            "count": group.tasks.len(),
-            "minute": group.tasks.iter().filter(|task| recent(task)).count(),
-            "first": at(first),
-            "last": at(latest),
-            "nodes": nodes.into_iter().filter(|name| !name.is_empty()).take(NODES).collect::<Vec<_>>(),
-            "due": group.tasks.iter().filter(due).count(),
-            "retryable": group.tasks.iter().filter(due).filter(|task| task.has_arguments).count(),
-            // `hustings retry --name` runs exactly this group again.
-            "alone": total == tasks.len() as u64 && is_whole && kinds.get(function) == Some(&1),
-            "tasks": group.tasks.iter().take(LISTED).map(|task| in_list(task, texts)).collect::<Vec<_>>(),
-        })
-    });
-    Ok(json!({
-        "total": total,
-        "looked_at": tasks.len(),
-        "found": fits.len(),
-        "kinds": groups.len(),
-        "minute": tasks.iter().filter(|task| recent(task)).count(),
-        "groups": told.map(super::problems::with_retry).collect::<Vec<_>>(),
-    }))
-}
-
-fn in_list(task: &FailedTask, texts: Texts) -> Value {
-    let text_id = task.task.as_ref().map(|spec| &spec.text_id);
-    json!({
-        "task_id": id_of(task),
-        "text_id": text_id.filter(|text| texts >= Texts::All && !text.is_empty()),
-        "at": task.finished_ms as f64 / SECONDS,
-        "node": task.node_name,
-        "handled": task.is_handled,
-        "has_arguments": task.has_arguments,
-        "retried": !task.retried_as.is_empty(),
-    })
+    groups.sort_by_key(|group| std::cmp::Reverse((group.minute > 0, group.count)));
+    groups.truncate(GROUPS);
+    for group in &mut groups {
+        let nodes = BTreeSet::from_iter(group.tasks.iter().map(|task| &task.node));
+        group.nodes = nodes.into_iter().filter(|it| !it.is_empty()).take(NODES).cloned().collect();
+        group.tasks.truncate(LISTED);
+        group.alone = total == tasks.len() as u64 && is_whole && kinds[&*group.function] == 1;
+        (group.advice, group.command) = super::problems::retry(group);
+    }
+    let minute = tasks.iter().filter(|task| recent(task)).count();
+    Ok(Failures { total, looked_at: tasks.len(), found, kinds: group_count, minute, groups })
 }
 
 fn function_of(task: &FailedTask) -> &str {
@@ -238,10 +267,7 @@ fn failure(task: &FailedTask) -> Option<&hustings_core::proto::Failure> {
 /// The error in one line; the cluster's own words in any case.
 fn error_of(task: &FailedTask, texts: Texts) -> String {
     match failure(task) {
-        Some(failure) if texts == Texts::Classes => {
-            let class = &failure.type_name;
-            class.strip_prefix("builtins.").unwrap_or(class).to_owned()
-        }
+        Some(it) if texts == Texts::Classes => it.type_name.trim_prefix("builtins.").to_owned(),
         // The place of a crash is part of its traceback.
         None if texts == Texts::Classes => {
             task.error.split(" in ").next().unwrap_or_default().to_owned()
@@ -323,8 +349,8 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
         "limit_key": shown(limit_key_of(&spec)),
         "node": Some(&task.node_name).filter(|name| !name.is_empty()),
         "attempts": outcome.map_or(0, |outcome| outcome.attempts),
-        "submitted_at": task.submitted_ms as f64 / SECONDS,
-        "failed_at": task.finished_ms as f64 / SECONDS,
+        "submitted_at": seconds(task.submitted_ms),
+        "failed_at": seconds(task.finished_ms),
         "retried_as": task_text(&task.retried_as),
         "retry_of": task_text(&spec.renews),
         "has_arguments": task.has_arguments,
@@ -332,16 +358,13 @@ fn whole(task: &FailedTask, texts: Texts) -> Value {
 }
 
 /// A task of a list, without keys, text ids, clients and what exceptions said where they are not told.
-pub(super) fn listed(task: &TaskInfo, texts: Texts) -> Value {
-    let mut told = json::task(task);
-    if texts == Texts::Classes {
-        let class = task.error.split(": ").next().filter(|class| !class.is_empty());
-        (told["key"], told["error"]) = (Value::Null, json!(class));
-        for field in ["waits_for", "client", "limit_key", "text_id"] {
-            told[field] = Value::Null;
-        }
+pub(super) fn listed(task: &TaskInfo, texts: Texts) -> Task {
+    let row = Task::of(task);
+    if texts >= Texts::All {
+        return row;
     }
-    told
+    let error = task.error.split(": ").next().filter(|it| !it.is_empty()).map(str::to_owned);
+    Task { error, key: None, waits_for: None, client: None, limit_key: None, text_id: None, ..row }
 }
 
 /// Removes from an explanation what exceptions said.
@@ -411,8 +434,28 @@ pub(crate) fn task_id(text: &str) -> Option<TaskId> {
 
 // --- waiting tasks -------------------------------------------------------------------------------
 
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Waiting {
+    pub oldest_s: f64,
+    /// All waiting tasks were looked at.
+    all: bool,
+    pub kinds: Vec<WaitingKind>,
+}
+
+/// The waiting tasks of one function, with the explanation of one of them.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WaitingKind {
+    pub function: String,
+    pub kind: String,
+    pub sentence: String,
+    pub lacks_function: bool,
+    pub waited_s: f64,
+    pub count: u64,
+    pub task_id: String,
+}
+
 /// What the oldest waiting task of each function waits for.
-async fn waiting(client: &Client, texts: Texts, timeout: Duration) -> Result<Value> {
+async fn waiting(client: &Client, texts: Texts, timeout: Duration) -> Result<Waiting> {
     let listed = client.tasks(Some(TaskState::Pending), WAITING, timeout).await?.tasks;
     let mut functions: Vec<(&str, Vec<&TaskInfo>)> = Vec::new();
     for task in &listed {
@@ -427,7 +470,7 @@ async fn waiting(client: &Client, texts: Texts, timeout: Duration) -> Result<Val
         // The first may have been given to a node since.
         let some = [tasks.first(), tasks.get(tasks.len() / 2), tasks.last()];
         for task in some.into_iter().flatten() {
-            let Some(id) = task_text(&task.task_id).as_deref().and_then(task_id) else { continue };
+            let Some(id) = TaskId::from_bytes(&task.task_id) else { continue };
             if asked >= EXPLAINED {
                 break;
             }
@@ -437,22 +480,23 @@ async fn waiting(client: &Client, texts: Texts, timeout: Duration) -> Result<Val
                 continue;
             }
             hide(&mut why, texts);
-            let why = json::explanation(&why);
-            let fact = |name: &str| why["facts"][name].as_f64().unwrap_or(0.0);
+            let Explanation { kind, sentence, facts, .. } = Explanation::of(&why);
+            let fact = |name: &str| facts.get(name).and_then(Value::as_f64).unwrap_or(0.0);
             oldest_s = oldest_s.max(fact("oldest_s"));
-            told.push(json!({
-                "function": function,
-                "kind": why["kind"],
-                "sentence": why["sentence"],
-                "lacks_function": fact("members") > 0.0 && fact("without_function") >= fact("members"),
-                "waited_s": fact("waited_s"),
-                "count": tasks.len(),
-                "task_id": id.to_string(),
-            }));
+            let members = fact("members");
+            told.push(WaitingKind {
+                function: function.to_string(),
+                kind,
+                sentence,
+                lacks_function: members > 0.0 && fact("without_function") >= members,
+                waited_s: fact("waited_s"),
+                count: tasks.len() as u64,
+                task_id: id.to_string(),
+            });
             break;
         }
     }
-    Ok(json!({ "oldest_s": oldest_s, "all": listed.len() < WAITING as usize, "kinds": told }))
+    Ok(Waiting { oldest_s, all: listed.len() < WAITING as usize, kinds: told })
 }
 
 #[cfg(test)]

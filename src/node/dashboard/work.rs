@@ -3,6 +3,7 @@
 use super::description::describe;
 use super::trouble::{self, Texts};
 use crate::client::Client;
+use crate::client::json::{Id, View, seconds, views};
 use crate::client::words::{self, task_text};
 use crate::net::task_filter::TaskFilter;
 use crate::runner::stack::own_frame;
@@ -20,24 +21,54 @@ const NODE_WAIT: Duration = Duration::from_secs(2);
 const FOUND: u32 = 100;
 const SEARCHED_FUNCTIONS: usize = 5;
 
-fn seconds(ms: u64) -> f64 {
-    ms as f64 / 1_000.0
-}
+views! {
+    pub(super) struct Runner(it: pb::RunnerInfo) {
+        runner: u64, pid: u32, is_thread: bool,
+        memory: u64 = it.memory_bytes,
+        cpu_s: f64 = seconds(it.cpu_ms),
+        tasks: Vec<Attempt> = View::of(&it.attempts),
+        task_count: u32 = it.attempt_count,
+    }
 
-pub(super) fn runner(runner: &pb::RunnerInfo) -> Value {
-    let attempts = runner.attempts.iter().map(|it| {
-        let (task_id, running_s) = (task_text(&it.task_id), seconds(it.running_ms));
-        json!({ "task_id": task_id, "function": it.function_name, "running_s": running_s })
-    });
-    json!({
-        "runner": runner.runner,
-        "pid": runner.pid,
-        "is_thread": runner.is_thread,
-        "memory": runner.memory_bytes,
-        "cpu_s": seconds(runner.cpu_ms),
-        "tasks": Vec::from_iter(attempts),
-        "task_count": runner.attempt_count,
-    })
+    pub(super) struct Attempt(it: pb::RunningAttempt) {
+        task_id: Id,
+        function: String = it.function_name.clone(),
+        running_s: f64 = seconds(it.running_ms),
+    }
+
+    struct Span(it: pb::TimelineSpan) {
+        runner: u64, task_id: Id,
+        function: String = it.function_name.clone(),
+        began_ago_s: f64 = seconds(it.began_ago_ms),
+        ended_ago_s: f64 = seconds(it.ended_ago_ms),
+        count: u32,
+        failed: bool = it.has_failed,
+    }
+
+    struct Frame(it: pb::StackFrame) { file: String, line: u32, function: String, source: String, }
+
+    struct Thread(it: pb::ThreadStack) {
+        name: String, frames: Vec<Frame>,
+        own: Option<usize> = own_frame(&it.frames),
+        in_library: bool = it.frames.iter().all(|frame| is_library_file(&frame.file)),
+    }
+
+    pub(super) struct Summary(it: pb::SummarizeResponse) {
+        functions: Vec<FunctionCounts>, waits: Vec<SignalWait>,
+    }
+
+    pub(super) struct FunctionCounts(it: pb::FunctionCounts) {
+        function: String = it.function_name.clone(),
+        waiting: u64, suspended: u64, assigned: u64, succeeded: u64, failed: u64, cancelled: u64,
+        retrying: u64, retrying_task: Id, last_error: String,
+    }
+
+    pub(super) struct SignalWait(it: pb::SignalWait) {
+        function: String = it.function_name.clone(),
+        signal: String, unread: String,
+        count: u64 = it.tasks,
+        task_id: Id,
+    }
 }
 
 /// The runners and the timeline of each node.
@@ -48,52 +79,26 @@ pub(super) async fn nodes(client: &Client, timeout: Duration) -> Result<Value> {
         let answer = client.inspect(&member.address, Default::default(), NODE_WAIT).await;
         let problem = answer.as_ref().err().map(Error::to_string);
         let pb::InspectResponse { runners, timeline, .. } = answer.unwrap_or_default();
-        let spans = timeline.iter().map(|it| {
-            json!({
-                "runner": it.runner,
-                "task_id": task_text(&it.task_id),
-                "function": it.function_name,
-                "began_ago_s": seconds(it.began_ago_ms),
-                "ended_ago_s": seconds(it.ended_ago_ms),
-                "count": it.count,
-                "failed": it.has_failed,
-            })
-        });
-        let (runners, spans) = (Vec::from_iter(runners.iter().map(runner)), Vec::from_iter(spans));
+        let (runners, spans) = (Vec::<Runner>::of(&runners), Vec::<Span>::of(&timeline));
         json!({ "name": member.name, "problem": problem, "runners": runners, "timeline": spans })
     });
     Ok(json!({ "nodes": join_all(answers).await }))
 }
 
 /// The counts by function, and the waits for signals.
-pub(super) async fn summary(client: &Client, (texts, timeout): (Texts, Duration)) -> Result<Value> {
-    let mut summary = client.summarize(timeout).await?;
+pub(super) async fn summary(
+    client: &Client,
+    (texts, timeout): (Texts, Duration),
+) -> Result<Summary> {
+    let mut summary = Summary::of(&client.summarize(timeout).await?);
     summary.functions.sort_by_key(|it| it.failed == 0);
-    let functions = summary.functions.iter().map(|it| {
-        let class = it.last_error.split([':', ' ']).next();
-        json!({
-            "function": it.function_name,
-            "waiting": it.waiting,
-            "suspended": it.suspended,
-            "assigned": it.assigned,
-            "succeeded": it.succeeded,
-            "failed": it.failed,
-            "cancelled": it.cancelled,
-            "retrying": it.retrying,
-            "retrying_task": task_text(&it.retrying_task),
-            "last_error": if texts >= Texts::All { Some(&*it.last_error) } else { class },
-        })
-    });
-    let waits = summary.waits.iter().map(|it| {
-        json!({
-            "function": it.function_name,
-            "signal": it.signal,
-            "unread": if texts >= Texts::All { &it.unread } else { "" },
-            "count": it.tasks,
-            "task_id": task_text(&it.task_id),
-        })
-    });
-    Ok(json!({ "functions": Vec::from_iter(functions), "waits": Vec::from_iter(waits) }))
+    if texts < Texts::All {
+        for FunctionCounts { last_error, .. } in &mut summary.functions {
+            last_error.truncate(last_error.find([':', ' ']).unwrap_or(usize::MAX));
+        }
+        summary.waits.iter_mut().for_each(|it| it.unread.clear());
+    }
+    Ok(summary)
 }
 
 async fn stored(
@@ -164,21 +169,12 @@ pub(super) async fn stack(
     };
     let pb::InspectResponse { runners, stack, .. } = answer.unwrap_or_default();
     let pb::RunnerStack { threads, is_locked } = stack.unwrap_or_default();
-    let threads = threads.iter().map(|thread| {
-        let frames = thread.frames.iter().map(|pb::StackFrame { file, line, function, source }| {
-            json!({ "file": file, "line": line, "function": function, "source": source })
-        });
-        let own = own_frame(&thread.frames);
-        let in_library = thread.frames.iter().all(|frame| is_library_file(&frame.file));
-        let frames = Vec::from_iter(frames);
-        json!({ "name": thread.name, "frames": frames, "own": own, "in_library": in_library })
-    });
     Ok(json!({
         "task_id": task_text(&info.task_id),
         "function": info.function_name,
         "node": info.node_name,
-        "runner": runners.first().map(runner),
-        "threads": Vec::from_iter(threads),
+        "runner": runners.first().map(Runner::of),
+        "threads": Vec::<Thread>::of(&threads),
         "holds_lock": is_locked,
         "problem": problem,
     }))

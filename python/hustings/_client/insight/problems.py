@@ -20,7 +20,7 @@ class Problems:
 
     def add_rows(self, rows: Iterable[Mapping[str, Any]]) -> None:
         """Take new events."""
-        self._native.add_rows([json.dumps(x) for x in rows if x["kind"] in _core.Problems.KINDS])
+        self._native.add_rows(json.dumps([x for x in rows if x["kind"] in _core.Problems.KINDS]))
 
     def verdict(self, status: Mapping[str, Any], apart: Sequence[str] = ()) -> dict[str, Any]:
         """Return ``problems``, the worst first, and ``knows_tasks``."""

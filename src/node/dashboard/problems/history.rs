@@ -1,7 +1,6 @@
 //! Reads from the records who is missing, whose disk has failed, and which partitions are in force.
 
-use super::{list, number, text};
-use serde_json::Value;
+use crate::client::json::{Event, Member};
 use std::collections::BTreeMap;
 
 const MAX_ROWS: usize = 6_000;
@@ -9,18 +8,26 @@ const MAX_ROWS: usize = 6_000;
 /// The names on each side.
 pub(super) type Cut = Vec<Vec<String>>;
 
+#[derive(Clone, Copy)]
+pub(super) struct Absence {
+    /// When the node was last heard, in seconds since 1970.
+    pub since: f64,
+    /// Its port refuses connections.
+    pub is_refused: bool,
+}
+
 #[derive(Default)]
 pub(super) struct History {
-    rows: Vec<Value>,
-    /// By id: when the node was last heard, and whether its port refuses connections.
-    pub(super) missing: BTreeMap<String, (f64, bool)>,
-    /// By name: the row of the failure that has stopped the node.
-    pub(super) failed_disks: BTreeMap<String, Value>,
+    rows: Vec<Event>,
+    /// By id.
+    pub(super) missing: BTreeMap<String, Absence>,
+    /// By name: the position in `rows` of the failure that has stopped the node.
+    failed_disks: BTreeMap<String, usize>,
     pub(super) cuts: Vec<Cut>,
 }
 
 impl History {
-    pub(super) fn add(&mut self, rows: impl IntoIterator<Item = Value>) {
+    pub(super) fn add(&mut self, rows: impl IntoIterator<Item = Event>) {
         let before = self.rows.len();
         self.rows.extend(rows);
         if self.rows.len() == before {
@@ -28,15 +35,23 @@ impl History {
         }
         // The rows of several nodes arrive in any order, so all are read again.
         let mut rows = std::mem::take(self).rows;
-        rows.sort_by_key(|row| number(&row["at_us"]) as u64);
+        rows.sort_by_key(|row| row.at_us);
         rows.drain(..rows.len().saturating_sub(MAX_ROWS));
-        rows.iter().for_each(|row| self.read(row));
+        rows.iter().enumerate().for_each(|(at, row)| self.read(at, row));
         self.rows = rows;
     }
 
-    fn read(&mut self, row: &Value) {
-        let [kind, cause, node, name, subject] =
-            ["kind", "cause", "node", "node_name", "subject"].map(|it| text(&row[it]));
+    pub(super) fn absence(&self, member: &Member) -> Option<Absence> {
+        self.missing.get(member.node.id.as_ref()?).copied()
+    }
+
+    pub(super) fn disk_failure(&self, member: &Member) -> Option<&Event> {
+        self.rows.get(*self.failed_disks.get(&member.node.name)?)
+    }
+
+    fn read(&mut self, position: usize, row: &Event) {
+        let (kind, cause) = (row.kind.as_str(), row.cause.as_str());
+        let [node, subject] = [&row.node, &row.subject].map(|id| id.as_deref().unwrap_or_default());
         // A script writes faults in the name of their node.
         if kind != "fault" {
             self.missing.remove(node);
@@ -46,21 +61,19 @@ impl History {
             "suspected" | "member_lost" => {
                 // Only a member can be lost, so the node was heard after an earlier suspicion.
                 let earlier = self.missing.get(subject).filter(|_| kind == "suspected");
-                let since =
-                    earlier.map_or(number(&row["at_us"]) / 1e6 - number(&row["value"]), |it| it.0);
-                self.missing.insert(subject.to_owned(), (since, cause == "refused"));
+                let since = earlier.map_or(row.at_us as f64 / 1e6 - row.value, |it| it.since);
+                let absence = Absence { since, is_refused: cause == "refused" };
+                self.missing.insert(subject.to_owned(), absence);
             }
-            "storage_failed" => drop(self.failed_disks.insert(name.to_owned(), row.clone())),
-            "node_started" => drop(self.failed_disks.remove(name)),
+            "storage_failed" => drop(self.failed_disks.insert(row.node_name.clone(), position)),
+            "node_started" => drop(self.failed_disks.remove(&row.node_name)),
             "fault" if cause == "healed" && ["", node].contains(&subject) => self.cuts.clear(),
             "fault" if cause == "partitioned" => {
-                let side = |side| list(side).iter().map(|name| text(name).to_owned()).collect();
-                let cut: Cut = list(&row["groups"]).iter().map(side).collect();
                 let before = sides(&self.cuts);
-                self.cuts.push(cut.clone());
+                self.cuts.push(row.groups.clone());
                 // When one of several nodes is connected again, the row has the cuts that are left.
                 if sides(&self.cuts) == before {
-                    self.cuts = vec![cut];
+                    self.cuts = vec![row.groups.clone()];
                 }
             }
             _ => {}

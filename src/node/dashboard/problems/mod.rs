@@ -1,11 +1,13 @@
-//! Finds what is wrong with a cluster, for the page and for `hustings status`. It reads the JSON that the page gets.
+//! Finds what is wrong with a cluster, for the page and for `hustings status`.
 
 mod history;
 mod nodes;
 mod tasks;
 
-pub(super) use tasks::with_retry;
+pub(super) use tasks::retry;
 
+use super::trouble::Trouble;
+use crate::client::json::{Condition, Event, Status};
 use crate::clock::Clock;
 use history::History;
 use serde_json::{Value, json};
@@ -58,8 +60,10 @@ impl Problem {
         Problem { kind, name, parts, advice: advice.into(), command: None, remedy: Value::Null }
     }
 
-    fn with_command(self, words: &[&str]) -> Self {
-        Problem { command: Some(words.iter().map(|word| word.to_string()).collect()), ..self }
+    /// With the command `hustings COMMAND [TASK]`.
+    fn with_command(self, command: &str, task: Option<&str>) -> Self {
+        let words = [command].into_iter().chain(task).map(str::to_owned);
+        Problem { command: Some(words.collect()), ..self }
     }
 }
 
@@ -71,7 +75,7 @@ pub struct Problems {
     /// When it last saw a leader.
     led_at: Option<f64>,
     /// The last answer to the question `trouble`, and its time.
-    tasks: (Value, f64),
+    tasks: (Trouble, f64),
 }
 
 impl Problems {
@@ -93,18 +97,18 @@ impl Problems {
         Problems { has_tls, ..Default::default() }
     }
 
-    pub fn add_rows(&mut self, rows: impl IntoIterator<Item = Value>) {
+    pub fn add_rows(&mut self, rows: impl IntoIterator<Item = Event>) {
         self.history.add(rows);
     }
 
-    pub fn note_tasks(&mut self, trouble: Value) {
+    pub fn note_tasks(&mut self, trouble: Trouble) {
         self.tasks = (trouble, now());
     }
 
     /// `problems`, the worst first, and whether they include those of tasks. `apart` names the nodes that the reader
     /// itself has cut off.
-    pub fn verdict(&mut self, status: &Value, apart: &[String]) -> Value {
-        let has_leader = !status["leader_node"].is_null();
+    pub fn verdict(&mut self, status: &Status, apart: &[String]) -> Value {
+        let has_leader = status.leader_node.is_some();
         self.led_at = has_leader.then(now).or(self.led_at);
         let mut found = nodes::find(status, &self.history, apart, self.led_at);
         for problem in &mut found {
@@ -113,10 +117,10 @@ impl Problems {
                                    its log says so.";
             }
         }
-        found.extend(list(&status["conditions"]).iter().map(of_condition));
+        found.extend(status.conditions.iter().map(of_condition));
         let knows_tasks = has_leader && now() - self.tasks.1 < STALE_S;
         if has_leader {
-            let trouble = if knows_tasks { &self.tasks.0 } else { &Value::Null };
+            let trouble = if knows_tasks { &self.tasks.0 } else { &Trouble::default() };
             found.extend(tasks::find(status, trouble, self.has_tls));
         }
         found.sort_by_key(|problem| problem.kind);
@@ -134,16 +138,19 @@ impl Problems {
     }
 }
 
-fn of_condition(condition: &Value) -> Problem {
-    let kind = if condition["is_severe"] == true { Kind::Stopped } else { Kind::Ahead };
-    let mut sentence = text(&condition["text"]).to_owned();
-    sentence.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-    let parts = json!([{ "quote": sentence }, "."]);
-    let problem = match condition["task_id"].as_str() {
-        Some(task) => Problem::new(kind, parts, "The task:").with_command(&["show", task]),
+fn of_condition(condition: &Condition) -> Problem {
+    let kind = if condition.is_severe { Kind::Stopped } else { Kind::Ahead };
+    let parts = json!([{ "quote": capitalized(condition.text.clone()) }, "."]);
+    let problem = match condition.task_id.as_deref() {
         None => Problem::new(kind, parts, ""),
+        task => Problem::new(kind, parts, "The task:").with_command("show", task),
     };
-    Problem { name: text(&condition["kind"]).to_owned(), ..problem }
+    Problem { name: condition.kind.clone(), ..problem }
+}
+
+fn capitalized(mut text: String) -> String {
+    text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+    text
 }
 
 fn flatten(parts: Value) -> Vec<Value> {
@@ -158,20 +165,8 @@ fn now() -> f64 {
     Clock::wall_us() as f64 / 1e6
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn number(value: &Value) -> f64 {
-    value.as_f64().unwrap_or_default()
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn plural(count: f64, word: &str) -> String {
-    format!("{count} {word}{}", if count == 1.0 { "" } else { "s" })
+fn plural(count: u64, word: &str) -> String {
+    format!("{count} {word}{}", if count == 1 { "" } else { "s" })
 }
 
 fn joined(parts: impl IntoIterator<Item = Value>, separator: &str) -> Value {
