@@ -7,6 +7,8 @@ use uuid::Uuid;
 pub type Term = u64;
 /// Index of an entry in the replicated log.
 pub type LogIndex = u64;
+/// The term and the index of an entry. Of two logs, the one whose last entry has the greater id is more up to date.
+pub type LogId = (Term, LogIndex);
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty), $bytes:literal) => {

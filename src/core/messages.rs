@@ -11,9 +11,8 @@ use crate::record::Record;
 use crate::registry::Registry;
 use crate::state::active::Holder;
 use crate::state::command::{Batch, Command, Function, Member, Outcome, Released, TaskSpec};
-use crate::task::Limit;
-use crate::task::task_id;
-pub use crate::task::{Assignment, Ended};
+pub use crate::task::{Assignment, Ended, Progress};
+use crate::task::{Limit, task_id};
 use crate::values::{ValueChange, ValueStatus};
 use bytes::Bytes;
 use pb::DiagnosisKind;
@@ -577,35 +576,6 @@ impl NodeStatus {
     pub(crate) fn started(&self) -> impl Iterator<Item = TaskId> {
         let starting: BTreeSet<_> = self.starting.iter().collect();
         self.running.iter().copied().filter(move |task| !starting.contains(task))
-    }
-}
-
-/// Progress of an attempt, as its user code reports it.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Progress {
-    /// Amount that is done, in the unit of `total`.
-    pub done: f64,
-    /// Amount at the end; 0: unknown.
-    pub total: f64,
-    /// Free text for people.
-    pub note: String,
-}
-
-impl Progress {
-    /// Maximum length of a note in bytes.
-    const MAX_NOTE: usize = 1_024;
-
-    /// Brings the numbers and the note within their bounds.
-    pub fn from_proto(progress: pb::Progress) -> Self {
-        let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
-        let mut note = progress.note;
-        note.truncate(note.floor_char_boundary(Self::MAX_NOTE));
-        Progress { done: number(progress.done), total: number(progress.total), note }
-    }
-
-    pub fn into_proto(self) -> pb::Progress {
-        let Progress { done, total, note } = self;
-        pb::Progress { done, total, note, ..Default::default() }
     }
 }
 

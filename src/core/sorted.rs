@@ -1,7 +1,12 @@
-//! Searches sorted queues.
+//! Operations on sorted queues and sets.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+
+/// Inserts or removes `item`. Returns true if that changes the set.
+pub(crate) fn set_membership<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) -> bool {
+    if is_member { set.insert(item) } else { set.remove(&item) }
+}
 
 /// Like `binary_search_by_key`, but looks at both ends first: tasks come at one end and go at the other.
 #[inline(always)]

@@ -15,7 +15,7 @@ use hustings_core::proto as pb;
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Command, Outcome, ReleaseCause, Released, TaskSpec};
 use hustings_core::state::journal::Journal;
-use hustings_core::state::journal::entry::{EntryState, JournalChange, Key};
+use hustings_core::state::journal_command::{EntryState, JournalChange, Key};
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::{Input, Report};
 use hustings_core::values::ValueCommand;

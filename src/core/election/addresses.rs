@@ -1,5 +1,6 @@
 //! Where to call each voter. A voter is its id: the log has its last committed address, but after a restart it may be
 //! elsewhere before any leader can write that down. So the latest news counts, from the log or from the voter itself.
+//! The *group* is the set of nodes in Raft's configuration.
 
 use crate::ids::NodeId;
 use std::collections::BTreeMap;

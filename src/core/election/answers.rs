@@ -1,4 +1,5 @@
-//! A leader's own record of what its voters have answered. Its lease relies on it.
+//! The leader's record of the answers to its appends. The *quorum time* is the latest time at which a majority is known
+//! to have followed the leader; the lease counts from there.
 
 use crate::MonotonicTime;
 use crate::ids::{LogIndex, NodeId, Term};

@@ -1,7 +1,7 @@
 //! The outputs of the election: the election loop calls [`Elector`](super::Elector) and performs the returned
 //! [`ElectionEffect`]s in order.
 
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogId, NodeId, Term};
 use crate::record::Record;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub struct PreVoteRequest {
     /// Term of the candidate.
     pub term: Term,
     /// Last log entry of the candidate.
-    pub last_log: (Term, LogIndex),
+    pub last_log: LogId,
     /// Score of the candidate in the leader's last table.
     pub score: f64,
     /// Rank of the candidate in that table; 0 is the best.

@@ -1,9 +1,9 @@
 //! When the leader sends its table of scores: soon after a change, and seldom while nothing changes, so that an idle
-//! cluster stays idle.
+//! cluster stays idle. *News* is a change that is large enough to be sent at once.
 
-use super::ranking::RankEntry;
+use super::ranking::{RankEntry, have_same_order};
 use crate::MonotonicTime;
-use crate::ids::{LogIndex, Term};
+use crate::ids::LogId;
 use std::time::Duration;
 
 /// A new leader sends its first tables quickly, so that all voters soon agree on the ranks.
@@ -11,9 +11,9 @@ const FIRST_TABLES: u32 = 5;
 /// Shortest time between two tables.
 const LEAST: Duration = Duration::from_millis(20);
 /// Interval while the log grows, because a voter may fall behind.
-const MOVING: Duration = Duration::from_millis(100);
+const CHANGING: Duration = Duration::from_millis(100);
 /// Interval while nothing changes. The answers show which voters live, and carry small changes of scores.
-const STILL: Duration = Duration::from_millis(250);
+const UNCHANGED: Duration = Duration::from_millis(250);
 /// A change of a score by this much is sent at once. A smaller one cannot make a node clearly better.
 const NEWS: f64 = 0.01;
 
@@ -29,7 +29,7 @@ pub(crate) struct Broadcast {
     last: Option<MonotonicTime>,
     next: Option<MonotonicTime>,
     told: Vec<RankEntry>,
-    log: (Term, LogIndex),
+    log: LogId,
 }
 
 impl Broadcast {
@@ -44,22 +44,14 @@ impl Broadcast {
     }
 
     /// A table was sent. `log` is the end of the leader's log.
-    pub(crate) fn on_told(
-        &mut self,
-        now: MonotonicTime,
-        rows: &[RankEntry],
-        log: (Term, LogIndex),
-    ) {
+    pub(crate) fn on_told(&mut self, now: MonotonicTime, rows: &[RankEntry], log: LogId) {
         self.sent = self.sent.saturating_add(1);
-        let ranked = |rows: &[RankEntry]| -> Vec<_> {
-            rows.iter().map(|row| (row.node, row.caught_up)).collect()
-        };
         let wait = if self.sent <= FIRST_TABLES {
             LEAST
-        } else if log != self.log || ranked(rows) != ranked(&self.told) {
-            MOVING
+        } else if log != self.log || !have_same_order(rows, &self.told) {
+            CHANGING
         } else {
-            STILL
+            UNCHANGED
         };
         (self.last, self.next) = (Some(now), Some(now.after(wait)));
         (self.told, self.log) = (rows.to_vec(), log);

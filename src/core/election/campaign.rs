@@ -4,7 +4,9 @@
 //!   suspected ──rank x d──▶ poll ──quorum suspects──▶ campaign ──a round──▶ (nobody won) poll again
 //!                            └──otherwise──▶ wait as the voters say; random from the 4th try; insist after giving way 9 times
 //! ```
-//! `d` is the rank delay. A round lasts 60 ms between near voters. Both are longer the slower the voters answer.
+//! The *rank delay* `d` is how long each rank waits for the one before. A *round* is the time for the answers to one
+//! poll: 60 ms between near voters. Both grow when voters answer slowly. A *try* is one poll, and a *deferral* is a try
+//! that was lost to another candidate. An *insistent* candidate asks the voters to ignore preference.
 
 use crate::MonotonicTime;
 use crate::config::ElectionConfig;
@@ -208,20 +210,14 @@ impl Campaign {
         rank: Option<u32>,
         score: f64,
     ) -> MonotonicTime {
-        let base = match self.due {
-            Some(due) => due,
-            None => {
-                let wait = match rank {
-                    Some(rank) => self.rank_delay * rank.min(64),
-                    None => {
-                        self.rank_delay.mul_f64(UNRANKED_SPREAD * (1.0 - score.clamp(0.0, 1.0)))
-                    }
-                };
-                let due = since.after(wait + self.jitter(self.rank_delay / 8));
-                self.due = Some(due);
-                due
-            }
-        };
+        let base = self.due.unwrap_or_else(|| {
+            let wait = match rank {
+                Some(rank) => self.rank_delay * rank.min(64),
+                None => self.rank_delay.mul_f64(UNRANKED_SPREAD * (1.0 - score.clamp(0.0, 1.0))),
+            };
+            since.after(wait + self.jitter(self.rank_delay / 8))
+        });
+        self.due = Some(base);
         // All voters become free to vote at the same time, so the rank delays start again from there.
         let order = self.rank_delay * rank.unwrap_or(0).min(64);
         let rested = self.granted.map(|(at, _)| at.after(self.election() + order));
@@ -256,7 +252,8 @@ impl Campaign {
         };
         let has_deferred = yields || answers.iter().any(knows_better);
         self.deferrals = self.deferrals.saturating_add(has_deferred.into());
-        let wait = if self.tries <= ORDERLY_TRIES {
+        debug_assert!(self.deferrals <= self.tries);
+        let wait = if self.is_orderly() {
             let told = answers.iter().filter_map(|answer| match answer {
                 PreVoteResponse::Agree => None,
                 PreVoteResponse::Refuse { retry_after, .. } => Some(*retry_after),

@@ -8,6 +8,9 @@
 //! create it, and no vote depends on a score.
 //!
 //! Founders agree on a list instead of on scores, because scores change while they travel.
+//!
+//! *Founders* are the voters that a new cluster is configured with. The *list* has them in the order of their scores. A
+//! *witness* is a node whose existing log names this founder. A *namesake* is another founder with the same name.
 
 use super::formulas::{Formula, Formulas};
 use super::ranking::{RankEntry, Ranking};

@@ -1,5 +1,9 @@
 //! When a leader hands over, and to whom: only if its score is bad and another voter is much better for some time. Also
 //! detects a failed handover: nobody took over within the time of an election.
+//!
+//! A score is bad below the *floor*. The other voter must be better by the *margin*, for the *dwell* time. The
+//! *cool-down* is the least time from an election to a handover; each recent handover doubles it. An *early* handover
+//! ignores floor and cool-down. A voter that has failed to take over is *muted*: it is not asked again for a while.
 
 use super::ranking::Ranking;
 use crate::MonotonicTime;
@@ -140,6 +144,7 @@ impl Stabiliser {
             self.yielded.pop_front();
         }
         self.yielded.push_back(now);
+        debug_assert!(self.yielded.len() <= self.doublings + 1);
     }
 
     /// This node's handovers that still lengthen the cool-down.

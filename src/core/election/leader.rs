@@ -1,17 +1,15 @@
 //! The leader's part of the election: it builds and sends the table of scores, hands over leadership, and repairs a
-//! failed handover.
+//! failed handover. The *successor* is the voter that takes over.
 
 use super::formulas::{Formula, Formulas};
-use super::handover::HandoverReason;
-use super::handover::{Failed, PastHandovers, plan_handover};
+use super::handover::{Failed, HandoverReason, PastHandovers, plan_handover};
 use super::ranking::{RankEntry, Ranking};
 use super::suspicion::TICK;
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
 use crate::election::boundary::ElectionEffect;
-use crate::ids::{LogIndex, NodeId, Term};
-use crate::record::Cause;
-use crate::record::{Record, RecordKind};
+use crate::ids::{LogId, NodeId, Term};
+use crate::record::{Cause, Record, RecordKind};
 use crate::round_trips::Limit;
 use std::collections::BTreeSet;
 
@@ -22,7 +20,7 @@ impl Elector {
         now: MonotonicTime,
         node: NodeId,
         score: f64,
-        last_log: (Term, LogIndex),
+        last_log: LogId,
     ) -> bool {
         let is_comparable = !self.formulas.is_outvoted(node);
         let score = if is_comparable { self.take_claim(node, score) } else { 0.0 };
@@ -236,7 +234,7 @@ mod tests {
     use std::time::Duration;
 
     const NOW: MonotonicTime = MonotonicTime(1_000_000);
-    const LOG: (Term, LogIndex) = (9, 1);
+    const LOG: LogId = (9, 1);
 
     /// Voter 1 of three, which has just been elected and is busy.
     fn leader() -> Elector {

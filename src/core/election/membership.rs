@@ -1,10 +1,10 @@
 //! Checks whether a change of the voters is safe, and recognises candidates that are no voters. The node performs the
-//! change.
+//! change. A *seat* is the position of one voter in the group, known by its name and address.
 //!
 //! A change commits only if a majority of the old voters and a majority of the new ones store it. A change that the
 //! reachable voters could not commit, or after which they would have no majority, is refused before it enters the log.
 
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most voters of a group. More make every commit slower and add hardly any safety.
@@ -129,12 +129,7 @@ impl Group {
 
 /// True if a candidate must be ignored: it is no voter by this node's log, and its own log is no newer, so it cannot
 /// contain a later change that made it a voter.
-pub fn is_stranger(
-    candidate: NodeId,
-    its_log: (Term, LogIndex),
-    voters: &[NodeId],
-    my_log: (Term, LogIndex),
-) -> bool {
+pub fn is_stranger(candidate: NodeId, its_log: LogId, voters: &[NodeId], my_log: LogId) -> bool {
     !voters.is_empty() && !voters.contains(&candidate) && its_log <= my_log
 }
 

@@ -8,6 +8,20 @@
 //!   heartbeat replies ──▶ peer_scores ──▶ ranking ──▶ (rank, patience, handover)
 //!                     └──▶ stalls ──▶ the leader gives way
 //! ```
+//!
+//! Besides Raft's terms, the files of this folder use these:
+//!
+//! - *score*: how well a voter could lead, computed from its load. Higher is better.
+//! - *table*, or *ranking*: the voters in the order of their scores, as the leader sends it. *Rank* 0 is the first row.
+//! - *caught up*: the voter was heard recently, and its log was close to the leader's.
+//! - *suspicion*: a follower's belief that its leader is lost.
+//! - *poll*: a candidate's pre-vote, which changes no term. A *campaign* is the Raft election that follows.
+//! - *preference*: the refusal of a poll in favour of a candidate with a better score.
+//! - *handover*, or *transfer*: a planned change of leader.
+//! - *exchange*: a call and its answer. Time limits are multiples of its measured time; see `round_trips.rs`.
+//! - *profile*: a named set of election settings. With that of *plain* Raft, there are no polls and ranks have no
+//!   effect.
+//! - *record*: an event in the history of the cluster, for people.
 
 pub mod addresses;
 pub mod answers;
@@ -36,10 +50,10 @@ pub(crate) mod watchdog;
 
 use crate::MonotonicTime;
 use crate::config::Config;
-use crate::ids::{LogIndex, NodeId, Term};
-use crate::record;
-use crate::record::{Record, RecordKind};
+use crate::ids::{LogId, NodeId, Term};
+use crate::record::{self, Record, RecordKind};
 use crate::round_trips::{ByPeer, LONGEST_EXCHANGE, Limit, Samples};
+use crate::sorted::set_membership;
 use boundary::{ElectionEffect, PreVoteRequest, PreVoteResponse};
 use broadcast::{Broadcast, is_news};
 use campaign::Campaign;
@@ -85,8 +99,7 @@ pub struct RaftView {
     pub leader: Option<NodeId>,
     /// Sorted.
     pub voters: Arc<[NodeId]>,
-    /// Term and index of the last log entry.
-    pub last_log: (Term, LogIndex),
+    pub last_log: LogId,
 }
 
 /// The state of the election loop. The node calls it under a mutex and performs the effects that [`Elector::tick`]
@@ -224,10 +237,7 @@ impl Elector {
         if self.synthetic.len() >= MAX_RANKED {
             self.synthetic.retain(|known| self.view.voters.contains(known));
         }
-        match is_synthetic {
-            true => self.synthetic.insert(node),
-            false => self.synthetic.remove(&node),
-        };
+        set_membership(&mut self.synthetic, node, is_synthetic);
     }
 
     pub fn is_synthetic(&self, node: NodeId) -> bool {
@@ -294,11 +304,11 @@ impl Elector {
         let was_leading = self.view.role == RaftRole::Leader;
         let leads = view.role == RaftRole::Leader;
         let new_term = view.term != self.view.term;
-        if new_term && view.role == RaftRole::Candidate && view.term != self.stood_in {
-            // The founding or a handover has begun this candidacy.
-            self.timer.restart(now);
-        }
         if new_term && view.role == RaftRole::Candidate {
+            if view.term != self.stood_in {
+                // The founding or a handover has begun this candidacy.
+                self.timer.restart(now);
+            }
             // Raft shows a vote once it is on disk. Only then are the voters asked.
             self.campaign.on_vote_granted(now, view.term);
         }
@@ -363,12 +373,11 @@ impl Elector {
     fn passed_over(&self, view: &RaftView) -> Option<BTreeSet<NodeId>> {
         // The cluster has its first leader: the first scores may be wrong, and the best node may not have started yet.
         let is_first = !self.view.voters.is_empty() && self.view.last_log == (0, 0);
-        let was_handed = self.stood_in != view.term;
-        match (is_first, was_handed) {
-            (true, _) => Some(BTreeSet::new()),
-            (false, true) => Some(view.voters.iter().copied().collect()),
-            (false, false) => None,
+        if is_first {
+            return Some(BTreeSet::new());
         }
+        let was_handed = self.stood_in != view.term;
+        was_handed.then(|| view.voters.iter().copied().collect())
     }
 
     /// The leader of `term` sent its table.
@@ -447,8 +456,8 @@ impl Elector {
             || self.awaits_disk(now)
             || self.campaign.must_yield(now, (question.rank, self.me));
         if suspects && !yields && self.agreeing(answers) >= self.quorum() {
-            self.start_campaign(now, &question);
-            return;
+            self.campaign.on_campaigned(now, self.view.term + 1, question.rank);
+            return self.start_campaign(now, question.score, question.rank);
         }
         self.campaign.on_poll_lost(now, &words, yields);
         let (cause, detail) = match (suspects, yields) {
@@ -532,6 +541,7 @@ impl Elector {
     }
 
     fn open_poll(&mut self, now: MonotonicTime, suspect: NodeId, rank: u32) {
+        debug_assert!(self.view.role != RaftRole::Leader && !self.plain);
         let question = PreVoteRequest {
             candidate: self.me,
             suspect,
@@ -554,11 +564,10 @@ impl Elector {
         }
     }
 
-    fn start_campaign(&mut self, now: MonotonicTime, question: &PreVoteRequest) {
+    fn start_campaign(&mut self, now: MonotonicTime, score: f64, rank: u32) {
         (self.stood_in, self.stood_at) = (self.view.term + 1, now);
-        self.campaign.on_campaigned(now, self.view.term + 1, question.rank);
-        let record = Record::new(RecordKind::Campaigned).term(self.view.term + 1).subject(self.me);
-        self.record(record.score(question.score).rank(question.rank));
+        let record = Record::new(RecordKind::Campaigned).term(self.stood_in).subject(self.me);
+        self.record(record.score(score).rank(rank));
         self.push(ElectionEffect::Campaign);
     }
 

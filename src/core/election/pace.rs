@@ -2,6 +2,8 @@
 //!
 //! Each voter probes each other one. The answer takes a round trip, and says how slow that voter's disk and processor
 //! are. A call that is overdue starts a probe at once, whose answer counts however late it is.
+//!
+//! A voter's *pace* is the result of these probes. A voter is *silent* if a call has failed since its last answer.
 
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;

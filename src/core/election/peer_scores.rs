@@ -1,9 +1,10 @@
-//! Collects the scores that the voters report to the leader, and builds the table from them.
+//! Collects the scores that the voters report to the leader, and builds the table from them. An old score *fades*: it
+//! decays towards 0.
 
 use super::handover::PastHandovers;
 use super::ranking::{MAX_RANKED, RankEntry, Ranking};
 use crate::MonotonicTime;
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogId, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ impl PeerScores {
         now: MonotonicTime,
         node: NodeId,
         score: f64,
-        log: (Term, LogIndex),
-        mine: (Term, LogIndex),
+        log: LogId,
+        mine: LogId,
     ) -> Option<RankEntry> {
         if self.heard.len() >= MAX_RANKED && !self.heard.contains_key(&node) {
             return None;
@@ -50,6 +51,7 @@ impl PeerScores {
         let caught_up = log.0 == mine.0 && log.1.saturating_add(CAUGHT_UP_WITHIN) >= mine.1;
         let handovers = self.handovers(node);
         self.heard.insert(node, Heard { at: now, itself: true, score, caught_up, handovers });
+        debug_assert!(self.heard.len() <= MAX_RANKED);
         Some(RankEntry { node, score, caught_up })
     }
 
@@ -122,7 +124,7 @@ mod tests {
 
     /// Node 2 reported 0.8 with its log at `log`. Checks its row in the table of node 1, whose log ends at (2, 1000),
     /// `age_s` seconds later.
-    fn check(log: (Term, LogIndex), age_s: u64, expected: (f64, bool)) {
+    fn check(log: LogId, age_s: u64, expected: (f64, bool)) {
         let mut scores = PeerScores::default();
         scores.note(MonotonicTime(0), NodeId(2), 0.8, log, (2, 1000));
         let rows = scores.rows(MonotonicTime(age_s * 1_000_000), &VOTERS, (NodeId(1), 0.5));

@@ -56,11 +56,8 @@ impl Elector {
         if self.view.role == RaftRole::Leader || !self.is_voter() {
             return;
         }
-        (self.stood_in, self.stood_at) = (self.view.term + 1, now);
         let rank = self.ranking.rank_of(self.me, self.detector.leader());
-        let record = Record::new(RecordKind::Campaigned).term(self.stood_in).subject(self.me);
-        self.record(record.score(self.agreed_score()).rank(rank));
-        self.push(ElectionEffect::Campaign);
+        self.start_campaign(now, self.agreed_score(), rank);
         self.campaign.on_vote_granted(now, self.stood_in);
         self.timer.restart(now);
     }

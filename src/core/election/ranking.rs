@@ -62,19 +62,17 @@ impl Ranking {
         self.rows.iter().find(|r| r.node == node)
     }
 
-    /// True if both tables have the same nodes in the same order, and the same ones are caught up.
-    pub(crate) fn has_order_of(&self, other: &Ranking) -> bool {
-        let order = |table: &Ranking| -> Vec<(NodeId, bool)> {
-            table.rows.iter().map(|row| (row.node, row.caught_up)).collect()
-        };
-        order(self) == order(other)
-    }
-
     /// The rank of `node` without counting `dead`; 0 is the best. An unlisted node ranks last.
     pub(crate) fn rank_of(&self, node: NodeId, dead: Option<NodeId>) -> u32 {
         self.rows.iter().filter(|r| Some(r.node) != dead).take_while(|r| r.node != node).count()
             as u32
     }
+}
+
+/// True if both tables have the same nodes in the same order, and the same ones are caught up.
+pub(super) fn have_same_order(one: &[RankEntry], other: &[RankEntry]) -> bool {
+    let place = |row: &RankEntry| (row.node, row.caught_up);
+    one.iter().map(place).eq(other.iter().map(place))
 }
 
 #[cfg(test)]
@@ -120,10 +118,10 @@ mod tests {
     fn the_order_is_places_and_who_is_caught_up() {
         let table = |of: &[(u64, f64, bool)]| Ranking::adopt(1, rows(of));
         let one = table(&[(1, 0.9, true), (2, 0.5, true)]);
-        assert!(one.has_order_of(&table(&[(1, 0.8, true), (2, 0.7, true)])));
-        assert!(!one.has_order_of(&table(&[(2, 0.9, true), (1, 0.5, true)])));
-        assert!(!one.has_order_of(&table(&[(1, 0.9, true), (2, 0.5, false)])));
-        assert!(!one.has_order_of(&table(&[(1, 0.9, true)])));
+        assert!(have_same_order(one.rows(), table(&[(1, 0.8, true), (2, 0.7, true)]).rows()));
+        assert!(!have_same_order(one.rows(), table(&[(2, 0.9, true), (1, 0.5, true)]).rows()));
+        assert!(!have_same_order(one.rows(), table(&[(1, 0.9, true), (2, 0.5, false)]).rows()));
+        assert!(!have_same_order(one.rows(), table(&[(1, 0.9, true)]).rows()));
     }
 
     #[test]

@@ -9,9 +9,11 @@
 //! keeps the former voters from voting.
 //!
 //! A restore builds the same entries on the snapshot in a backup.
+//!
+//! A *standing* is what a running node reports about its log. The *survivor* is the node with the latest log.
 
 use super::membership::VoterInfo;
-use crate::ids::{ClusterId, LogIndex, NodeId, Term};
+use crate::ids::{ClusterId, LogId, LogIndex, NodeId};
 use crate::proto as pb;
 use crate::state::notes::Recovery;
 use std::cmp::Reverse;
@@ -31,8 +33,8 @@ pub struct Standing {
     pub former: Vec<ClusterId>,
     /// True if it leads or hears a leader.
     pub has_leader: bool,
-    /// (term, index) of the last entry in its log.
-    pub last_log: (Term, LogIndex),
+    /// The last entry in its log.
+    pub last_log: LogId,
     /// The voters in its log: one set, or two while the voters change. Empty if it has no log.
     pub voters: Vec<VoterSet>,
     /// Addresses of voters that have listed it in another log than its own.
@@ -84,10 +86,10 @@ pub fn diagnose(standings: &[Standing], lost: &[String]) -> Diagnosis {
     let silent: BTreeMap<_, _> = latest.voters.iter().flatten().filter(is_silent).collect();
     let mut silent: Vec<VoterInfo> = silent.into_values().cloned().collect();
     silent.sort_by(|a, b| a.name.cmp(&b.name));
-    match silent.is_empty() {
-        true => Diagnosis::Force { survivor: latest.node },
-        false => Diagnosis::Waiting { silent },
+    if silent.is_empty() {
+        return Diagnosis::Force { survivor: latest.node };
     }
+    Diagnosis::Waiting { silent }
 }
 
 impl Standing {
@@ -140,7 +142,7 @@ impl Standing {
 
 /// True if the log that `recovery` continued has everything that a node of the former cluster may have confirmed. That
 /// node's log ends at `last_log`, and it knows the entries up to the index `committed` to be committed.
-pub fn keeps_log(recovery: &Recovery, last_log: (Term, LogIndex), committed: LogIndex) -> bool {
+pub fn keeps_log(recovery: &Recovery, last_log: LogId, committed: LogIndex) -> bool {
     last_log <= recovery.last_log && committed <= recovery.last_log.1
 }
 
@@ -158,7 +160,7 @@ mod tests {
         ids.iter().map(|id| (NodeId(*id), info(*id))).collect()
     }
 
-    fn voter(id: u64, last_log: (Term, LogIndex)) -> Standing {
+    fn voter(id: u64, last_log: LogId) -> Standing {
         let (node, voters) = (NodeId(id), vec![set(&[1, 2, 3, 4, 5])]);
         Standing { node, info: info(id), cluster: Some(OLD), last_log, voters, ..empty(id) }
     }

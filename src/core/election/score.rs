@@ -1,4 +1,5 @@
-//! Computes a node's score from its load. Higher is better.
+//! Computes a node's score from its load. Higher is better. *Jitter* is a small random term that separates nodes with
+//! equal scores.
 
 use crate::MonotonicTime;
 use crate::config::ScoreWeights;

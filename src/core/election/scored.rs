@@ -1,6 +1,6 @@
 //! When the leader records its table in the history. The last record before an election shows who should have won it.
 
-use super::ranking::Ranking;
+use super::ranking::{RankEntry, Ranking, have_same_order};
 use crate::MonotonicTime;
 use crate::record::{Record, RecordKind};
 use std::time::Duration;
@@ -18,13 +18,14 @@ impl Scored {
     /// The records of `table`, if they are due.
     pub(super) fn rows(&mut self, now: MonotonicTime, table: &Ranking) -> Vec<Record> {
         let due = self.0.as_ref().is_none_or(|(at, written)| {
-            now.since(*at) >= if written.has_order_of(table) { EVERY } else { REORDERED }
+            let is_same = have_same_order(written.rows(), table.rows());
+            now.since(*at) >= if is_same { EVERY } else { REORDERED }
         });
         if !due {
             return Vec::new();
         }
         self.0 = Some((now, table.clone()));
-        let row = |(rank, row): (usize, &super::ranking::RankEntry)| {
+        let row = |(rank, row): (usize, &RankEntry)| {
             let record = Record::new(RecordKind::Scored).term(table.term()).subject(row.node);
             record.score(row.score).rank(rank as u32)
         };

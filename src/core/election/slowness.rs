@@ -1,4 +1,5 @@
-//! Names the parts that slow the voters down: a disk, a link or a processor. Only people read this.
+//! Names the parts that slow the voters down: a disk, a link or a processor. Only people read this. A *delay* is the
+//! measured time of one part.
 
 use super::Elector;
 use super::pace::OwnDelays;
@@ -55,9 +56,16 @@ impl Delay {
     }
 }
 
-/// For each part that was slow at some recent check: a count from 0 to [`CHECKS`], and whether it counts as slow.
+/// The parts that were slow at some recent check.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SlowParts(BTreeMap<(NodeId, Part), (u32, bool)>);
+pub(super) struct SlowParts(BTreeMap<(NodeId, Part), Slowness>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Slowness {
+    /// From 0 to [`CHECKS`]. Each slow check adds one, and each other check subtracts one.
+    count: u32,
+    is_slow: bool,
+}
 
 impl Elector {
     /// The delays of this voter and of the others that answer it.
@@ -80,16 +88,16 @@ impl Elector {
         let (before, mut changed) = (std::mem::take(&mut self.slow_parts.0), Vec::new());
         for delay in &measured {
             let Delay { node, part, time, .. } = *delay;
-            let (count, was_slow) = before.get(&(node, part)).copied().unwrap_or_default();
+            let Slowness { count, is_slow: was_slow } =
+                before.get(&(node, part)).copied().unwrap_or_default();
             let threshold = part.threshold() / if was_slow { 2 } else { 1 };
             // A round trip includes the waits for both processors.
             let is_explained = part == Part::Link && (is_busy(node) || is_busy(self.me));
-            let count = match time >= threshold && !is_explained {
-                true => (count + 1).min(CHECKS),
-                false => count.saturating_sub(1),
-            };
+            let exceeds = time >= threshold && !is_explained;
+            let count = if exceeds { (count + 1).min(CHECKS) } else { count.saturating_sub(1) };
             let is_slow = count == CHECKS || (was_slow && count > 0);
-            self.slow_parts.0.extend((count > 0).then_some(((node, part), (count, is_slow))));
+            let slowness = Slowness { count, is_slow };
+            self.slow_parts.0.extend((count > 0).then_some(((node, part), slowness)));
             changed.extend((is_slow != was_slow).then_some(Delay { is_slow, ..*delay }));
         }
         changed
@@ -106,7 +114,7 @@ impl Elector {
             for (part, time) in
                 [(Part::Disk, disk), (Part::Processor, processor)].into_iter().chain(link)
             {
-                let is_slow = self.slow_parts.0.get(&(node, part)).is_some_and(|(_, slow)| *slow);
+                let is_slow = self.slow_parts.0.get(&(node, part)).is_some_and(|it| it.is_slow);
                 all.push(Delay { node, part, time, is_slow });
             }
         }

@@ -9,11 +9,14 @@
 //! adds nothing. The leader is *stalled* if too few voters without a stall are left for a quorum. From half of that
 //! time on, it asks the voters for *trials*: calls to each other on new connections. Only a majority that passes them
 //! replaces the leader, so a fault that all voters have moves nothing.
+//!
+//! To *give way*, the leader steps down without a handover. Its *penalty* is the time for which it then ranks last.
 
 use super::boundary::ElectionEffect;
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogId, NodeId, Term};
+use crate::sorted::set_membership;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -61,8 +64,8 @@ pub struct StallReport {
 struct Follower {
     report: StallReport,
     /// The end of its log at the last check, and at its last report.
-    checked_log: (Term, LogIndex),
-    reported_log: (Term, LogIndex),
+    checked_log: LogId,
+    reported_log: LogId,
     entries_fail_for: Duration,
     /// When it last polled this leader, and for how long it has done so without answering.
     polled: Option<MonotonicTime>,
@@ -95,7 +98,7 @@ pub(super) struct Stalls {
     term: Term,
     followers: BTreeMap<NodeId, Follower>,
     /// The end of the leader's log at the last check.
-    checked_log: (Term, LogIndex),
+    checked_log: LogId,
     tests: Tests,
     penalty: Option<Penalty>,
     /// The term in which this voter last gave way, and the time until which it leaves the election to the others.
@@ -160,10 +163,7 @@ impl Elector {
                 LinkTest::Call => &mut tests.report.answer_calls,
                 LinkTest::LargeCall => &mut tests.report.answer_large_calls,
             };
-            match is_answered {
-                true => answering.insert(node),
-                false => answering.remove(&node),
-            };
+            set_membership(answering, node, is_answered);
         }
     }
 
@@ -181,7 +181,7 @@ impl Elector {
     }
 
     /// `node` answered this leader's table.
-    pub fn on_stall_report(&mut self, node: NodeId, report: StallReport, log: (Term, LogIndex)) {
+    pub fn on_stall_report(&mut self, node: NodeId, report: StallReport, log: LogId) {
         self.follow_term();
         if self.view.voters.contains(&node) {
             let follower = self.stalls.followers.entry(node).or_default();
@@ -290,10 +290,8 @@ impl Elector {
         for (node, follower) in &mut self.stalls.followers {
             let answers = answering.contains(node);
             let polls = follower.polled.is_some_and(|at| now.since(at) <= pause);
-            follower.only_polls_for = match polls && !answers {
-                true => follower.only_polls_for + CHECK_EVERY,
-                false => Duration::ZERO,
-            };
+            let longer = follower.only_polls_for + CHECK_EVERY;
+            follower.only_polls_for = if polls && !answers { longer } else { Duration::ZERO };
             let log = follower.reported_log;
             let has_grown = std::mem::replace(&mut follower.checked_log, log) != log;
             if !answers || has_grown || log >= sent_log || receiving.contains(node) {
@@ -350,8 +348,8 @@ mod tests {
     use crate::config::Config;
     use crate::election::RaftView;
 
-    const LOG: (Term, LogIndex) = (9, 5);
-    const BEHIND: (Term, LogIndex) = (9, 4);
+    const LOG: LogId = (9, 5);
+    const BEHIND: LogId = (9, 4);
 
     /// Voter 1 of `count`, which leads.
     struct Leader {
@@ -382,7 +380,7 @@ mod tests {
         fn gives_way(
             &mut self,
             receiving: &[u64],
-            answer: impl Fn(u64) -> Option<(StallReport, (Term, LogIndex))>,
+            answer: impl Fn(u64) -> Option<(StallReport, LogId)>,
         ) -> Option<Duration> {
             let (began, receiving) = (self.now, receiving.iter().copied().map(NodeId).collect());
             for _ in 0..240 {
@@ -408,10 +406,7 @@ mod tests {
         StallReport { answer_calls, answer_large_calls: others, ..StallReport::default() }
     }
 
-    fn gives_way(
-        count: u64,
-        answer: impl Fn(u64) -> Option<(StallReport, (Term, LogIndex))>,
-    ) -> bool {
+    fn gives_way(count: u64, answer: impl Fn(u64) -> Option<(StallReport, LogId)>) -> bool {
         Leader::new(count, &Config::default()).gives_way(&[], answer).is_some()
     }
 

@@ -9,6 +9,9 @@
 //!   contact ── quiet: no wake-up ──▶ half of the bound ── a tick every 5 ms ──▶ bound: suspected
 //!      └── each wake-up has a promised time: if it is late, this node itself is slow ──▶ grace period
 //! ```
+//!
+//! The *bound* is the longest silence that is not suspicious, and a *gap* is the time between two heartbeats. A refused
+//! connection is *evidence* that the leader's process has ended. During a *grace period*, silence causes no suspicion.
 
 use crate::MonotonicTime;
 use crate::config::ElectionConfig;
@@ -73,7 +76,7 @@ struct Gaps {
 }
 
 impl Gaps {
-    /// Adds the time between two heartbeats. It is limited to `most`, so that one outlier does not spoil the bound.
+    /// Adds the time between two heartbeats. It is limited to `most`, so that one outlier does not distort the bound.
     fn take(&mut self, gap: Duration, most: Duration) {
         let x = gap.min(most).as_micros() as f64;
         let weight = if self.count < 20 { 1.0 / f64::from(self.count + 1) } else { 0.05 };
@@ -195,6 +198,7 @@ impl Detector {
         if self.is_excused(now) {
             (self.grace_until, self.graces) = (now.after(self.heartbeat * GRACE), self.graces + 1);
         }
+        debug_assert!(self.graces <= GRACE_PERIODS);
         self.contact = self.contact.or(Some(now));
         if self.suspected(now).is_some() {
             self.graces = GRACE_PERIODS;

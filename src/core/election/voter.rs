@@ -1,10 +1,10 @@
 //! How a voter answers a poll, and why it refused a vote. Raft's rules come first, then the preference for a better
-//! candidate, which lasts only milliseconds.
+//! candidate, which lasts only milliseconds. *Patience* is that limit, counted from the start of the suspicion.
 
 use super::{Elector, RaftRole};
 use crate::MonotonicTime;
 use crate::election::boundary::{PollRefusal, PreVoteRequest, PreVoteResponse};
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogId, NodeId, Term};
 use crate::record::{Cause, Record, RecordKind};
 use std::time::Duration;
 
@@ -80,10 +80,8 @@ impl Elector {
         self.ranking.rows().iter().any(|row| {
             let other = row.node != question.candidate && Some(row.node) != dead;
             // For this node itself, the log is more accurate than the table.
-            let fresh = match row.node == self.me {
-                true => self.view.last_log >= question.last_log,
-                false => row.caught_up,
-            };
+            let is_own_fresh = self.view.last_log >= question.last_log;
+            let fresh = if row.node == self.me { is_own_fresh } else { row.caught_up };
             other && fresh && row.score >= enough
         })
     }
@@ -93,7 +91,7 @@ impl Elector {
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
     pub term: Term,
-    pub last_log: (Term, LogIndex),
+    pub last_log: LogId,
 }
 
 /// The record of a vote that Raft has refused. Its value is the voter's term afterwards. `follows`: the voter knows the

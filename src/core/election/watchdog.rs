@@ -2,6 +2,8 @@
 //!
 //! This does not apply to a voter that reaches no majority, or that is told of a leader or an election. Its campaigns
 //! would only raise its term, and so depose a healthy leader once the two meet again.
+//!
+//! A voter is *hopeful* while a majority answers its polls, and no answer mentions a leader or an election.
 
 use crate::MonotonicTime;
 use crate::election::boundary::{PollRefusal, PreVoteResponse};

@@ -193,9 +193,9 @@ impl Engine {
             }
             Event::LeadershipGained { term } => {
                 self.was_admitted |= is_member(self.me, &env.state());
-                let clocks = (env.wall_ms(), self.has_followed && self.was_admitted);
+                let (wall_ms, followed) = (env.wall_ms(), self.has_followed && self.was_admitted);
                 let step = &mut Step { now, state: &env.state(), out };
-                scheduler.on_gained(step, (term, self.voters.clone()), clocks);
+                scheduler.on_gained(step, term, self.voters.clone(), wall_ms, followed);
             }
             Event::LeaseLapsed => self.lead(now, env, |s, step| s.on_lease_lapsed(step)),
             Event::LeadershipLost => {

@@ -56,7 +56,8 @@ impl LogClock {
         &mut self,
         now: MonotonicTime,
         state: &ClusterState,
-        (wall_ms, followed): (u64, bool),
+        wall_ms: u64,
+        followed: bool,
     ) {
         self.see(now, state);
         self.noted_ms = state.wall_offset_ms();

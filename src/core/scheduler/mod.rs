@@ -56,7 +56,7 @@ use rules::FittedLimits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use steal::{IdleWorkers, PendingSteals};
+use steal::{IdleWorkers, PendingSteals, WorkRequest};
 
 pub use log_clock::LogClock;
 
@@ -263,7 +263,7 @@ impl Scheduler {
             ToLeader::Released(tasks) => self.on_released(step, node, tasks),
             ToLeader::Kept(tasks) => self.on_kept(step, node, &tasks),
             ToLeader::AskForWork { free_slots, cpu_available } => {
-                self.on_work_asked(step, node, free_slots, cpu_available);
+                self.on_work_asked(step, WorkRequest { thief: node, free_slots, cpu_available });
             }
         }
     }

@@ -19,7 +19,7 @@ use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Finished, RequeueReason};
 use crate::state::active::ActiveTask;
 use crate::state::command::{Outcome, TaskSpec};
-use crate::state::journal::entry::NEVER_MS;
+use crate::state::journal_command::NEVER_MS;
 use std::time::Duration;
 
 /// Longest wait of a requeued task for the end of its last attempt. A process on a hung mount may not die.

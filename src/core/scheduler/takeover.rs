@@ -15,18 +15,20 @@ use std::collections::BTreeSet;
 
 impl Scheduler {
     /// Rebuilds the scheduler from the log; the waiting tasks follow in slices.
-    /// For `clocks`, see [`LogClock::begin`](super::LogClock::begin).
+    /// For `wall_ms` and `followed`, see [`LogClock::begin`](super::LogClock::begin).
     pub(crate) fn on_gained(
         &mut self,
         step: &mut Step,
-        (term, voters): (Term, BTreeSet<NodeId>),
-        clocks: (u64, bool),
+        term: Term,
+        voters: BTreeSet<NodeId>,
+        wall_ms: u64,
+        followed: bool,
     ) {
         if self.leading && self.term == term {
             return self.on_lease_renewed(step);
         }
         let (now, state) = (step.now, step.state);
-        self.log_clock.begin(now, state, clocks);
+        self.log_clock.begin(now, state, wall_ms, followed);
         let voters = Voters::new(voters, now.after(self.config.limits.worker_lease), state);
         *self =
             Scheduler { term, voters, leading: true, rebuilt_at: state.applied(), ..self.afresh() };

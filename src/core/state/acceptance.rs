@@ -1,16 +1,16 @@
-//! Decides by id and deduplication key whether a submission becomes a new task, joins an existing one or is refused.
+//! Decides by id and deduplication key whether a submission becomes a new task, joins an existing one or is refused. A
+//! submission *meets* the task that has its id or holds its key.
 
 use super::ClusterState;
 use super::active::{
     ActiveTask, FailedOn, fingerprint, fingerprint_as, has_fingerprint, spec_bytes,
 };
-use super::command::{DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
+use super::command::{AssignCause, DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
 use super::history::{Step, StepKind};
 use super::journal::Replay;
-use super::journal::entry::Key;
+use super::journal_command::Key;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::messages::{Change, Difference, Refusal};
-use crate::state::command::AssignCause;
 use crate::task::Input;
 use crate::values::table::Use;
 use std::sync::Arc;
@@ -142,13 +142,18 @@ impl ClusterState {
     }
 
     /// How a submission differs from the task whose outcome it gets.
-    fn difference(&self, spec: &TaskSpec, print: u64, existing: TaskId) -> Option<Difference> {
+    fn difference(
+        &self,
+        spec: &TaskSpec,
+        fingerprint: u64,
+        existing: TaskId,
+    ) -> Option<Difference> {
         let live = self.live.get(&existing);
         if existing != spec.id {
             // Only some calls have a digest, so equal calls may have different fingerprints.
             let arguments = |spec| fingerprint_as(spec, FunctionHash(0));
             let holder =
-                live.filter(|live| spec.dedup_key.is_some() && live.fingerprint != print)?;
+                live.filter(|live| spec.dedup_key.is_some() && live.fingerprint != fingerprint)?;
             // A client sends a large argument as a shared part when it comes again.
             let is_comparable = holder.spec.shared.len() == spec.shared.len();
             return (is_comparable && arguments(&holder.spec) != arguments(spec))

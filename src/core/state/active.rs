@@ -1,4 +1,6 @@
-//! Unfinished tasks, and counters of finished ones.
+//! Unfinished tasks, and counters of finished ones. The *main* attempt is the one that is not a copy. A *failure* is an
+//! exception or a timeout, and a *crash* is the death of a runner or node. A *poll* is a failure that names the time of
+//! the next attempt. The *story* of a task is its history.
 
 use super::history::{Step, StepKind, TaskHistory};
 use crate::Keep;
@@ -91,6 +93,16 @@ pub struct FailedOn {
     pub node: NodeId,
     /// By the clock of the log. 0 if a later success says nothing about the node, since the cause may be fixed.
     pub(crate) at_ms: u64,
+}
+
+impl Activity {
+    /// Call this after each change of the live attempts.
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        let is_beside = |copy: Holder| self.holder.is_some_and(|main| main.node != copy.node);
+        debug_assert!(self.copy.is_none_or(is_beside), "a copy runs beside the main attempt");
+        debug_assert!(!self.is_suspended || self.holder.is_none(), "a suspended task has no node");
+    }
 }
 
 static NO_ACTIVITY: Activity = no_activity();

@@ -1,4 +1,6 @@
-//! The state that every voter agrees on. Only [`ClusterState::apply`] changes it, as a pure function of the log.
+//! The state that every voter agrees on. Only [`ClusterState::apply`] changes it, as a pure function of the log. Each
+//! `Change` that it returns tells the scheduler one result. A *member* is an admitted node; an *expelled* node may not
+//! return.
 
 use super::active::{ActiveTask, Counters, Holder};
 use super::cache::CacheTable;
@@ -20,6 +22,7 @@ use crate::leadership::LeaseRecord;
 use crate::messages::{Change, Finished};
 use crate::proto as pb;
 use crate::shared_map::SharedMap;
+use crate::sorted::set_membership;
 use crate::state::replay_rules::ReplayRule;
 use crate::values::ValueStatus;
 use crate::values::table::{Use, ValueTable};
@@ -178,6 +181,11 @@ impl ClusterState {
         self.done(task).map(|done| &done.finished)
     }
 
+    /// Like [`Self::done`], or from the task's failure record, which is kept longer.
+    pub(super) fn done_or_failed(&self, task: TaskId) -> Option<&Done> {
+        self.done(task).or_else(|| Some(&*self.failures.get(task)?.done))
+    }
+
     /// A finished task, while its outcome is kept for everybody or for its parent.
     pub fn done(&self, task: TaskId) -> Option<&Done> {
         self.retention.get(task).or_else(|| self.journals.done(task).map(|done| &**done))
@@ -316,8 +324,7 @@ impl ClusterState {
             self.retention.expire(now_ms, rules, &mut self.blobs);
             self.cache.trim(rules, &mut self.blobs);
             let is_fair = self.follows(ReplayRule::FairEviction);
-            for spec in self.failures.expire(now_ms, (rules, is_fair), live_bytes, &mut self.blobs)
-            {
+            for spec in self.failures.expire(now_ms, rules, is_fair, live_bytes, &mut self.blobs) {
                 self.forget_journal(&spec);
             }
         }
@@ -358,12 +365,10 @@ impl ClusterState {
             &Command::AssignAfter { task, to, ref after } => {
                 let must_wait = after.iter().any(|earlier| self.live.contains_key(earlier))
                     || self.live.get(&task).is_some_and(|live| live.is_blocked());
-                match must_wait {
-                    true => out.push(Change::AssignmentVoid { task, to }),
-                    false => {
-                        self.assign(token, task, to, AssignCause::Placed, FencingToken(0), out)
-                    }
+                if must_wait {
+                    return out.push(Change::AssignmentVoid { task, to });
                 }
+                self.assign(token, task, to, AssignCause::Placed, FencingToken(0), out);
             }
             Command::Release { task, replaces, cause } => {
                 self.release(*task, *replaces, *cause, out);
@@ -419,9 +424,9 @@ impl ClusterState {
             Command::FireSchedule(fire) => self.fire_schedule(token, fire, out),
             Command::Adopt(rules) => {
                 let failures =
-                    if !self.follows(ReplayRule::FailedTasks) { 0 } else { rules.failures };
+                    if self.follows(ReplayRule::FailedTasks) { rules.failures } else { 0 };
                 let blobs_bytes =
-                    if !self.follows(ReplayRule::ListedValues) { 0 } else { rules.blobs_bytes };
+                    if self.follows(ReplayRule::ListedValues) { rules.blobs_bytes } else { 0 };
                 let mut rules = Rules { failures, blobs_bytes, ..*rules };
                 if !self.follows(ReplayRule::Cache) {
                     (rules.cache_bytes, rules.dropped_bytes, rules.unread_ttl_ms) = (0, 0, 0);
@@ -431,11 +436,7 @@ impl ClusterState {
                 self.rules = Some(rules);
             }
             Command::PauseFunction { name, paused } => {
-                let is_news = if *paused {
-                    self.paused.insert(name.clone())
-                } else {
-                    self.paused.remove(name)
-                };
+                let is_news = set_membership(&mut self.paused, name.clone(), *paused);
                 out.extend(is_news.then(|| Change::Paused { name: name.clone(), paused: *paused }));
             }
             Command::RequestNodes(requests) => self.request_nodes(requests),
@@ -510,11 +511,10 @@ impl ClusterState {
         // A suspended attempt goes on.
         live.attempt += u32::from(!std::mem::take(&mut live.is_suspended));
         let holder = Some(Holder { node: to, token, attempt: live.attempt });
-        let from = match is_copy {
-            true => std::mem::replace(&mut live.copy, holder),
-            false => std::mem::replace(&mut live.holder, holder),
-        };
-        let from = from.map(|holder| holder.node);
+        let place = if is_copy { &mut live.copy } else { &mut live.holder };
+        let from = std::mem::replace(place, holder).map(|holder| holder.node);
+        debug_assert!(token > replaces, "a later attempt has a greater token");
+        live.check_invariants();
         let kind = match cause {
             AssignCause::Placed => StepKind::Assigned,
             AssignCause::Stolen => {

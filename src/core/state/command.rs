@@ -1,6 +1,6 @@
-//! The commands of the replicated log. One entry holds many commands; only `state.rs` applies them.
+//! The commands of the replicated log. One entry holds many commands; only `cluster_state.rs` applies them.
 
-use super::journal::entry::JournalChange;
+use super::journal_command::JournalChange;
 use super::notes::Note;
 use super::requests::NodeRequests;
 use super::schedules::{Fire, Schedule};

@@ -1,10 +1,13 @@
-//! How attempts end, and what follows for their task: another attempt or the final outcome.
+//! How attempts end, and what follows for their task: another attempt or the final outcome. A failure costs a retry. A
+//! *death* of the runner or node costs *crash budget*; a task without any left is *quarantined*, which ends it as lost.
+//! A report is *stale* if its attempt is not live. A task is *cut short* if it is cancelled or runs out of time.
 
 use super::active::{ActiveTask, FailedOn, Holder};
 use super::command::{Command, ExpireCause, Failure, Outcome, ReleaseCause, Report, TaskSpec};
 use super::failures::FailedTask;
 use super::history::{Step, StepKind};
-use super::journal::Journal;
+use super::journal::{Journal, LastAttempt};
+use super::retention::KeepRules;
 use super::{ClusterState, output};
 use crate::ids::{FencingToken, NodeId, TaskId};
 use crate::messages::{Change, Finished, RequeueReason};
@@ -42,10 +45,8 @@ impl ClusterState {
         {
             live.omit(replaces);
         }
-        let Some(live) = self.live.get(&task) else { return };
-        if live.attempt_of(replaces).is_none() {
-            return;
-        }
+        let live = self.live.get(&task).filter(|live| live.attempt_of(replaces).is_some());
+        let Some(live) = live else { return };
         let reason = match cause {
             ReleaseCause::HandedBack | ReleaseCause::Unstarted => RequeueReason::HandedBack,
             ReleaseCause::NotLoaded => RequeueReason::NotLoaded,
@@ -84,24 +85,22 @@ impl ClusterState {
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
             self.end_finishing(task, token, out);
-            out.push(self.stale(repeated, task, node, token));
-            return;
+            return out.push(self.stale(repeated, task, node, token));
         };
         if live.attempt_of(token).is_none() {
             let repeated = live.reported == token;
-            out.push(self.stale(repeated, task, node, token));
-            return;
+            return out.push(self.stale(repeated, task, node, token));
         }
         live.reported = token;
         let (_, attempt) = whose(live, token);
-        let said = match live.output.is_empty() && attempt == 1 {
+        let joined = match live.output.is_empty() && attempt == 1 {
             // Not copied, since the output may be kept on disk.
             true => output.clone(),
             false => output::append(&live.output, attempt, output),
         };
-        let bytes = self.live_bytes + said.len() as u64;
+        let bytes = self.live_bytes + joined.len() as u64;
         self.live_bytes = bytes.saturating_sub(live.output.len() as u64);
-        live.output = said;
+        live.output = joined;
         match report {
             Report::Failure(failure) | Report::NotLoaded(failure) if keeps_errors => {
                 live.last_error = failure.reason_for_retry()
@@ -333,6 +332,7 @@ impl ClusterState {
             | RequeueReason::Stopped => 0,
         };
         live.ready_ms = now_ms.saturating_add(delay_ms);
+        live.check_invariants();
         let spec = live.spec.clone();
         self.end_attempts(&spec, 1, out);
         out.push(Change::Requeued {
@@ -417,12 +417,22 @@ impl ClusterState {
         let from = live.holder.map(|holder| holder.node);
         let node = from.unwrap_or_default();
         let (attempts, output) = (live.attempt, std::mem::take(&mut live.output));
-        let (last_attempt, is_listing) = ((live.holder, live.is_suspended), self.lists_uploads());
+        let last_attempt = LastAttempt { holder: live.holder, has_suspended: live.is_suspended };
         self.leave_limit(&spec, live.attempts(), out);
         let finished = Arc::new(Finished { task, outcome, attempts, node, output });
-        let terms = (self.clock_ms, is_listing, self.follows(ReplayRule::Clients));
+        let rules = KeepRules {
+            awaits_delivery: self.lists_uploads(),
+            keeps_limit: self.follows(ReplayRule::Clients),
+        };
         let signal_ids = self.journal_of(&spec).map(Journal::kept_signal_ids).unwrap_or_default();
-        self.retention.keep(finished.clone(), (live, signal_ids), terms, &mut self.blobs);
+        self.retention.keep(
+            finished.clone(),
+            live,
+            signal_ids,
+            self.clock_ms,
+            rules,
+            &mut self.blobs,
+        );
         if failed {
             self.keep_failed(task, spec.clone());
         } else if self.failures.lacks_inputs()
@@ -442,10 +452,7 @@ impl ClusterState {
         let node = self.members.get(&done.finished.node);
         let node_name = node.map(|member| member.name.clone()).unwrap_or_default();
         let has_arguments = !spec.drop_arguments;
-        let spec = match has_arguments {
-            true => spec,
-            false => Arc::new(spec.without_arguments()),
-        };
+        let spec = if has_arguments { spec } else { Arc::new(spec.without_arguments()) };
         let function_bytes = self.bytes_of(spec.function.hash);
         let known = spec.limit.as_ref().and_then(|limit| self.limited_keys.get(&limit.key));
         let limit = known.map(|known| known.limit.clone());
@@ -475,7 +482,7 @@ impl ActiveTask {
         })
     }
 
-    /// The task has got as far as a wait, so it begins a new crash budget: it may live for months.
+    /// The task has got as far as a wait, so it begins a new crash budget: it may run for months.
     fn suspend(&mut self) {
         (self.is_suspended, self.crashes, self.deaths) = (true, 0, Vec::new());
         if self.spec.reduced_concurrency > 0 {

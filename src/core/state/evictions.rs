@@ -1,4 +1,5 @@
-//! Chooses the failed task that goes when there are too many, and counts those that went.
+//! Chooses the failed task to *evict*, which means to drop before its time because a limit is reached, and counts the
+//! evicted ones. The *place* of a task is its position in the order by age.
 
 use crate::ids::TaskId;
 use crate::proto as pb;

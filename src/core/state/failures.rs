@@ -1,8 +1,9 @@
 //! Keeps failed tasks for days, so that people can find the cause and run them again.
 //!
-//! Number, bytes and age are bounded; see `evictions.rs`. Arguments, and the functions that clients sent for
-//! them, have their own bound. They also make room for unfinished tasks: they use at most half of the space that those
-//! leave free. A task without its arguments is still listed, but cannot be run again from here.
+//! Number, bytes and age are bounded; see `evictions.rs`. Arguments, and the functions that clients sent for them, have
+//! their own bound. They also make room for unfinished tasks: they use at most half of the space that those leave free.
+//! A task without its arguments is still listed, but cannot be run again from here. A failed task is *complete* while
+//! its arguments are kept, and *resumable* unless its journal was dropped or passed on.
 
 use super::command::Rules;
 use super::evictions::{Evicted, EvictionOrder, Evictions};
@@ -256,6 +257,7 @@ impl Failures {
         self.large_bytes -= before.large_bytes();
         self.argument_order.remove(&before.done.function, before.place(), before.argument_bytes());
         self.large.remove(&before.place());
+        debug_assert!(self.large.len() <= self.complete.len());
         self.leave_function(before.spec.function.hash);
         before.spec.blobs().for_each(|blob| blobs.release(blob, ValueUse::Spare));
     }
@@ -287,7 +289,8 @@ impl Failures {
     pub(super) fn expire(
         &mut self,
         now_ms: u64,
-        (rules, is_fair): (&Rules, bool),
+        rules: &Rules,
+        is_fair: bool,
         live_bytes: u64,
         blobs: &mut ValueTable,
     ) -> Vec<Arc<TaskSpec>> {

@@ -1,5 +1,6 @@
 //! Parents and children, so that a cancellation reaches all descendants. A parent is known by the id of its journal,
-//! which stays the same when it runs again.
+//! which stays the same when it runs again. When a parent finishes, its own parent *adopts* the unfinished children. An
+//! *orphan* is a child that arrives too late for its parent, and is cancelled at once.
 
 use super::ClusterState;
 use super::retention::End;
@@ -99,8 +100,7 @@ impl ClusterState {
     pub(crate) fn unfinished_children(&self, spec: &TaskSpec) -> Vec<TaskId> {
         let own = self.children_of(spec.journal());
         let recorded = self.journal_of(spec).into_iter().flat_map(|journal| journal.child_tasks());
-        let mut all: Vec<_> =
-            own.chain(recorded.filter(|task| self.live.contains_key(task))).collect();
+        let mut all = Vec::from_iter(own.chain(recorded.filter(|it| self.live.contains_key(it))));
         all.sort_unstable();
         all.dedup();
         all

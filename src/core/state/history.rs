@@ -1,4 +1,5 @@
-//! The history of one task, of bounded length. It is kept with the outcome.
+//! The history of one task, of bounded length. It is kept with the outcome. Here a *step* is one event of the task,
+//! such as an assignment, and not a step of a journal.
 
 use crate::ids::NodeId;
 

@@ -1,5 +1,5 @@
 //! Indexes of the unfinished tasks, with which a new leader assigns before reading the whole backlog. Every voter
-//! derives the indexes from the log.
+//! derives the indexes from the log. The *backlog* is the set of all unfinished tasks.
 
 use super::ClusterState;
 use super::active::ActiveTask;

@@ -1,5 +1,6 @@
 //! Tasks that wait for other tasks, whose values become their arguments. A waiting task keeps its own copy of each
-//! value, so an outcome can be forgotten in the meantime.
+//! value, so an outcome can be forgotten in the meantime. An input has *come* once its task has succeeded. An
+//! *order-only* input passes no value.
 
 use super::ClusterState;
 use super::active::ActiveTask;
@@ -80,9 +81,7 @@ impl ClusterState {
 
     /// The outcome of a finished input. If only its end matters, the real one may be dropped already.
     fn outcome_of_input(&self, input: TaskId) -> Outcome {
-        // Failures are kept longer than other outcomes.
-        let failed = || self.failures.get(input).map(|failed| &*failed.done);
-        if let Some(done) = self.done(input).or_else(failed) {
+        if let Some(done) = self.done_or_failed(input) {
             return done.finished.outcome.clone();
         }
         match self.end_of(input) {
@@ -132,7 +131,7 @@ impl ClusterState {
         outcome: &Outcome,
         out: &mut Vec<Change>,
     ) -> Option<Outcome> {
-        let Outcome::Value(payload) = outcome else { return Some(follows(parent, outcome)) };
+        let Outcome::Value(payload) = outcome else { return Some(inherited(parent, outcome)) };
         let live = self.live.get_mut(&task)?;
         let input = Arc::make_mut(&mut live.spec).inputs.get_mut(at)?;
         input.has_come = true;
@@ -211,7 +210,7 @@ fn no_value() -> Outcome {
 }
 
 /// The outcome of a task whose input `parent` ended without a value.
-fn follows(parent: TaskId, outcome: &Outcome) -> Outcome {
+fn inherited(parent: TaskId, outcome: &Outcome) -> Outcome {
     let late = |how: String| {
         let message = format!("task {parent}, which it waited for, {how}");
         let failure = Failure::final_error("TaskTimeoutError", message);

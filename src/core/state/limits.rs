@@ -2,6 +2,9 @@
 //!
 //! Both are counted when the log is applied. So they hold for the whole cluster, and the next leader goes on where the
 //! last one stopped.
+//!
+//! A *place* is the room for one live attempt. The *pace* is the least time between two starts, and the *gate* says
+//! whether an attempt may start now. A key is *busy* while it has unfinished tasks, and otherwise *idle*.
 
 use super::ClusterState;
 use crate::messages::{Change, Refusal};
@@ -103,6 +106,7 @@ impl LimitedKey {
 
     fn start(&mut self, log_ms: u64) {
         self.live += 1;
+        debug_assert!(self.limit.concurrent == 0 || self.live <= self.limit.concurrent);
         if self.limit.per_second > 0 {
             let now_us = log_ms.saturating_mul(1_000);
             self.next_us = self.next_us.max(now_us.saturating_sub(SLACK_US)) + self.pace_us();

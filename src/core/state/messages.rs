@@ -4,7 +4,7 @@ use super::command::{
     AssignCause, Batch, Command, ExpireCause, Function, FunctionSource, Member, ReleaseCause,
     Released, Rules,
 };
-use super::journal::entry::JournalChange;
+use super::journal_command::JournalChange;
 use crate::Keep;
 use crate::convert::Convert;
 use crate::proto::command::Command as Case;

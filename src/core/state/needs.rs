@@ -1,4 +1,5 @@
-//! What a task requires of a node, what a node offers, and what is in use. All are hard constraints.
+//! What a task requires of a node, what a node offers, and what is in use. All are hard constraints. A *slot* runs one
+//! task, a *label* must match, and a *resource* is an amount that running tasks use up.
 
 use super::command::Member;
 use crate::proto as pb;

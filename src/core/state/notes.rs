@@ -1,8 +1,7 @@
-//! Notes in the log: facts for later leaders and for people. They change no task, so a node of an earlier release may
-//! skip them, and they need no feature level.
+//! Notes in the log: facts for later leaders and for people. They change no task, and need no feature level.
 
 use super::ClusterState;
-use crate::ids::{ClusterId, LogIndex, Term};
+use crate::ids::{ClusterId, LogId};
 use crate::proto::offer::Note as Case;
 
 /// Recoveries that are remembered. Nodes of earlier clusters are refused like any stranger.
@@ -20,8 +19,8 @@ pub enum Note {
 pub struct Recovery {
     /// The id that the cluster had before.
     pub former: ClusterId,
-    /// (term, index) of the last entry that was kept.
-    pub last_log: (Term, LogIndex),
+    /// The last entry that was kept.
+    pub last_log: LogId,
     /// When it was recovered, in milliseconds since 1970.
     pub wall_ms: u64,
 }

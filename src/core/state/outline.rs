@@ -3,8 +3,10 @@
 //! Raft takes entries with the same term and index to be equal, since a term has one leader. Voters whose disks were
 //! rolled back can elect a second leader for a term. So a voter also compares where each term begins in its own log and
 //! in the leader's, and a digest of the term's first batch, which contains the time of its writing.
+//!
+//! These beginnings are the *outline* of a log. A *fork* is the first entry of a term that had two leaders.
 
-use crate::ids::{LogIndex, Term};
+use crate::ids::{LogId, LogIndex, Term};
 use crate::proto as pb;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,13 +18,12 @@ const MAX_TERMS: usize = 128;
 pub struct LogOutline {
     /// Oldest first. A snapshot of an earlier release has none.
     starts: Vec<pb::TermStart>,
-    /// (term, index) of the last entry.
-    last: (Term, LogIndex),
+    last: LogId,
 }
 
 impl LogOutline {
     /// The outline of a snapshot whose last entry is `last`.
-    pub fn ending_at(self, last: (Term, LogIndex)) -> Self {
+    pub fn ending_at(self, last: LogId) -> Self {
         LogOutline { last, ..self }
     }
 
@@ -31,7 +32,7 @@ impl LogOutline {
     }
 
     /// Adds the next entry, with its encoded batch if it has one. Any other entry is ignored.
-    pub fn push(&mut self, (term, index): (Term, LogIndex), batch: Option<&[u8]>) {
+    pub fn push(&mut self, (term, index): LogId, batch: Option<&[u8]>) {
         if index != self.next_index() || term < self.last.0 {
             return;
         }
@@ -51,7 +52,7 @@ impl LogOutline {
     }
 
     /// The first entry of a term that had different leaders in the two logs.
-    pub fn fork_from(&self, other: &LogOutline) -> Option<(Term, LogIndex)> {
+    pub fn fork_from(&self, other: &LogOutline) -> Option<LogId> {
         let differs = |own: &&pb::TermStart| {
             other.start_of(own.term).is_some_and(|its| {
                 its.index != own.index || its.digest.zip(own.digest).is_some_and(|(a, b)| a != b)
@@ -61,7 +62,7 @@ impl LogOutline {
     }
 
     /// True if this log neither has the entry (term, index), nor can get it by growing.
-    pub fn excludes(&self, entry: (Term, LogIndex)) -> bool {
+    pub fn excludes(&self, entry: LogId) -> bool {
         let index = entry.1.min(self.last.1);
         let start = self.starts.iter().rfind(|start| start.index <= index);
         start.is_some_and(|start| contradicts((start.term, index), entry))
@@ -85,7 +86,7 @@ impl LogOutline {
 
 /// True if no log has both entries, each given as (term, index): terms never decrease within a log. A leader whose
 /// entry contradicts a committed one was elected by voters that had lost what they confirmed.
-pub fn contradicts(entry: (Term, LogIndex), committed: (Term, LogIndex)) -> bool {
+pub fn contradicts(entry: LogId, committed: LogId) -> bool {
     (entry.1 <= committed.1 && entry.0 > committed.0)
         || (entry.1 >= committed.1 && entry.0 < committed.0)
 }

@@ -16,16 +16,16 @@ pub(super) fn append(earlier: &[u8], attempt: u32, output: &[u8]) -> Bytes {
     }
     let mut kept = Vec::new();
     let mut left = EARLIER;
-    for (attempt, said) in split(earlier).into_iter().rev() {
-        if said.is_empty() {
+    for (attempt, part) in split(earlier).into_iter().rev() {
+        if part.is_empty() {
             continue;
         }
         if left == 0 {
             break;
         }
-        kept.push((attempt, last_of(said, left)));
+        kept.push((attempt, last_of(part, left)));
         // Once one output is cut, all older output is dropped.
-        left = left.saturating_sub(said.len());
+        left = left.saturating_sub(part.len());
     }
     kept.reverse();
     // An empty output of the last attempt is noted only after other output, so that readers see whose output is the
@@ -34,7 +34,7 @@ pub(super) fn append(earlier: &[u8], attempt: u32, output: &[u8]) -> Bytes {
         kept.push((attempt, output));
     }
     let mut joined = Vec::new();
-    for (attempt, said) in kept {
+    for (attempt, part) in kept {
         if attempt != 1 {
             if joined.last().is_some_and(|byte| *byte != b'\n') {
                 joined.push(b'\n');
@@ -42,7 +42,7 @@ pub(super) fn append(earlier: &[u8], attempt: u32, output: &[u8]) -> Bytes {
             joined.push(MARK);
             joined.extend_from_slice(format!("{attempt}\n").as_bytes());
         }
-        joined.extend_from_slice(said);
+        joined.extend_from_slice(part);
     }
     Bytes::from(joined)
 }
@@ -70,7 +70,7 @@ pub fn split(output: &[u8]) -> Vec<(u32, &[u8])> {
 
 /// Output of the last attempt.
 pub fn last(output: &[u8]) -> &[u8] {
-    split(output).pop().map_or(&[], |(_, said)| said)
+    split(output).pop().map_or(&[], |(_, part)| part)
 }
 
 /// All of it for people: a line such as `attempt 2:` precedes the output of each attempt, if there are several.
@@ -78,12 +78,12 @@ pub fn readable(output: &[u8]) -> String {
     let parts = split(output);
     let is_one = parts.len() < 2;
     let mut text = String::new();
-    for (attempt, said) in parts {
+    for (attempt, part) in parts {
         if !is_one {
             let gap = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
             text.push_str(&format!("{gap}attempt {attempt}:\n"));
         }
-        text.push_str(&String::from_utf8_lossy(said));
+        text.push_str(&String::from_utf8_lossy(part));
     }
     text
 }
@@ -94,10 +94,10 @@ fn named(line: &[u8]) -> Option<u32> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// The last `limit` bytes of `said`, from the start of a line or at least of a character.
-fn last_of(said: &[u8], limit: usize) -> &[u8] {
-    let Some(cut) = said.len().checked_sub(limit).filter(|cut| *cut > 0) else { return said };
-    let rest = &said[cut..];
+/// The last `limit` bytes of `part`, from the start of a line or at least of a character.
+fn last_of(part: &[u8], limit: usize) -> &[u8] {
+    let Some(cut) = part.len().checked_sub(limit).filter(|cut| *cut > 0) else { return part };
+    let rest = &part[cut..];
     let line = rest.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
     match line.filter(|at| *at < rest.len()) {
         Some(at) => &rest[at..],
@@ -113,17 +113,17 @@ mod tests {
     use super::*;
 
     fn told(attempts: &[(u32, &str)]) -> Bytes {
-        let append = |earlier: Bytes, (attempt, said): &(u32, &str)| {
-            super::append(&earlier, *attempt, said.as_bytes())
+        let append = |earlier: Bytes, (attempt, part): &(u32, &str)| {
+            super::append(&earlier, *attempt, part.as_bytes())
         };
         attempts.iter().fold(Bytes::new(), append)
     }
 
     fn check(attempts: &[(u32, &str)], want: &[(u32, &str)]) {
         let output = told(attempts);
-        let want: Vec<_> = want.iter().map(|(n, said)| (*n, said.as_bytes())).collect();
+        let want: Vec<_> = want.iter().map(|(n, part)| (*n, part.as_bytes())).collect();
         assert_eq!(split(&output), want, "{attempts:?}");
-        assert_eq!(last(&output), want.last().map_or(&b""[..], |(_, said)| said), "{attempts:?}");
+        assert_eq!(last(&output), want.last().map_or(&b""[..], |(_, part)| part), "{attempts:?}");
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Runs a call again under an id that the client chose. If its last task ended without a usable value, a new submission
-//! gets an id derived from the old one. So all clients that submit the same id meet at the same new task.
+//! gets an id derived from the old one. So all clients that submit the same id meet at the same new task. That is a
+//! *renewal*.
 
 use super::ClusterState;
 use super::active::has_fingerprint;
 use crate::ids::TaskId;
-use crate::task::{GivenId, Outcome, TaskSpec};
+use crate::task::{GivenId, Lineage, Outcome, TaskSpec};
 use std::sync::Arc;
 
 /// How often one id can be run again while the cluster remembers it.
@@ -45,8 +46,8 @@ impl ClusterState {
             let is_forced = parent.is_some_and(|it| {
                 it.spec.lineage().is_forced && failed.done.finished_ms <= it.story.submitted_ms
             });
-            again.lineage =
-                Some(Box::new(self.successor(&failed.spec, again.id, (restarts, is_forced))));
+            let lineage = self.next_lineage(&failed.spec, again.id);
+            again.lineage = Some(Box::new(Lineage { restarts, is_forced, ..lineage }));
         }
         again
     }

@@ -1,8 +1,13 @@
 //! Plans how failed tasks run again, so that no call runs twice and each gets the new runs of its inputs.
+//!
+//! Here a *retry* is a new run, not another attempt. It either *restarts* with the first step, or *resumes* the journal
+//! of the failed run. Its *lineage* names that journal and the first run. A workflow has *handled* the failure of a
+//! child if it has continued after it. It has *compensated* if it made calls after its own failure; these may have
+//! undone earlier steps, so it resumes only by *force*.
 
 use super::ClusterState;
 use super::failures::FailedTask;
-use super::journal::entry::{EntryState, Key};
+use super::journal_command::{EntryState, Key};
 use super::renewal::derived_id;
 use super::retention::End;
 use crate::ids::{SessionId, TaskId};
@@ -28,9 +33,16 @@ pub struct RetryRequest {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Plan {
     Submit(Arc<TaskSpec>),
-    /// Nothing: this task runs it again, or submits it again.
+    /// No action: the given task already retries it.
     Runs(TaskId),
     Refused(&'static str),
+}
+
+/// The retry of an ancestor, which will submit a failed task again.
+#[derive(Clone, Copy)]
+enum AncestorRetry {
+    OfThisRequest(TaskId),
+    Earlier(TaskId),
 }
 
 const NO_ARGUMENTS: &str = "its arguments are not kept (keep_arguments, limits.argument_bytes); \
@@ -80,9 +92,11 @@ impl ClusterState {
             let plan = match plans.get(&failed.spec.id)? {
                 Plan::Runs(task) => Plan::Runs(*task),
                 own => match self.retried_ancestor(failed, &plans, request) {
-                    // The caller has heard of an earlier retry when it was made.
-                    Some((_, false)) if !request.is_named => return None,
-                    Some((task, _)) => Plan::Runs(task),
+                    // Earlier retries were already reported.
+                    Some(AncestorRetry::Earlier(_)) if !request.is_named => return None,
+                    Some(AncestorRetry::Earlier(task) | AncestorRetry::OfThisRequest(task)) => {
+                        Plan::Runs(task)
+                    }
                     None => own.clone(),
                 },
             };
@@ -148,9 +162,9 @@ impl ClusterState {
             let journal = task.spec.parent.as_ref().and_then(|it| self.journals.get(it.journal));
             journal.is_some_and(|journal| journal.has_compensated(false))
         };
-        let line = std::iter::successors(Some(failed), above);
-        // A client chooses the parent, so the line may be a cycle.
-        line.take(self.failures.len()).any(|it| self.is_handled(it) || has_compensated(it))
+        let ancestors = std::iter::successors(Some(failed), above);
+        // A client chooses the parent, so the ancestors may form a cycle.
+        ancestors.take(self.failures.len()).any(|it| self.is_handled(it) || has_compensated(it))
     }
 
     /// The names of the finished steps and children that a planned retry runs again, in their order.
@@ -182,13 +196,13 @@ impl ClusterState {
         of_parent.is_some_and(|journal| journal.has_compensated(is_forced))
     }
 
-    /// The retry of the highest ancestor that will submit this task again, and whether this request makes it.
+    /// The retry of the highest ancestor that will submit this task again.
     fn retried_ancestor(
         &self,
         failed: &FailedTask,
         plans: &BTreeMap<TaskId, Plan>,
         request: RetryRequest,
-    ) -> Option<(TaskId, bool)> {
+    ) -> Option<AncestorRetry> {
         let (mut child, mut found) = (failed, None);
         for _ in 0..self.failures.len() {
             let parent = child.spec.parent.as_deref();
@@ -202,9 +216,9 @@ impl ClusterState {
             let is_due = |task: &TaskId| !request.is_named || self.live.contains_key(task);
             let earlier = parent.retried_as.map(|task| self.latest_run(task)).filter(is_due);
             found = match plans.get(&parent.spec.id) {
-                Some(Plan::Submit(spec)) => Some((spec.id, true)),
-                Some(Plan::Runs(task)) => Some((*task, true)),
-                Some(Plan::Refused(_)) | None => earlier.map(|task| (task, false)).or(found),
+                Some(Plan::Submit(spec)) => Some(AncestorRetry::OfThisRequest(spec.id)),
+                Some(Plan::Runs(task)) => Some(AncestorRetry::OfThisRequest(*task)),
+                Some(Plan::Refused(_)) | None => earlier.map(AncestorRetry::Earlier).or(found),
             };
             child = parent;
         }
@@ -226,6 +240,7 @@ impl ClusterState {
         {
             key.on_duplicate = OnDuplicate::Reject;
         }
+        let is_forced = request.force && !restarts;
         TaskSpec {
             id,
             dedup_key,
@@ -237,24 +252,15 @@ impl ClusterState {
             parent: parent.map(|parent| Box::new(Parent { key, survives: true, ..*parent })),
             given_id: Some(Box::new(given_id)),
             limit: spec.limit.as_ref().map(|limit| self.failures.newest_limit(limit)),
-            lineage: Some(Box::new(self.successor(
-                spec,
-                id,
-                (restarts, request.force && !restarts),
-            ))),
+            lineage: Some(Box::new(Lineage { restarts, is_forced, ..self.next_lineage(spec, id) })),
             ..spec.clone()
         }
     }
 
-    /// The lineage of task `id`, which runs a failed task again.
-    pub(super) fn successor(
-        &self,
-        failed: &TaskSpec,
-        id: TaskId,
-        (restarts, is_forced): (bool, bool),
-    ) -> Lineage {
+    /// The lineage of task `id`, which runs a failed task again. The caller sets `restarts` and `is_forced`.
+    pub(super) fn next_lineage(&self, failed: &TaskSpec, id: TaskId) -> Lineage {
         let journal = if self.journal_of(failed).is_some() { failed.journal() } else { id };
-        Lineage { journal, restarts, is_forced, has_suspended: false, ..failed.lineage() }
+        Lineage { journal, has_suspended: false, ..failed.lineage() }
     }
 
     /// True if the task is to continue a journal that was dropped or taken since its retry was planned.

@@ -1,4 +1,5 @@
-//! Decides which node gives way when two clusters claim the same seat, or continue the same log.
+//! Decides which node gives way when two clusters claim the same seat, or continue the same log. A *seat* is the name
+//! and address of a voter. *Twins* are two clusters that were recovered from the same log.
 
 use crate::ids::{ClusterId, NodeId};
 use crate::state::ClusterState;

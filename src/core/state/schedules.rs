@@ -1,5 +1,7 @@
 //! Schedules: tasks that run again and again, once for the whole cluster. One command creates a run and sets the next
 //! time, so a change of leader neither repeats nor loses a run.
+//!
+//! Here a *run* is the task that a schedule creates when it *fires*. The *pace* is an interval or a cron pattern.
 
 use super::ClusterState;
 use super::command::{Outcome, TaskSpec};

@@ -1,5 +1,5 @@
 //! Writes and reads the replicated state as a stream of records: `proto/hustings/v1/snapshot.proto`. Each part of the
-//! state converts its own records.
+//! state converts its own records. The first record, the *head*, has the small fields.
 
 use super::ClusterState;
 use super::active::{ActiveTask, Counters};

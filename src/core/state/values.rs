@@ -1,4 +1,6 @@
-//! Applies the commands about large values, and keeps the table of values consistent with what refers to them.
+//! Applies the commands about large values, and keeps the table of values consistent with what refers to them. A value
+//! is *listed* while that table has it, and *spare* if it may be evicted. A *standing* value belongs to a function or a
+//! schedule. A *claim* protects an upload until the command that uses the value is applied.
 
 use super::ClusterState;
 use super::active::Holder;

@@ -1,9 +1,8 @@
-//! One attempt of a task: its assignment and its report.
+//! One attempt of a task: its assignment, its progress and its report.
 
 use super::repeats::{LastTask, TASK, encode_field};
 use super::{Failure, Marks, Payload, Reads, TaskSpec};
 use crate::ids::{FencingToken, TaskId};
-use crate::messages::Progress;
 use crate::proto::report::Result as Case;
 use crate::proto::{self as pb, Message};
 use crate::state::active::spec_bytes;
@@ -157,5 +156,34 @@ impl Ended {
     /// An attempt that ended before it started.
     pub fn without_start(task: TaskId, token: FencingToken, report: Report) -> Self {
         Ended { task, token, report, output: Bytes::new(), took: Duration::ZERO, progress: None }
+    }
+}
+
+/// Progress of an attempt, as its user code reports it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Progress {
+    /// Amount that is done, in the unit of `total`.
+    pub done: f64,
+    /// Amount at the end; 0: unknown.
+    pub total: f64,
+    /// Free text for people.
+    pub note: String,
+}
+
+impl Progress {
+    /// Maximum length of a note in bytes.
+    const MAX_NOTE: usize = 1_024;
+
+    /// Brings the numbers and the note within their bounds.
+    pub fn from_proto(progress: pb::Progress) -> Self {
+        let number = |x: f64| if x.is_finite() { x.max(0.0) } else { 0.0 };
+        let mut note = progress.note;
+        note.truncate(note.floor_char_boundary(Self::MAX_NOTE));
+        Progress { done: number(progress.done), total: number(progress.total), note }
+    }
+
+    pub fn into_proto(self) -> pb::Progress {
+        let Progress { done, total, note } = self;
+        pb::Progress { done, total, note, ..Default::default() }
     }
 }

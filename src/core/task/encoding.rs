@@ -7,7 +7,7 @@ use super::{
 use crate::convert::Convert;
 use crate::ids::{BlobId, BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::proto as pb;
-use crate::state::journal::entry::Key;
+use crate::state::journal_command::Key;
 use crate::state::needs::Needs;
 use crate::trace::TraceContext;
 use bytes::Bytes;

@@ -22,7 +22,7 @@ mod spec;
 mod table;
 mod text_id;
 
-pub use attempt::{Assignment, Ended, Report};
+pub use attempt::{Assignment, Ended, Progress, Report};
 pub use checks::{Invalid, MAX_TIME_MS, PICKLE_REMEDY};
 pub use client::Client;
 pub use declaration::{Declaration, ExplicitFields};

@@ -2,7 +2,7 @@
 
 use super::{Client, Codec, DedupKey, ExplicitFields, Limit, Payload, RetryRules, TextId, Timing};
 use crate::ids::{BlobRef, FunctionHash, SessionId, TaskId};
-use crate::state::journal::entry::Key;
+use crate::state::journal_command::Key;
 use crate::state::needs::Needs;
 use crate::trace::TraceContext;
 use bytes::Bytes;
@@ -205,8 +205,6 @@ pub struct Parent {
     /// The version of the workflow's code that has made the call; 0: unknown.
     pub code_version: u64,
 }
-
-impl Parent {}
 
 /// The function whose calls a chunk of a `map` runs. Other names stay as they are.
 pub fn mapped_function(name: &str) -> &str {

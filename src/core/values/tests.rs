@@ -3,7 +3,7 @@
 use super::capacity::Capacity;
 use super::copies::Copies;
 use super::table::{Use, ValueTable};
-use super::uploads::{Denial, Holders, Purpose, Uploads};
+use super::uploads::{Denial, Holders, Purpose, StoreView, Uploads};
 use super::{Lease, Stamp, ValueChange, ValueCommand};
 use crate::MonotonicTime;
 use crate::config::Limits;
@@ -169,7 +169,8 @@ fn arguments_stop_at_the_limit_and_results_have_headroom() {
     table.hold(blob(1, 900), Use::Work);
     table.hold(blob(2, 500), Use::Spare);
     let begin = |table: &ValueTable, blob, purpose| {
-        Uploads::default().begin((table, true, 0), &limits, (blob, purpose), stamp(1))
+        let store = StoreView { table, evicts: true, frees: 0 };
+        Uploads::default().begin(store, &limits, (blob, purpose), stamp(1))
     };
     assert_eq!(begin(&table, blob(3, 100), Purpose::Argument), Ok(()));
     std::assert_matches!(begin(&table, blob(3, 101), Purpose::Argument), Err(Denial::Full(_)));
@@ -186,9 +187,8 @@ fn arguments_stop_at_the_limit_and_results_have_headroom() {
 fn an_upload_is_listed_once_and_only_from_a_majority_of_the_present_voters() {
     let (mut uploads, table, one) = (Uploads::default(), ValueTable::default(), blob(1, 10));
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-    uploads
-        .begin((&table, true, 0), &Limits::default(), (one, Purpose::Result(None)), stamp(3))
-        .unwrap();
+    let view = StoreView { table: &table, evicts: true, frees: 0 };
+    uploads.begin(view, &Limits::default(), (one, Purpose::Result(None)), stamp(3)).unwrap();
     let mut finish = |holders| {
         uploads.finish(stamp(3), Lease::ONCE, &Holders::Voters(nodes(holders)), &nodes(&[1, 2, 3]))
     };

@@ -61,12 +61,21 @@ pub(crate) fn admits_result(taken: u64, size: u64, limit: u64) -> bool {
     taken <= limit || taken + size <= limit + limit / HEADROOM
 }
 
+/// The store of large values, as one upload finds it.
+#[derive(Clone, Copy)]
+pub(crate) struct StoreView<'a> {
+    pub table: &'a ValueTable,
+    /// The log evicts spare values to stay within the limits.
+    pub evicts: bool,
+    /// Bytes that become free when the value is used, because its task ends.
+    pub frees: u64,
+}
+
 impl Uploads {
-    /// Reserves room for an upload. `evicts`: the log evicts spare values to stay within `limits`.
-    /// `frees`: bytes that become free when the value is used, because its task ends.
+    /// Reserves room for an upload.
     pub(crate) fn begin(
         &mut self,
-        (table, evicts, frees): (&ValueTable, bool, u64),
+        store: StoreView<'_>,
         limits: &Limits,
         (blob, purpose): (BlobRef, Purpose),
         stamp: Stamp,
@@ -76,10 +85,11 @@ impl Uploads {
         if let Some((limit, setting)) = bounds.into_iter().find(|(limit, _)| blob.size > *limit) {
             return Err(Denial::TooLarge { limit, setting });
         }
-        let used_for = table.get(blob.id).filter(|_| table.has(blob)).map(|v| v.used_for());
+        let used_for =
+            store.table.get(blob.id).filter(|_| store.table.has(blob)).map(|v| v.used_for());
         let is_counted = matches!(used_for, Some(Use::Work | Use::Transit));
         if !is_counted {
-            self.check_room((table, evicts, frees), limits, blob.size, purpose)?;
+            self.check_room(store, limits, blob.size, purpose)?;
         }
         let reserved = if is_counted { 0 } else { blob.size };
         self.reserved += reserved;
@@ -89,7 +99,7 @@ impl Uploads {
 
     fn check_room(
         &self,
-        (table, evicts, frees): (&ValueTable, bool, u64),
+        StoreView { table, evicts, frees }: StoreView<'_>,
         limits: &Limits,
         size: u64,
         purpose: Purpose,
@@ -174,7 +184,8 @@ mod tests {
         let blob = |id, size| BlobRef { id: BlobId([id; 32]), size };
         let limits = Limits { blobs_bytes: 100, ..Limits::default() };
         let room = |table: &ValueTable, size| {
-            Uploads::default().check_room((table, true, 0), &limits, size, Purpose::Argument)
+            let store = StoreView { table, evicts: true, frees: 0 };
+            Uploads::default().check_room(store, &limits, size, Purpose::Argument)
         };
         let mut table = ValueTable::default();
         table.hold(blob(1, 50), Use::Unread);

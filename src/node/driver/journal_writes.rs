@@ -3,7 +3,7 @@
 
 use hustings_core::ids::TaskId;
 use hustings_core::state::command::Command;
-use hustings_core::state::journal::entry::JournalChange;
+use hustings_core::state::journal_command::JournalChange;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot::Sender;
 

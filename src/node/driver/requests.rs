@@ -14,7 +14,7 @@ use hustings_core::scheduler::explain::demand::Demand;
 use hustings_core::scheduler::explain::explanation::{Explanation, explain};
 use hustings_core::scheduler::extensions::schedules::{ScheduleChange, ScheduleRow};
 use hustings_core::state::command::{Command, Member, Outcome};
-use hustings_core::state::journal::entry::JournalChange;
+use hustings_core::state::journal_command::JournalChange;
 use hustings_core::state::requests::NodeRequests;
 use std::collections::BTreeSet;
 use std::sync::Arc;

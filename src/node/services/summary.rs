@@ -6,7 +6,7 @@ use crate::raft::Replica;
 use hustings_core::MonotonicTime;
 use hustings_core::proto::{FunctionCounts, SignalWait, SummarizeResponse};
 use hustings_core::state::command::Outcome;
-use hustings_core::state::journal::entry::EntryState;
+use hustings_core::state::journal_command::EntryState;
 use hustings_core::task::id_bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use super::LogEntry;
 use hustings_core::ids::TaskId;
 use hustings_core::messages::Change;
 use hustings_core::state::command::{Outcome, Payload};
-use hustings_core::state::journal::entry::Key;
+use hustings_core::state::journal_command::Key;
 use hustings_core::task::Retry;
 use std::collections::{BTreeMap, BTreeSet};
 

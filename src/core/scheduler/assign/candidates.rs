@@ -1,8 +1,8 @@
 //! Filters the nodes for one task, and answers a policy's questions about them. No question of a built-in policy
 //! costs more in a larger cluster.
 //!
-//! The pools have only nodes that answer, do not drain and are in the leader's reach. Of those, the candidates offer
-//! what the task needs.
+//! A task *avoids* some nodes, such as those on which it has failed. A *push* policy assigns without waiting for a
+//! place. Slots are *contended* while several clients or a wide task wait for them.
 
 use super::durations::Durations;
 use super::pools::{Pool, Pools, draw};

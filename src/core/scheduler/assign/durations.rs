@@ -2,6 +2,9 @@
 //! nodes are; and how long an entry of the log takes.
 //!
 //! The estimates only affect where and in which order tasks run, never whether they run.
+//!
+//! A *straggler* runs much longer than others of its kind. The *deposit* is the time that a client's account is charged
+//! in advance for a slot.
 
 use crate::MonotonicTime;
 use crate::ids::TaskId;

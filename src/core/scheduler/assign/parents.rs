@@ -1,7 +1,7 @@
 //! Keeps parents that have waited for their children from taking the slots that are reserved for a wide task.
 //!
-//! A parent resumes without asking the leader, and may do so again and again. So the leader tells the node to let them
-//! wait: from when only such attempts are in the way, until the wide task has started.
+//! A parent resumes without asking the leader, and may do so again and again. So the leader tells the node to *hold*
+//! them: from when only such attempts are in the way, until the wide task has started.
 
 use crate::ids::NodeId;
 use crate::messages::ToWorker;

@@ -15,7 +15,7 @@ use crate::scheduler::queue::Order;
 pub(crate) struct Policy {
     /// The node that runs the task; `None`: the task stays in the queue.
     pub choose: fn(&Candidates<'_>, &mut SeededRng) -> Option<NodeId>,
-    /// True if tasks stay with the leader until a window has room. [`Policy::takes`] and `steal/stalls.rs` read it.
+    /// True if tasks stay with the leader until a window has room. [`Policy::is_open`] and `steal/stalls.rs` read it.
     pub assigns_late: bool,
     pub order: Order,
 }
@@ -48,8 +48,12 @@ impl Policy {
 
     /// True if `worker`, which meets the needs of the task, could be chosen now. For explanations.
     pub(crate) fn takes(self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
-        from.fits(worker)
-            && if self.assigns_late { from.has_place(worker) } else { from.has_room(worker) }
+        from.fits(worker) && self.is_open(from, worker)
+    }
+
+    /// True if the policy would give `worker` one more task.
+    pub(super) fn is_open(self, from: &Candidates<'_>, worker: &WorkerState) -> bool {
+        if self.assigns_late { from.has_place(worker) } else { from.has_room(worker) }
     }
 }
 

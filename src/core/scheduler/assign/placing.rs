@@ -2,6 +2,9 @@
 //! policy.
 //!
 //! The choice is only a proposal. The node gets the task once the log has committed it; see `moves.rs`.
+//!
+//! The *head* is the first task of the queue. If it finds no node, its group of similar tasks is *parked*: skipped
+//! until some node changes. A *probe* is a task that tests a node on which its function kept failing.
 
 use super::candidates::Candidates;
 use super::durations::Kind;
@@ -25,13 +28,21 @@ use std::sync::Arc;
 /// See [`Scheduler::stays_with_leader`].
 const SHORT_US: u64 = 1_000;
 
-/// Kinds of tasks that may fail to find a node in one step. The rest waits for the next step.
+/// Different demands that may find no node in one step. The rest waits for the next step.
 const MAX_FAILURES: usize = 256;
 
-/// The kinds of tasks that have found no place in this step. Others of the same kind will not either. A kind is what a
-/// task takes of a node, the registries that run it, the nodes that it avoids, whether it keeps its order, and what
-/// decides whether a reservation lets it pass.
-type Unplaced = BTreeSet<(Footprint, Option<Vec<usize>>, Vec<NodeId>, bool, Option<(Kind, bool)>)>;
+/// All that decides whether a task finds a place. If a task finds none, others with its demand will not in that step.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Demand {
+    footprint: Footprint,
+    /// The registries that can run the task; `None`: all can.
+    registries: Option<Vec<usize>>,
+    avoided: Vec<NodeId>,
+    keeps_order: bool,
+    /// These two are set only if they decide whether a reservation lets the task pass.
+    kind: Option<Kind>,
+    is_child: bool,
+}
 
 impl Scheduler {
     /// Reserves a node for a new submission, if no queued task could use it. Then one entry of the log both accepts and
@@ -63,7 +74,7 @@ impl Scheduler {
     /// Assigns queued tasks until no node has room.
     pub(crate) fn place_waiting(&mut self, step: &mut Step) {
         // Most steps have nothing to place, and even an empty set costs time to drop.
-        let (mut unplaced, mut handled) = (None::<Unplaced>, 0);
+        let (mut unplaced, mut handled) = (None::<BTreeSet<Demand>>, 0);
         self.refresh_nodes(step.now);
         self.refresh_queue(step);
         self.pending.update_accounts(step.now);
@@ -112,19 +123,23 @@ impl Scheduler {
         step: &Step,
         (head, live): (Head, &ActiveTask),
         cost: TaskCost,
-        unplaced: &mut Unplaced,
+        unplaced: &mut BTreeSet<Demand>,
     ) -> Option<NodeId> {
         let (spec, keeps_order) = (&*live.spec, self.keeps_order(&live.spec));
-        let avoided = self.avoided(step.now, (spec, Some(live)), &cost);
-        let passes_by =
-            (!self.reservations.is_empty() && !cost.in_order).then_some((cost.kind, cost.is_child));
-        let runners = self.pools.who_runs(&cost.code);
-        let like = (cost.footprint(), runners, avoided, keeps_order, passes_by);
-        if unplaced.contains(&like) || self.must_wait(spec) {
+        let may_pass = !self.reservations.is_empty() && !cost.in_order;
+        let demand = Demand {
+            footprint: cost.footprint(),
+            registries: self.pools.who_runs(&cost.code),
+            avoided: self.avoided(step.now, (spec, Some(live)), &cost),
+            keeps_order,
+            kind: may_pass.then_some(cost.kind),
+            is_child: may_pass && cost.is_child,
+        };
+        if unplaced.contains(&demand) || self.must_wait(spec) {
             self.pending.park(head, Parked::NoPlace);
             return None;
         }
-        let why = match self.choose(step, spec, &cost, &like.2) {
+        let why = match self.choose(step, spec, &cost, &demand.avoided) {
             Ok(node) => {
                 self.reserve_chosen(step.now, spec, Some(head), node, cost);
                 if self.update_reservations(step.now, spec, node) {
@@ -136,13 +151,13 @@ impl Scheduler {
             }
             Err(why) => why,
         };
-        self.reserve_if_wide(step.now, spec, &cost, &like.2);
+        self.reserve_if_wide(step.now, spec, &cost, &demand.avoided);
         // Later tasks pass such a task only if no member could run it, even one that is away for a moment.
         let blocks = keeps_order && self.workers.values().any(|worker| worker.could_run(&cost));
         self.pending.park(head, if blocks { Parked::NoPlace } else { why });
         // After `NoOffer` the other groups are still tried, so that each is marked as well.
         if blocks || (why == Parked::NoPlace && cost.avoids.is_none()) {
-            unplaced.insert(like);
+            unplaced.insert(demand);
         }
         None
     }

@@ -1,5 +1,6 @@
 //! Sorted sets of nodes: by how much they want work, and by how much work they can give away. Each change of a node
-//! updates its entry, so that no step for a single task looks at all nodes.
+//! updates its entry, so that no step for a single task looks at all nodes. The *rank* of a node is its key in the
+//! first order. Its *surplus*, the waiting work that others may steal, is its key in the second.
 
 use super::durations::Durations;
 use super::reach::{Cell, Reach};
@@ -9,7 +10,7 @@ use crate::rng::SeededRng;
 use crate::scheduler::nodes::{TaskCost, WorkerState, Workers};
 use crate::scheduler::sorted_vec_map::SortedVecMap;
 use crate::scheduler::steal::waiting_us;
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,12 +19,19 @@ use std::sync::Arc;
 pub(crate) struct Rank {
     /// The largest share in use of any resource, in thousandths.
     scarce: u64,
-    /// 0: the node has an idle slot, as far as is known; 1: no task waits there; 2: some do; 3: it is stalled.
-    tier: u8,
+    tier: Tier,
     /// How long one more task would wait there.
     wait_us: u64,
     /// Grows as the node gets slower.
     slowness: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    IdleSlot,
+    NoTaskWaits,
+    TasksWait,
+    Stalled,
 }
 
 /// What a node offers. Nodes with equal offers suit the same tasks.
@@ -107,6 +115,7 @@ pub(crate) struct Pool {
     order: BTreeSet<(Rank, NodeId)>,
     /// Nodes whose queue is not full, unsorted, for random draws.
     roomy: Vec<NodeId>,
+    /// The index of each of them in `roomy`.
     places: BTreeMap<NodeId, usize>,
 }
 
@@ -114,16 +123,6 @@ impl Pool {
     /// Nodes in the order of their [`Rank`].
     pub(crate) fn by_rank(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.order.iter().map(|(_, node)| *node)
-    }
-
-    /// Number of nodes whose queue is not full.
-    pub(super) fn roomy(&self) -> usize {
-        self.roomy.len()
-    }
-
-    /// One of the nodes whose queue is not full.
-    pub(super) fn roomy_at(&self, at: usize) -> Option<NodeId> {
-        self.roomy.get(at).copied()
     }
 
     /// The nodes whose queue is not full, by their ids.
@@ -160,6 +159,7 @@ impl Pool {
                 self.places.insert(*moved, at);
             }
         }
+        debug_assert_eq!(self.places.len(), self.roomy.len());
     }
 }
 
@@ -313,20 +313,21 @@ impl Pools {
     /// Replaces the entries of `node`. Unchanged ones are not touched.
     fn replace(&mut self, node: NodeId, entry: IndexEntry) {
         let Some(old) = self.entries.get(node) else { return self.insert(node, entry) };
-        let (Some((was, from)), Some((is, to))) = (&old.eligible, &entry.eligible) else {
-            self.remove(node);
-            return self.insert(node, entry);
+        let (from, to, offer) = match (&old.eligible, &entry.eligible) {
+            (Some((was, from)), Some((is, to))) if was == is && old.is_far == entry.is_far => {
+                (from, to, is)
+            }
+            _ => {
+                self.remove(node);
+                return self.insert(node, entry);
+            }
         };
-        if was != is || (old.unreached, old.is_far) != (entry.unreached, entry.is_far) {
-            self.remove(node);
-            return self.insert(node, entry);
-        }
         let turns = old.has_room != entry.has_room;
         self.all.move_to(node, from.plain(), to.plain());
         if turns {
             self.all.note_room(node, entry.has_room);
         }
-        if let Some(pool) = self.by_offer.get_mut(is) {
+        if let Some(pool) = self.by_offer.get_mut(offer) {
             pool.move_to(node, *from, *to);
             if turns {
                 pool.note_room(node, entry.has_room);
@@ -343,6 +344,11 @@ impl Pools {
     }
 
     fn insert(&mut self, node: NodeId, entry: IndexEntry) {
+        debug_assert!(
+            entry.eligible.is_none() || !entry.unreached,
+            "pools have only nodes in reach"
+        );
+        debug_assert!(self.apart || self.by_offer.is_empty());
         if let Some((offer, rank)) = &entry.eligible {
             self.slots += u64::from(offer.slots);
             let alike = self.registries.entry(offer.registry.clone()).or_default();
@@ -350,9 +356,7 @@ impl Pools {
             self.offers_version += u64::from(*alike == 1);
             self.all.insert(node, rank.plain(), entry.has_room);
             if self.apart {
-                if !self.by_offer.contains_key(offer) {
-                    self.offers_version += 1;
-                }
+                self.offers_version += u64::from(!self.by_offer.contains_key(offer));
                 self.by_offer.entry(offer.clone()).or_default().insert(node, *rank, entry.has_room);
             }
         }
@@ -441,30 +445,20 @@ fn entry_of(
     }
 }
 
-fn tier(worker: &WorkerState) -> u8 {
-    let (busy, slots) = (worker.holds.slots(), worker.slots());
-    if busy < slots {
-        0
-    } else if worker.is_stalled {
-        3
-    } else if busy == slots {
-        1
-    } else {
-        2
+fn tier(worker: &WorkerState) -> Tier {
+    match worker.holds.slots().cmp(&worker.slots()) {
+        Ordering::Less => Tier::IdleSlot,
+        _ if worker.is_stalled => Tier::Stalled,
+        Ordering::Equal => Tier::NoTaskWaits,
+        Ordering::Greater => Tier::TasksWait,
     }
 }
 
 /// A random node whose queue is not full, from all `pools`.
 pub(crate) fn draw(pools: &[&Pool], rng: &mut SeededRng) -> Option<NodeId> {
-    let total = pools.iter().map(|pool| pool.roomy()).sum();
-    let mut at = if total == 0 { return None } else { rng.below(total) };
-    for pool in pools {
-        match at.checked_sub(pool.roomy()) {
-            Some(rest) => at = rest,
-            None => return pool.roomy_at(at),
-        }
-    }
-    None
+    let total = pools.iter().map(|pool| pool.roomy.len()).sum();
+    let at = if total == 0 { return None } else { rng.below(total) };
+    pools.iter().flat_map(|pool| &pool.roomy).nth(at).copied()
 }
 
 #[cfg(test)]
@@ -483,8 +477,7 @@ mod tests {
         wanting.sort_by_key(|worker| (tier(worker), worker.wait_us(durations), worker.member.id));
         let wanting: Vec<NodeId> = wanting.iter().map(|worker| worker.member.id).collect();
         assert_eq!(pools.all().by_rank().collect::<Vec<_>>(), wanting);
-        let mut roomy: Vec<NodeId> =
-            (0..pools.all().roomy()).filter_map(|at| pools.all().roomy_at(at)).collect();
+        let mut roomy: Vec<NodeId> = pools.all().roomy.clone();
         roomy.sort_unstable();
         let room = |node: &&NodeId| workers[*node].assigned_count() < 5;
         let mut expected: Vec<NodeId> = wanting.iter().filter(room).copied().collect();
@@ -501,7 +494,7 @@ mod tests {
         let mut eligible = wanting;
         eligible.sort_unstable();
         assert_eq!(apart, if pools.apart { eligible } else { Vec::new() });
-        let room = pools.by_offer.values().map(Pool::roomy).sum::<usize>();
+        let room = pools.by_offer.values().map(|pool| pool.roomy.len()).sum::<usize>();
         assert_eq!(room, if pools.apart { roomy.len() } else { 0 });
     }
 

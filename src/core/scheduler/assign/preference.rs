@@ -1,4 +1,5 @@
-//! A task's preference among its candidates, and how that combines with the choice of the policy.
+//! A task's preference among its candidates, and how that combines with the choice of the policy. An extension may give
+//! each node a *weight*; the greatest is preferred.
 
 use super::candidates::Candidates;
 use super::placement::Policy;

@@ -1,5 +1,8 @@
 //! Distances between nodes, and which nodes the leader may assign tasks to: directly or through a chain of members.
 //!
+//! Each link of such a chain is a *hop*, and a member that forwards tasks is a *relay*. A *cell* is a square of the
+//! plane whose side is the reach, so all nodes in reach are in neighbouring cells.
+//!
 //! Distance only limits tasks. Raft messages go to every voter.
 
 use crate::config::{Config, Distances, OutOfReach};
@@ -54,11 +57,8 @@ impl Reach {
         if from.id == to.id {
             return 0.0;
         }
-        let given = match self.distances.is_empty() {
-            true => None,
-            false => self.distances.between(&from.name, &to.name),
-        };
-        given.unwrap_or_else(|| from.position.distance(&to.position))
+        let given = self.is_by_name().then(|| self.distances.between(&from.name, &to.name));
+        given.flatten().unwrap_or_else(|| from.position.distance(&to.position))
     }
 
     /// True if `from` may assign tasks to `to`.
@@ -83,19 +83,12 @@ impl Reach {
 
     /// The cell for steals.
     pub(crate) fn cell(&self, position: Position) -> Cell {
-        match self.is_bounded() {
-            true => cell(position, self.steal),
-            false => (0, 0),
-        }
+        if self.is_bounded() { cell(position, self.steal) } else { (0, 0) }
     }
 
     /// Cells that contain every node within the reach of a thief in `cell`.
-    pub(crate) fn cells_around(&self, (x, y): Cell) -> Vec<Cell> {
-        if !self.is_bounded() {
-            return vec![(0, 0)];
-        }
-        let near = |at: i64| [at.saturating_sub(1), at, at.saturating_add(1)];
-        near(x).into_iter().flat_map(|x| near(y).map(|y| (x, y))).collect()
+    pub(crate) fn cells_around(&self, cell: Cell) -> Vec<Cell> {
+        if self.is_bounded() { around(cell).collect() } else { vec![(0, 0)] }
     }
 
     /// True if the positions alone decide, and the reach is limited.
@@ -147,6 +140,12 @@ fn cell(position: Position, side: f64) -> Cell {
     ((position.x / side).floor() as i64, (position.y / side).floor() as i64)
 }
 
+/// A cell and its eight neighbours.
+fn around((x, y): Cell) -> impl Iterator<Item = Cell> {
+    let near = |at: i64| [at.saturating_sub(1), at, at.saturating_add(1)];
+    near(x).into_iter().flat_map(move |x| near(y).map(|y| (x, y)))
+}
+
 /// An index of the members that may be one step apart, to avoid comparing all pairs.
 struct SpatialIndex {
     side: f64,
@@ -175,13 +174,10 @@ impl SpatialIndex {
     }
 
     fn near(&self, from: &Member) -> Vec<NodeId> {
-        let (x, y) = cell(from.position, self.side);
-        let around = |at: i64| [at.saturating_sub(1), at, at.saturating_add(1)];
-        let cells = around(x).into_iter().flat_map(|x| around(y).map(|y| (x, y)));
-        let mut found: Vec<NodeId> =
-            cells.filter_map(|cell| self.cells.get(&cell)).flatten().copied().collect();
-        found.extend(self.named.get(&from.name).into_iter().flatten());
-        found
+        let by_position =
+            around(cell(from.position, self.side)).filter_map(|it| self.cells.get(&it));
+        let by_name = self.named.get(&from.name).into_iter().flatten();
+        by_position.flatten().chain(by_name).copied().collect()
     }
 }
 

@@ -11,7 +11,8 @@
 //!
 //! A parent that pauses has left its slot, and counts as a later task from then on; see `parents.rs`.
 //!
-//! A stream of higher priority may never leave room. So while such an attempt is in the way, nobody is kept out.
+//! A stream of higher priority may never leave room. So while such an attempt is in the way, the reservation is
+//! *outranked* and excludes no task.
 
 use super::candidates::Candidates;
 use super::durations::Durations;
@@ -35,7 +36,7 @@ const MOVE_GAIN: u64 = 2;
 const MIN_RENEWAL: Duration = Duration::from_mins(1);
 const RENEWAL_GROWTH: u32 = 3;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reservation {
     pub task: TaskId,
     pub node: NodeId,
@@ -61,22 +62,8 @@ pub(crate) struct Reservation {
 
 impl Reservation {
     fn new(now: MonotonicTime, task: TaskId, needs: Arc<Needs>, urgency: u8) -> Self {
-        Reservation {
-            task,
-            node: NodeId::default(),
-            needs,
-            urgency,
-            since: now,
-            made: now,
-            earlier: BTreeSet::new(),
-            in_time_us: 0,
-            in_use: InUse::default(),
-            ready_us: 0,
-            lets_children_pass: false,
-            is_outranked: false,
-            renew_at: None,
-            look_at: now.after(LOOK_AGAIN),
-        }
+        let look_at = now.after(LOOK_AGAIN);
+        Reservation { task, needs, urgency, since: now, made: now, look_at, ..Self::default() }
     }
 
     fn update(&mut self, now: MonotonicTime, worker: &WorkerState, durations: &Durations) {
@@ -96,10 +83,10 @@ impl Reservation {
         }
         self.lets_children_pass = false;
         for parent in forecast.attempts.iter().filter(|attempt| attempt.is_paused) {
-            match parent.cost.needs.as_ref().is_some_and(|it| have_common_resource(it, &self.needs))
-            {
-                true => self.lets_children_pass = true,
-                false => _ = self.earlier.remove(&parent.task),
+            if parent.cost.needs.as_ref().is_some_and(|it| have_common_resource(it, &self.needs)) {
+                self.lets_children_pass = true;
+            } else {
+                self.earlier.remove(&parent.task);
             }
         }
         self.in_time_us = forecast.ready_us(&self.needs, |it| self.earlier.contains(&it.task));
@@ -132,6 +119,10 @@ impl Reservation {
     fn competes_with(&self, needs: &Needs) -> bool {
         (self.needs.slots > 1 && needs.slots > 1) || have_common_resource(&self.needs, needs)
     }
+}
+
+fn may_be_wide(needs: &Needs) -> bool {
+    needs.slots > 1 || !needs.resources.is_empty()
 }
 
 fn have_common_resource(one: &Needs, other: &Needs) -> bool {
@@ -171,6 +162,7 @@ impl Reservations {
     }
 
     fn add(&mut self, reservation: Reservation) {
+        debug_assert!(may_be_wide(&reservation.needs));
         self.by_node.entry(reservation.node).or_default().push(reservation);
     }
 
@@ -194,8 +186,7 @@ impl Scheduler {
         cost: &TaskCost,
         avoided: &[NodeId],
     ) {
-        let may_be_wide = |needs: &&Arc<Needs>| needs.slots > 1 || !needs.resources.is_empty();
-        let Some(needs) = cost.needs.as_ref().filter(may_be_wide) else { return };
+        let Some(needs) = cost.needs.as_ref().filter(|needs| may_be_wide(needs)) else { return };
         let (urgency, from) = (cost.account.urgency, self.filter(now, spec, cost, avoided));
         let is_usable = |node| self.workers.get(&node).is_some_and(|it| may_reserve(&from, it));
         let is_own = |it: &&Reservation| it.needs == *needs && it.urgency <= urgency;
@@ -204,10 +195,7 @@ impl Scheduler {
         }
         // It is not its turn while earlier tasks wait, unless they have left a place open.
         let is_first = !self.pending.has_passed();
-        let is_open = |worker: &WorkerState| match self.policy().assigns_late {
-            true => from.has_place(worker),
-            false => from.has_room(worker),
-        };
+        let is_open = |worker| self.policy().is_open(&from, worker);
         if !from.first().any(|worker| (is_first || is_open(worker)) && has_only_part(worker, needs))
         {
             return;

@@ -1,4 +1,4 @@
-//! Puts tasks with similar amounts of resources into one group of the queue.
+//! Puts tasks with similar amounts of resources into one *size class*, and so into one group of the queue.
 //!
 //! Each group is tried whenever a node changes, and a script may compute the memory of each task from its input. So two
 //! amounts count as different only if other nodes offer them, or if a node holds clearly more tasks of one at once.

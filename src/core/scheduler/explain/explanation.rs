@@ -15,7 +15,7 @@ use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
 use crate::state::command::Outcome;
 use crate::state::history::{StepKind, TaskHistory};
-use crate::state::journal::entry::Key;
+use crate::state::journal_command::Key;
 use crate::state::limits::Gate;
 use crate::state::retention::Done;
 use crate::values::table::Use;

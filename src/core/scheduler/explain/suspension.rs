@@ -3,7 +3,7 @@
 use super::explanation::{Explanation, Fact, seconds};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
-use crate::state::journal::entry::{EntryState, NEVER_MS};
+use crate::state::journal_command::{EntryState, NEVER_MS};
 
 /// Signals or children that are named.
 const MAX_NAMED: usize = 5;

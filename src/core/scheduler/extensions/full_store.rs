@@ -12,7 +12,7 @@ use crate::scheduler::queue::PendingTasks;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::TaskSpec;
-use crate::state::journal::entry::{EntryState, NEVER_MS};
+use crate::state::journal_command::{EntryState, NEVER_MS};
 use crate::state::values::distinct_bytes;
 use crate::values::table::Use;
 use crate::values::uploads::admits_result;

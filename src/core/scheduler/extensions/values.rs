@@ -13,7 +13,7 @@ use crate::scheduler::{Scheduler, Step, View};
 use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, Uploads};
+use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, StoreView, Uploads};
 use crate::values::{Lease, Stamp, ValueCommand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,8 +102,8 @@ impl ValueTracker {
     fn recall(&mut self, view: View<'_>, expires_by_time: bool, out: &mut Outbox) {
         let (state, now_ms) = (view.state, view.log_clock.log_ms(view.now));
         let Some(rules) = state.rules() else { return };
-        let (all, terms) = (self.deferred.values().flatten().copied(), (rules, expires_by_time));
-        let recalls = state.retention().recalls(all, now_ms, terms, state.blobs());
+        let all = self.deferred.values().flatten().copied();
+        let recalls = state.retention().recalls(all, now_ms, rules, expires_by_time, state.blobs());
         self.uploads.deferred_bytes = recalls.deferred_bytes;
         self.deferred.retain(|session, deferred| {
             let tasks = Vec::from_iter(deferred.extract_if(.., |it| recalls.tasks.contains(it)));
@@ -260,7 +260,7 @@ impl Scheduler {
             Purpose::Result(Some(task)) => state.freed_by(task),
             Purpose::Result(None) | Purpose::Argument => 0,
         };
-        let store = (state.blobs(), !limits.is_overfull(), frees);
+        let store = StoreView { table: state.blobs(), evicts: !limits.is_overfull(), frees };
         let begun = values.uploads.begin(store, limits.get(), upload, stamp);
         if begun.is_err() {
             values.next_check = now;

@@ -161,12 +161,8 @@ impl Scheduler {
         if let Some(error) = error {
             let assigned_ms = live.story.steps.last().map_or(0, |step| step.at_ms);
             let is_first = live.failed_on().all(|step| step.node != node);
-            if self.failing_nodes.on_failed(
-                times,
-                (function, node),
-                (assigned_ms, is_first),
-                &error,
-            ) {
+            if self.failing_nodes.on_failed(times, (function, node), assigned_ms, is_first, &error)
+            {
                 self.record_health(function, node, step.out);
             }
             return self.failing_nodes.failures_in_a_row(function, node);

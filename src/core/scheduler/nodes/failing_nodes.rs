@@ -144,7 +144,8 @@ impl FailingNodes {
         &mut self,
         (now, now_ms): (MonotonicTime, u64),
         (function, node): (&FunctionRef, NodeId),
-        (assigned_ms, is_first): (u64, bool),
+        assigned_ms: u64,
+        is_first: bool,
         error: &str,
     ) -> bool {
         let streak = nodes_of(&mut self.streaks, function).entry(node).or_default();

@@ -190,7 +190,8 @@ impl Accounts {
         &mut self,
         now: MonotonicTime,
         account: Account,
-        (deposit, is_limited): (SlotTime, bool),
+        deposit: SlotTime,
+        is_limited: bool,
     ) {
         let contest = &mut self.contests[usize::from(account.urgency)];
         let Some(balance) = self.balances.get_mut(&account) else { return };

@@ -51,34 +51,44 @@ pub(crate) enum Parked {
     NoOffer,
 }
 
-/// The key of a group: its tasks can run on the same nodes. They agree in whether they have large inputs, have a
-/// parent, and keep their order.
-pub(crate) type Like = (Kind, Needing, Knowing, u8, Option<Share>, Option<NodeId>, [bool; 3]);
-
-/// The needs without their amounts, and the class of these.
-pub(crate) type Needing = (Option<Arc<Needs>>, Option<Arc<SizeClass>>);
-
-/// Whether the function was sent by a client, whether the arguments are pickled, and the function name if the kind does
-/// not determine it.
-pub(crate) type Knowing = (bool, bool, Option<Arc<str>>);
+/// The key of a group: its tasks can run on the same nodes. [`TaskCost`] explains most fields.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Like {
+    kind: Kind,
+    /// Without the amounts that `size_class` stands for.
+    needs: Option<Arc<Needs>>,
+    size_class: Option<Arc<SizeClass>>,
+    is_sent_by_client: bool,
+    is_pickled: bool,
+    /// The name of the function, if the kind does not determine it.
+    name: Option<Arc<str>>,
+    timeout_class: u8,
+    share: Option<Share>,
+    avoids: Option<NodeId>,
+    frees_room: bool,
+    is_child: bool,
+    in_order: bool,
+}
 
 pub(crate) fn like(cost: &TaskCost) -> Like {
-    let code = &cost.code;
-    let name = (cost.kind == Kind::default()).then(|| code.name.clone());
-    let knowing = (code.hash != FunctionHash(0), code.pickled, name);
     let mut needs = cost.needs.clone();
     if let Some(needs) = needs.as_mut().filter(|_| cost.size_class.is_some()) {
         Arc::make_mut(needs).resources.values_mut().for_each(|amount| *amount = 0);
     }
-    (
-        cost.kind,
-        (needs, cost.size_class.clone()),
-        knowing,
-        cost.timeout_class,
-        cost.share,
-        cost.avoids,
-        [cost.frees_room, cost.is_child, cost.in_order],
-    )
+    Like {
+        kind: cost.kind,
+        needs,
+        size_class: cost.size_class.clone(),
+        is_sent_by_client: cost.code.hash != FunctionHash(0),
+        is_pickled: cost.code.pickled,
+        name: (cost.kind == Kind::default()).then(|| cost.code.name.clone()),
+        timeout_class: cost.timeout_class,
+        share: cost.share,
+        avoids: cost.avoids,
+        frees_room: cost.frees_room,
+        is_child: cost.is_child,
+        in_order: cost.in_order,
+    }
 }
 
 #[derive(Debug)]

@@ -328,7 +328,7 @@ impl PendingTasks {
             _ => None,
         };
         self.queue_of(head).remove(head.spot);
-        self.accounts.on_turn(now, head.account, (deposit, head.is_limited));
+        self.accounts.on_turn(now, head.account, deposit, head.is_limited);
         self.places.insert(head.task, Place::Proposed(node, lane));
     }
 

@@ -3,8 +3,10 @@
 //!
 //! When a node gets more work, only a few of the idle nodes around it are tried. So the cost for each task is bounded,
 //! however many nodes are idle.
+//!
+//! A node is *hesitant* if there was work for it, but the steal was not worth its cost. Nodes are tried in *turns*.
 
-use super::stealing::StealRefusal;
+use super::stealing::{StealRefusal, WorkRequest};
 use crate::MonotonicTime;
 use crate::ids::NodeId;
 use crate::scheduler::assign::Cell;
@@ -25,28 +27,22 @@ const IDLE_CPU: f64 = 0.7;
 /// than expected, and then the steal is worth it.
 const TRY_AGAIN: Duration = Duration::from_millis(4);
 
-/// One request for work.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WorkRequest {
-    pub(crate) free_slots: u32,
-    pub(crate) cpu_available: f64,
+struct Remembered {
+    request: WorkRequest,
     until: MonotonicTime,
-}
-
-impl WorkRequest {
-    pub(crate) fn new(now: MonotonicTime, free_slots: u32, cpu_available: f64) -> Self {
-        WorkRequest { free_slots, cpu_available, until: now.after(VALID_FOR) }
-    }
+    cell: Cell,
+    turn: u64,
 }
 
 /// All valid requests, at most one from each node.
 #[derive(Debug, Default)]
 pub(crate) struct IdleWorkers {
-    by_node: BTreeMap<NodeId, (WorkRequest, Cell, u64)>,
+    by_node: BTreeMap<NodeId, Remembered>,
     /// The idle nodes by position. Those that were tried longest ago come first.
     by_cell: BTreeMap<Cell, BTreeSet<(u64, NodeId)>>,
     turns: u64,
-    /// Idle nodes for which there was work, but a steal was not worth its cost.
+    /// A subset of `by_node`.
     hesitant: BTreeSet<NodeId>,
     /// The last of the `hesitant` nodes that was tried again.
     tried: NodeId,
@@ -56,11 +52,12 @@ pub(crate) struct IdleWorkers {
 }
 
 impl IdleWorkers {
-    pub(crate) fn note(&mut self, node: NodeId, cell: Cell, request: WorkRequest) {
-        self.remove_request(node);
+    fn note(&mut self, request: WorkRequest, cell: Cell, until: MonotonicTime) {
+        self.remove_request(request.thief);
         self.turns += 1;
-        self.by_node.insert(node, (request, cell, self.turns));
-        self.by_cell.entry(cell).or_default().insert((self.turns, node));
+        self.by_node.insert(request.thief, Remembered { request, until, cell, turn: self.turns });
+        self.by_cell.entry(cell).or_default().insert((self.turns, request.thief));
+        debug_assert!(self.hesitant.len() <= self.by_node.len());
     }
 
     /// The node has got a task, or is gone.
@@ -112,7 +109,7 @@ impl IdleWorkers {
     }
 
     fn remove_request(&mut self, node: NodeId) {
-        let Some((_, cell, turn)) = self.by_node.remove(&node) else { return };
+        let Some(Remembered { cell, turn, .. }) = self.by_node.remove(&node) else { return };
         if let Some(there) = self.by_cell.get_mut(&cell) {
             there.remove(&(turn, node));
             if there.is_empty() {
@@ -123,10 +120,7 @@ impl IdleWorkers {
 
     /// The request of `node`, if it is still valid.
     fn of(&self, now: MonotonicTime, node: NodeId) -> Option<WorkRequest> {
-        self.by_node
-            .get(&node)
-            .map(|(request, _, _)| *request)
-            .filter(|request| request.until > now)
+        self.by_node.get(&node).filter(|it| it.until > now).map(|it| it.request)
     }
 
     /// The first node in `cell`, if its request has expired.
@@ -141,7 +135,7 @@ impl IdleWorkers {
         now: MonotonicTime,
         cells: &[Cell],
         may: impl Fn(NodeId) -> bool,
-    ) -> Vec<(NodeId, WorkRequest)> {
+    ) -> Vec<WorkRequest> {
         for cell in cells {
             while let Some(node) = self.outdated(now, *cell) {
                 self.withdraw(node);
@@ -150,35 +144,23 @@ impl IdleWorkers {
         let here = cells.iter().filter_map(|cell| self.by_cell.get(cell));
         let looks = here.flat_map(|there| there.iter().take(LOOKS));
         let looks = looks.filter(|(_, node)| may(*node));
-        let idle_workers =
-            looks.filter_map(|(turn, node)| Some((*turn, *node, *self.by_node.get(node)?)));
-        let mut idle_workers: Vec<_> = idle_workers.collect();
-        idle_workers.sort_unstable_by_key(|(turn, _, (request, ..))| {
-            (request.cpu_available < IDLE_CPU, *turn)
-        });
-        idle_workers.truncate(TRIES);
-        for (_, node, (request, cell, _)) in &idle_workers {
-            self.note(*node, *cell, *request);
-        }
-        idle_workers.into_iter().map(|(_, node, (request, ..))| (node, request)).collect()
+        let mut next =
+            Vec::from_iter(looks.filter_map(|(_, node)| self.by_node.get(node).copied()));
+        next.sort_unstable_by_key(|it| (it.request.cpu_available < IDLE_CPU, it.turn));
+        next.truncate(TRIES);
+        next.iter().for_each(|it| self.note(it.request, it.cell, it.until));
+        next.into_iter().map(|it| it.request).collect()
     }
 }
 
 impl Scheduler {
     /// Remembers a request for work, unless thieves must wait between two requests.
-    pub(super) fn note_request(
-        &mut self,
-        now: MonotonicTime,
-        thief: NodeId,
-        free: u32,
-        cpu_available: f64,
-    ) {
-        if !self.config.steal.cooldown.is_zero() {
-            return;
-        }
-        if let Some(worker) = self.workers.get(&thief) {
+    pub(super) fn note_request(&mut self, now: MonotonicTime, request: WorkRequest) {
+        if self.config.steal.cooldown.is_zero()
+            && let Some(worker) = self.workers.get(&request.thief)
+        {
             let cell = self.reach.cell(worker.member.position);
-            self.idle_workers.note(thief, cell, WorkRequest::new(now, free, cpu_available));
+            self.idle_workers.note(request, cell, now.after(VALID_FOR));
         }
     }
 
@@ -205,11 +187,11 @@ impl Scheduler {
                 let near = near.is_some_and(|thief| reach.may_steal(&worker.member, thief));
                 near && !steals.is_served(step.now, thief)
             };
-            for (thief, request) in self.idle_workers.next_around(step.now, &cells, may) {
-                let (free, cpu) = (request.free_slots, request.cpu_available);
+            for request in self.idle_workers.next_around(step.now, &cells, may) {
+                let thief = request.thief;
                 let found = match self.custom.steal {
-                    Some(_) => self.plan_steal(step, thief, free, cpu),
-                    None => self.steal_context(step).offer(victim, thief, free, cpu),
+                    Some(_) => self.plan_steal(step, request),
+                    None => self.steal_context(step).offer(victim, request),
                 };
                 match found {
                     Ok(steal) => self.begin_steal(step.now, thief, steal),
@@ -224,15 +206,12 @@ impl Scheduler {
 
     /// Tries to find other work for a thief whose steal failed.
     pub(super) fn retry_steal(&mut self, step: &Step, thief: NodeId) {
-        let Some(request) = self
-            .idle_workers
-            .of(step.now, thief)
-            .filter(|_| !self.steals.is_served(step.now, thief))
-        else {
+        let Some(request) = self.idle_workers.of(step.now, thief) else { return };
+        if self.steals.is_served(step.now, thief) {
             return;
-        };
+        }
         self.refresh_nodes(step.now);
-        match self.plan_steal(step, thief, request.free_slots, request.cpu_available) {
+        match self.plan_steal(step, request) {
             Ok(steal) => self.begin_steal(step.now, thief, steal),
             Err(why) => self.idle_workers.note_refusal(step.now, thief, why),
         }
@@ -262,16 +241,20 @@ mod tests {
         MonotonicTime(ms * 1_000)
     }
 
+    fn request(thief: u64, free_slots: u32, cpu_available: f64) -> WorkRequest {
+        WorkRequest { thief: NodeId(thief), free_slots, cpu_available }
+    }
+
     #[test]
     fn those_around_are_tried_in_turn_and_nobody_else() {
         let mut idle_workers = IdleWorkers::default();
         for node in 1..=6 {
-            idle_workers.note(NodeId(node), (0, 0), WorkRequest::new(at(0), 1, 1.0));
+            idle_workers.note(request(node, 1, 1.0), (0, 0), at(0).after(VALID_FOR));
         }
-        idle_workers.note(NodeId(9), (5, 5), WorkRequest::new(at(0), 1, 1.0));
+        idle_workers.note(request(9, 1, 1.0), (5, 5), at(0).after(VALID_FOR));
         let mut next = || -> Vec<u64> {
             let next = idle_workers.next_around(at(1), &[(0, 0), (0, 1)], |_| true);
-            next.into_iter().map(|(node, _)| node.0).collect()
+            next.into_iter().map(|request| request.thief.0).collect()
         };
         assert_eq!(next(), [1, 2, 3, 4]);
         assert_eq!(next(), [5, 6, 1, 2]);
@@ -279,7 +262,7 @@ mod tests {
         let next: Vec<_> = idle_workers
             .next_around(at(1), &[(0, 0)], |node| node.0 != 5)
             .into_iter()
-            .map(|(node, _)| node.0)
+            .map(|request| request.thief.0)
             .collect();
         assert_eq!(next, [4, 6, 1, 2]);
     }
@@ -288,10 +271,10 @@ mod tests {
     fn those_with_a_busy_cpu_are_tried_after_the_others() {
         let mut idle_workers = IdleWorkers::default();
         for (node, cpu_available) in [(1, 0.1), (2, 0.69), (3, 0.7), (4, 1.0)] {
-            idle_workers.note(NodeId(node), (0, 0), WorkRequest::new(at(0), 1, cpu_available));
+            idle_workers.note(request(node, 1, cpu_available), (0, 0), at(0).after(VALID_FOR));
         }
         let next = idle_workers.next_around(at(1), &[(0, 0)], |_| true);
-        let next: Vec<_> = next.into_iter().map(|(node, _)| node.0).collect();
+        let next: Vec<_> = next.into_iter().map(|request| request.thief.0).collect();
         assert_eq!(next, [3, 4, 1, 2]);
     }
 
@@ -303,7 +286,7 @@ mod tests {
             all.for_each(|node| idle_workers.note_refusal(now, node, StealRefusal::NoProfit));
         };
         (1..=6).for_each(|node| {
-            idle_workers.note(NodeId(node), (0, 0), WorkRequest::new(at(0), 1, 1.0))
+            idle_workers.note(request(node, 1, 1.0), (0, 0), at(0).after(VALID_FOR))
         });
         hesitate(&mut idle_workers, at(0), &[1, 2, 3, 4, 5, 6, 7]);
         assert_eq!(idle_workers.next(), Some(at(4)));
@@ -323,8 +306,8 @@ mod tests {
     #[test]
     fn a_call_holds_for_a_while_and_the_newest_counts() {
         let mut idle_workers = IdleWorkers::default();
-        idle_workers.note(NodeId(1), (0, 0), WorkRequest::new(at(0), 1, 1.0));
-        idle_workers.note(NodeId(1), (1, 0), WorkRequest::new(at(100), 2, 1.0));
+        idle_workers.note(request(1, 1, 1.0), (0, 0), at(0).after(VALID_FOR));
+        idle_workers.note(request(1, 2, 1.0), (1, 0), at(100).after(VALID_FOR));
         assert!(idle_workers.next_around(at(101), &[(0, 0)], |_| true).is_empty());
         assert_eq!(
             idle_workers.of(at(5_099), NodeId(1)).map(|request| request.free_slots),

@@ -1,7 +1,8 @@
 //! Performs steals: the leader asks the victim for tasks, waits for its answer, and assigns them to the thief. Also
-//! counts the results.
+//! counts the results. A thief is *served* while a steal for it is in progress. The *cost* of a steal is the time from
+//! the revocation to the commit.
 
-use super::stealing::{Steal, StealContext, StealRefusal};
+use super::stealing::{Steal, StealContext, StealRefusal, WorkRequest};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::scheduler::nodes::WorkerState;
@@ -23,32 +24,19 @@ const MIN_COST_US: f64 = 1_000.0;
 const COST_WEIGHT: f64 = 0.1;
 
 /// Steals in progress, and counters since this node became leader.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PendingSteals {
     /// Thieves with a steal in progress, and when it expires.
     served: BTreeMap<NodeId, MonotonicTime>,
     /// When each task was asked back for a thief.
     begun: BTreeMap<TaskId, MonotonicTime>,
-    cost_us: f64,
+    /// `None` until a steal was measured.
+    cost_us: Option<f64>,
     /// Number of measured steals.
     seen: u32,
     asked: u64,
     granted: u64,
     refused: BTreeMap<StealRefusal, u64>,
-}
-
-impl Default for PendingSteals {
-    fn default() -> Self {
-        PendingSteals {
-            served: BTreeMap::new(),
-            begun: BTreeMap::new(),
-            cost_us: FIRST_COST_US,
-            seen: 0,
-            asked: 0,
-            granted: 0,
-            refused: BTreeMap::new(),
-        }
-    }
 }
 
 impl PendingSteals {
@@ -99,34 +87,28 @@ impl PendingSteals {
         if let Some(begun) = self.begun.remove(&task) {
             let took_us = now.since(begun).as_micros() as f64;
             let took_us = took_us.clamp(MIN_COST_US, MAX_COST_US);
+            let cost_us = self.cost_us.get_or_insert(FIRST_COST_US);
             self.seen = self.seen.saturating_add(1);
             // A lower cost is learnt quickly, so that idle nodes do not wait for long. A higher one is learnt slowly,
             // so that one slow steal has little effect.
-            let weight = match took_us < self.cost_us {
-                true => COST_WEIGHT.max(1.0 / f64::from(self.seen)),
-                false => COST_WEIGHT,
-            };
-            self.cost_us += weight * (took_us - self.cost_us);
+            let quick = COST_WEIGHT.max(1.0 / f64::from(self.seen));
+            let weight = if took_us < *cost_us { quick } else { COST_WEIGHT };
+            *cost_us += weight * (took_us - *cost_us);
         }
     }
 }
 
 impl Scheduler {
-    pub(crate) fn on_work_asked(
-        &mut self,
-        step: &Step,
-        thief: NodeId,
-        free_slots: u32,
-        cpu_available: f64,
-    ) {
+    pub(crate) fn on_work_asked(&mut self, step: &Step, request: WorkRequest) {
+        let thief = request.thief;
         // This renews no lease: it has a connection of its own, and may come from a node that gets no assignments.
         self.refresh_nodes(step.now);
         self.steals.asked += 1;
-        self.note_request(step.now, thief, free_slots, cpu_available);
+        self.note_request(step.now, request);
         if self.steals.is_served(step.now, thief) {
             return self.steals.refuse(StealRefusal::NotIdle);
         }
-        match self.plan_steal(step, thief, free_slots, cpu_available) {
+        match self.plan_steal(step, request) {
             Ok(steal) => self.begin_steal(step.now, thief, steal),
             Err(why) => {
                 self.steals.refuse(why);
@@ -148,34 +130,32 @@ impl Scheduler {
             failing_nodes: &self.failing_nodes,
             refusals: &self.refusals,
             policy: &self.config.steal,
-            cost_us: self.steals.cost_us as u64,
+            cost_us: self.steals.cost_us.unwrap_or(FIRST_COST_US) as u64,
         }
     }
 
     pub(super) fn plan_steal(
         &mut self,
         step: &Step,
-        thief: NodeId,
-        free_slots: u32,
-        cpu_available: f64,
+        request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
         if let Some(custom) = &self.custom.steal {
-            let custom = (&**custom, self.idle_workers.refusals(thief));
-            let found =
-                self.steal_context(step).plan_custom(custom, thief, free_slots, cpu_available);
+            let refusals = self.idle_workers.refusals(request.thief);
+            let found = self.steal_context(step).plan_custom(&**custom, refusals, request);
             if found.as_ref().is_err_and(|why| why.may_pass()) {
-                self.idle_workers.count_refusal(thief);
+                self.idle_workers.count_refusal(request.thief);
             }
             return found;
         }
         let mut rng = self.rng.clone();
-        let found = self.steal_context(step).plan(thief, free_slots, cpu_available, &mut rng);
+        let found = self.steal_context(step).plan(request, &mut rng);
         self.rng = rng;
         found
     }
 
     /// Asks the victim for the tasks of a steal.
     pub(super) fn begin_steal(&mut self, now: MonotonicTime, thief: NodeId, steal: Steal) {
+        debug_assert!(steal.victim != thief && !steal.tasks.is_empty());
         let Some(victim) = self.workers.get_mut(&steal.victim) else { return };
         victim.revoking.extend(steal.tasks.iter().map(|task| (*task, Some(thief))));
         self.steals.served.insert(thief, now.after(SERVED));

@@ -2,6 +2,9 @@
 //!
 //! Only idle nodes steal. While a backlog keeps all nodes busy, a task behind a hung one would wait for ever, and a
 //! higher priority would wait for hundreds of calls of a function that has become slow.
+//!
+//! A task is *overtaken* if another node has started one that was assigned much later. A *stalled* node gets new tasks
+//! only for its free slots.
 
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};

@@ -1,5 +1,5 @@
-//! Chooses which tasks an idle node may steal. The leader asks the victim to give them back, waits until it confirms
-//! that they have not started, and then assigns them through the log.
+//! Chooses the victim, and the tasks that a thief may steal from it. The *profit* of a steal is how much earlier the
+//! victim's last task would finish on the thief.
 
 use crate::MonotonicTime;
 use crate::config::StealPolicy;
@@ -9,7 +9,7 @@ use crate::scheduler::assign::{Durations, Pools, Reach, Reservations};
 use crate::scheduler::custom::{CustomSteal, WorkerView};
 use crate::scheduler::nodes::{FailingNodes, Held, Refusals, WorkerState, Workers, needed_until};
 use crate::state::ClusterState;
-use crate::state::needs::Taken;
+use crate::state::needs::{Needs, Taken};
 use std::cmp::Reverse;
 use strum::VariantArray;
 
@@ -22,6 +22,14 @@ const VICTIMS: usize = 4;
 
 /// Extra tasks of a victim that are examined, because some may run already or not suit the thief.
 const LOOKS_BEYOND: usize = 64;
+
+/// A node's request for work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WorkRequest {
+    pub thief: NodeId,
+    pub free_slots: u32,
+    pub cpu_available: f64,
+}
 
 /// The tasks to ask back from a victim.
 #[derive(Debug, PartialEq, Eq)]
@@ -84,12 +92,10 @@ impl StealContext<'_> {
     /// at the same time.
     pub(crate) fn plan(
         &self,
-        thief: NodeId,
-        free_slots: u32,
-        cpu_available: f64,
+        request: WorkRequest,
         rng: &mut SeededRng,
     ) -> Result<Steal, StealRefusal> {
-        let (thief, free) = self.idle(thief, free_slots, cpu_available)?;
+        let (thief, free) = self.idle(request)?;
         let mut why_not = None;
         // The victim with most work may have nothing that suits the thief.
         for victim in self.victims_of(thief, rng)? {
@@ -105,11 +111,9 @@ impl StealContext<'_> {
     pub(crate) fn offer(
         &self,
         victim: NodeId,
-        thief: NodeId,
-        free_slots: u32,
-        cpu_available: f64,
+        request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
-        let (thief, free) = self.idle(thief, free_slots, cpu_available)?;
+        let (thief, free) = self.idle(request)?;
         let victim = self.workers.get(&victim).filter(|worker| worker.member.id != thief.member.id);
         let victim = victim.filter(|worker| worker.answers() && worker.queued() > 0);
         let victim = victim.ok_or(StealRefusal::NoVictim)?;
@@ -123,12 +127,11 @@ impl StealContext<'_> {
     /// Like [`StealContext::plan`], with the victim and the number of tasks that `custom` chooses.
     pub(super) fn plan_custom(
         &self,
-        (custom, refusals): (&dyn CustomSteal, u32),
-        thief: NodeId,
-        free_slots: u32,
-        cpu_available: f64,
+        custom: &dyn CustomSteal,
+        refusals: u32,
+        request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
-        let (thief, _) = self.idle(thief, free_slots, cpu_available)?;
+        let (thief, _) = self.idle(request)?;
         self.check_for_victims(thief)?;
         let is_near = |worker: &&WorkerState| {
             worker.member.id != thief.member.id
@@ -154,20 +157,16 @@ impl StealContext<'_> {
     }
 
     /// The thief and its number of free slots, if it may steal.
-    fn idle(
-        &self,
-        thief: NodeId,
-        free: u32,
-        cpu: f64,
-    ) -> Result<(&WorkerState, u64), StealRefusal> {
+    fn idle(&self, request: WorkRequest) -> Result<(&WorkerState, u64), StealRefusal> {
+        let WorkRequest { thief, free_slots, cpu_available } = request;
         let thief = self.workers.get(&thief).filter(|worker| worker.eligible());
         let thief = thief.ok_or(StealRefusal::NotEligible)?;
-        let free = thief.slots().saturating_sub(thief.holds.slots()).min(u64::from(free));
+        let free = thief.slots().saturating_sub(thief.holds.slots()).min(u64::from(free_slots));
         if free == 0 || self.reservations.has_node(thief.member.id) {
             return Err(StealRefusal::NotIdle);
         }
         // NaN counts as a busy CPU.
-        if cpu.is_nan() || cpu < self.policy.cpu_floor {
+        if cpu_available.is_nan() || cpu_available < self.policy.cpu_floor {
             return Err(StealRefusal::CpuFloor);
         }
         Ok((thief, free))
@@ -181,10 +180,8 @@ impl StealContext<'_> {
     ) -> Result<Vec<&WorkerState>, StealRefusal> {
         self.check_for_victims(thief)?;
         let cells = self.reach.cells_around(self.reach.cell(thief.member.position));
-        let looks = match self.policy.random_victim || self.reach.is_by_name() {
-            true => MANY_LOOKS,
-            false => LOOKS,
-        };
+        let looks =
+            if self.policy.random_victim || self.reach.is_by_name() { MANY_LOOKS } else { LOOKS };
         let near = self.pools.victims_around(&cells, looks).filter_map(|(work_us, node)| {
             let worker = self.workers.get(&node).filter(|_| node != thief.member.id)?;
             self.reach.may_steal(&worker.member, &thief.member).then_some((work_us, node, worker))
@@ -262,28 +259,24 @@ impl StealContext<'_> {
         thief: &WorkerState,
         taken: &Taken,
     ) -> Option<StealRefusal> {
-        let met =
-            held.cost.needs.as_ref().is_none_or(|needs| {
-                needs.is_met_by(&thief.member) && needs.fits(&thief.member, taken)
-            });
-        let live = self.state.live().get(&task);
-        match live {
-            None => Some(StealRefusal::NoVictim),
-            Some(live) if live.steals >= self.policy.per_task => Some(StealRefusal::StolenTooOften),
-            Some(live) => {
-                let lacks_code = |node| self.failing_nodes.without_code().contains(&node);
-                let able = thief.runs(&held.cost.code)
-                    && (!lacks_code(thief.member.id)
-                        || live.holder.is_some_and(|victim| lacks_code(victim.node)))
-                    && thief.member.lasts_until(needed_until(self.wall_ms, &live.spec))
-                    && !self.failing_nodes.cannot_load(&live.spec.function, thief.member.id)
-                    && !self.failing_nodes.is_sick(&live.spec.function, thief.member.id)
-                    && !self.refusals.has(task, thief)
-                    && live.spec.blob_bytes() <= thief.member.capacity.input_bytes()
-                    && live.failed_on().all(|step| step.node != thief.member.id);
-                (!met || !able).then_some(StealRefusal::NeedsUnmet)
-            }
+        let Some(live) = self.state.live().get(&task) else { return Some(StealRefusal::NoVictim) };
+        if live.steals >= self.policy.per_task {
+            return Some(StealRefusal::StolenTooOften);
         }
+        let member = &thief.member;
+        let is_met = |needs: &Needs| needs.is_met_by(member) && needs.fits(member, taken);
+        let lacks_code = |node| self.failing_nodes.without_code().contains(&node);
+        let is_able = held.cost.needs.as_deref().is_none_or(is_met)
+            && thief.runs(&held.cost.code)
+            && (!lacks_code(member.id)
+                || live.holder.is_some_and(|victim| lacks_code(victim.node)))
+            && member.lasts_until(needed_until(self.wall_ms, &live.spec))
+            && !self.failing_nodes.cannot_load(&live.spec.function, member.id)
+            && !self.failing_nodes.is_sick(&live.spec.function, member.id)
+            && !self.refusals.has(task, thief)
+            && live.spec.blob_bytes() <= member.capacity.input_bytes()
+            && live.failed_on().all(|step| step.node != member.id);
+        (!is_able).then_some(StealRefusal::NeedsUnmet)
     }
 
     /// True if the last task of the victim finishes earlier on the thief, by a multiple of the cost of a steal.

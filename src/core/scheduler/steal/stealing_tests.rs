@@ -7,7 +7,6 @@ use crate::load::Position;
 use crate::scheduler::assign::durations::tests::spec;
 use crate::scheduler::nodes::TaskCost;
 use crate::state::command::{AssignCause, Batch, Command, Member, TaskSpec};
-use crate::state::needs::Needs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,7 +100,8 @@ impl Field {
             policy: &self.config.steal,
             cost_us: 5_000,
         };
-        steal_context.plan(NodeId(thief), 8, cpu, &mut SeededRng::seeded(seed))
+        let request = WorkRequest { thief: NodeId(thief), free_slots: 8, cpu_available: cpu };
+        steal_context.plan(request, &mut SeededRng::seeded(seed))
     }
 
     fn plan(&mut self, thief: u64) -> Result<Steal, StealRefusal> {

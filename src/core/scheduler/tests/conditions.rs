@@ -3,7 +3,7 @@
 use super::*;
 use crate::conditions::{Condition, Kind};
 use crate::scheduler::explain::conditions::ConditionScan;
-use crate::state::journal::entry::{Entry, EntryState, JournalChange, Key, Signal};
+use crate::state::journal_command::{Entry, EntryState, JournalChange, Key, Signal};
 use crate::state::schedules::{CatchUp, Overlap, Pace, Schedule};
 
 impl Bench {

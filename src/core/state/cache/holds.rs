@@ -8,7 +8,7 @@ use crate::messages::Change;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::ReleaseCause;
-use crate::state::journal::entry::Key;
+use crate::state::journal_command::Key;
 use crate::task::TaskSpec;
 use std::collections::BTreeSet;
 

@@ -5,6 +5,10 @@
 //!
 //! The values of inputs are added to the key here, since the script may never see them. The parts of a key and the
 //! record of what a call has read are stored without being read; clients explain misses and stale hits with them.
+//!
+//! The *key* identifies a call by its function and arguments. A *hit* is a call whose result is stored, and a *miss* is
+//! any other. Calls with one *subject* are compared to explain a miss. An *object* is a large value in the external
+//! store.
 
 mod checks;
 mod holds;

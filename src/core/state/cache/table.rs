@@ -172,6 +172,7 @@ impl CacheTable {
         self.inline_bytes -= entry.value.size() as u64;
         self.by_use.remove(&(entry.used_ms, key));
         self.large_by_use.remove(&(entry.used_ms, key));
+        debug_assert_eq!(self.by_use.len(), self.entries.len());
         entry.subjects.iter().for_each(|subject| self.parts.remove(*subject));
         if let Some(blob) = entry.value.blob {
             blobs.release(blob, Use::Spare);

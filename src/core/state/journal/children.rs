@@ -1,12 +1,12 @@
 //! Decides whether a task that an attempt submits is one that its journal already has.
 
-use super::entry::Key;
 use super::{Child, Journal};
 use crate::ids::TaskId;
 use crate::messages::Refusal;
 use crate::state::ClusterState;
 use crate::state::active::has_fingerprint;
 use crate::state::failures::FailedTask;
+use crate::state::journal_command::Key;
 use crate::state::replay_rules::ReplayRule;
 use crate::state::retention::End;
 use crate::task::TaskSpec;
@@ -14,7 +14,7 @@ use crate::task::TaskSpec;
 /// The decision about a child that the journal already has.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::state) enum Replay {
-    /// The call is this task, which runs or has its outcome.
+    /// The child exists and is running or finished.
     Known(TaskId),
     /// The call runs again; this task ran it last. With `restarts` it begins with its first step.
     Again {
@@ -59,11 +59,15 @@ impl ClusterState {
     }
 
     /// `None`: the call is new, or has no parent.
-    pub(in crate::state) fn replay_child(&self, spec: &TaskSpec, print: u64) -> Option<Replay> {
+    pub(in crate::state) fn replay_child(
+        &self,
+        spec: &TaskSpec,
+        fingerprint: u64,
+    ) -> Option<Replay> {
         let Some((journal, child)) = self.child_of(spec, spec.parent.as_ref()?.key?) else {
             return self.replay_own_id(spec);
         };
-        if child.fingerprint != print && !journal.children_by_value {
+        if child.fingerprint != fingerprint && !journal.children_by_value {
             return Some(Replay::Refused(Refusal::Conflict));
         }
         let is_retried = spec.parent.as_ref()?.step_failures > child.step_failures;
@@ -122,7 +126,12 @@ impl ClusterState {
     }
 
     /// Records in the parent's journal that the call of `spec` is `task`.
-    pub(in crate::state) fn record_child(&mut self, spec: &TaskSpec, print: u64, task: TaskId) {
+    pub(in crate::state) fn record_child(
+        &mut self,
+        spec: &TaskSpec,
+        fingerprint: u64,
+        task: TaskId,
+    ) {
         let Some(parent) = spec.parent.as_deref().filter(|_| self.has_journals()) else { return };
         let Some(key) = parent.key else { return };
         if self.live.get(&parent.task).is_some_and(|live| live.spec.journal() == parent.journal) {
@@ -132,7 +141,7 @@ impl ClusterState {
             journal.children_by_value |= parent.is_by_value;
             journal.stable_digests |= parent.has_stable_key;
         });
-        self.link_child(parent.journal, key, (print, parent.step_failures), task);
+        self.link_child(parent.journal, key, (fingerprint, parent.step_failures), task);
     }
 
     pub(super) fn link_child(

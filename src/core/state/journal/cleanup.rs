@@ -1,20 +1,27 @@
 //! The cleanup of a cancelled task: another task that replays it, so that its `finally` blocks run.
 //!
-//! The cleanup of a workflow is delayed while the cancelled attempt finishes its running steps.
+//! The cleanup of a workflow is delayed by the *grace* time, while the cancelled attempt is *finishing* its running
+//! steps.
 
 use super::Journal;
-use super::entry::{Entry, EntryState};
-use super::workflow_change::WorkflowChange;
 use crate::ids::{FencingToken, NodeId, SessionId, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
 use crate::state::active::Holder;
+use crate::state::journal_command::{Entry, EntryState, WorkflowChange};
 use crate::state::renewal::derived_id;
 use crate::task::{Lineage, TaskSpec, Timing};
 use std::sync::Arc;
 
 /// The cleanup of a running task waits so long, until its attempt has been killed.
 const CLEANUP_DELAY_MS: u64 = 2_000;
+
+/// The last attempt of a task that has ended.
+pub(in crate::state) struct LastAttempt {
+    /// `None` if the attempt had ended before the task.
+    pub holder: Option<Holder>,
+    pub has_suspended: bool,
+}
 
 impl Journal {
     pub(super) fn needs_cleanup(&self) -> bool {
@@ -49,7 +56,7 @@ impl ClusterState {
     pub(super) fn begin_cleanup(
         &mut self,
         spec: &TaskSpec,
-        (holder, was_suspended): (Option<Holder>, bool),
+        LastAttempt { holder, has_suspended }: LastAttempt,
         out: &mut Vec<Change>,
     ) {
         let (id, grace_ms) =
@@ -62,7 +69,7 @@ impl ClusterState {
                 // No deadline: it must outlast an outage and the backoff of its steps.
                 (workflow.finishing.map_or(0, |_| grace_ms), 0)
             } else {
-                journal.cancel_waits(was_suspended, blobs);
+                journal.cancel_waits(has_suspended, blobs);
                 let delay_ms = holder.map_or(0, |_| CLEANUP_DELAY_MS);
                 (delay_ms, delay_ms + grace_ms)
             };

@@ -1,14 +1,13 @@
-//! Decides which of the calls that a workflow waits for end next, and when.
+//! Decides which of the calls that a workflow waits for end next, and when. An *awaited* call is *due* once it can end.
 //!
 //! A call ends only when its attempt asks, and coroutines see one end at a time. So the journal has the order in which
 //! the function saw them, and no signal goes to a wait that was given up.
 
 use super::Journal;
 use super::cleanup::cleanup_id;
-use super::entry::{Entry, EntryState, Key, NEVER_MS};
 use super::table::Journals;
-use super::workflow_change::WorkflowChange;
 use crate::ids::TaskId;
+use crate::state::journal_command::{Entry, EntryState, Key, NEVER_MS, WorkflowChange};
 use crate::state::retention::End;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The entries of one journal, by key.
 
-use super::entry::{Entry, Key};
+use crate::state::journal_command::{Entry, Key};
 use std::sync::Arc;
 
 /// A sorted vector, because most journals have few entries: the first node of a `BTreeMap` takes 280 bytes. A journal

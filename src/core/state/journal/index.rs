@@ -2,6 +2,7 @@
 
 use super::Journal;
 use crate::ids::TaskId;
+use crate::sorted::set_membership;
 use std::collections::BTreeSet;
 
 /// Pairs of a task and a journal.
@@ -46,10 +47,6 @@ fn journals_of(pairs: &Pairs, task: TaskId) -> impl Iterator<Item = TaskId> {
 
 fn set<T: Ord>(listed: &mut BTreeSet<T>, items: impl IntoIterator<Item = T>, is_listed: bool) {
     for item in items {
-        if is_listed {
-            listed.insert(item);
-        } else {
-            listed.remove(&item);
-        }
+        set_membership(listed, item, is_listed);
     }
 }

@@ -1,12 +1,12 @@
 //! Applies the commands of the log to the journal of a task, from the first entry to the end of the task.
 
-use super::Journal;
-use super::entry::{JournalChange, Key, Signal};
 use super::table::Kept;
+use super::{Journal, LastAttempt};
 use crate::ids::{BlobRef, FencingToken, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
-use crate::state::active::{ActiveTask, Holder};
+use crate::state::active::ActiveTask;
+use crate::state::journal_command::{JournalChange, Key, Signal};
 use crate::state::replay_rules::ReplayRule;
 use crate::state::retention::End;
 use crate::task::{Outcome, TaskSpec};
@@ -114,7 +114,7 @@ impl ClusterState {
     pub(in crate::state) fn close_journal(
         &mut self,
         spec: &TaskSpec,
-        last_attempt: (Option<Holder>, bool),
+        last_attempt: LastAttempt,
         out: &mut Vec<Change>,
     ) {
         if self.journals.is_empty() {
@@ -129,12 +129,11 @@ impl ClusterState {
         }
     }
 
-    /// `last_attempt`: its holder, and whether it had suspended the task.
     fn pass_on_journal(
         &mut self,
         spec: &TaskSpec,
         outcome: &Outcome,
-        last_attempt: (Option<Holder>, bool),
+        last_attempt: LastAttempt,
         out: &mut Vec<Change>,
     ) {
         let Some(needs_cleanup) = self.journal_of(spec).map(Journal::needs_cleanup) else { return };

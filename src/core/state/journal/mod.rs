@@ -12,12 +12,22 @@
 //! The runner decides which entry a call gets, because only it sees functions and arguments. This module decides what
 //! is kept, what ends next, when a task wakes, and whether a child runs again. The first attempt fixes the rules in the
 //! journal, since only a runner knows the function behind a name.
+//!
+//! - *entry*: the record of one call, which is a step, a sleep or a wait. Its *key* identifies the call.
+//! - *step*: a function call whose result is stored. A *replay* runs the task again, and reads those results.
+//! - *signal*: a value that a client sends to a task. A *wait* takes one, and is *open* until it ends.
+//! - *suspended*: the task waits without an attempt.
+//! - *workflow*: a task whose replay must match its journal. It is *paused* while the replay differs.
+//! - *blame*: the entries and children whose exceptions have ended an attempt.
+//! - *owner*: the task that the journal belongs to now.
+//! - *round*: in `Journal` and `Child`, the number of failures so far. The *next round* of a workflow is instead the
+//!   task that it submits to continue its loop.
+//! - *cleanup*: the task that replays a cancelled one, so that its `finally` blocks run.
 
 mod children;
 mod cleanup;
 mod due;
 mod entries;
-pub mod entry;
 mod index;
 mod lifecycle;
 mod records;
@@ -27,17 +37,17 @@ pub mod table;
 #[cfg(test)]
 mod tests;
 pub mod workflow;
-pub mod workflow_change;
 mod workflow_lifecycle;
 
+pub use super::{journal_command as entry, journal_command as workflow_change};
 pub(super) use children::Replay;
 pub(super) use signal_ids::OwnSignalIds;
 
 use crate::ids::{BlobRef, FencingToken, TaskId};
+use crate::state::journal_command::{Blame, Entry, EntryState, Key, Signal};
 use crate::values::table::{Use, ValueTable};
-pub(super) use cleanup::cleanup_id;
+pub(super) use cleanup::{LastAttempt, cleanup_id};
 use entries::Entries;
-use entry::{Blame, Entry, EntryState, Key, Signal};
 use rounds::Predecessors;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -197,6 +207,8 @@ impl Journal {
             self.open.push((until_ms, entry.key));
         }
         self.entries.insert(entry);
+        debug_assert!(self.open.len() <= self.entries.len());
+        debug_assert!(self.open.is_empty() || self.workflow.is_none());
     }
 
     /// Like `put`, as the latest entry. Older releases know no order, so numbered steps have none.
@@ -290,7 +302,7 @@ impl Journal {
         self.put_last(Entry { state, ..wait }, blobs);
     }
 
-    /// When a suspended task has something to do; [`entry::NEVER_MS`]: only after a signal.
+    /// When a suspended task has something to do; `NEVER_MS`: only after a signal.
     fn wake_ms(&self) -> u64 {
         let first = self.open.iter().map(|(until_ms, _)| *until_ms).min();
         first.filter(|_| !self.has_news).unwrap_or(0)

@@ -1,6 +1,5 @@
 //! Writes journals to snapshots, and reads them.
 
-use super::entry::{Blame, Entry, Key, Signal, keys_from_proto, keys_to_proto};
 use super::rounds::Predecessors;
 use super::table::{ChildTask, Journals};
 use super::workflow::Workflow;
@@ -10,6 +9,7 @@ use crate::convert::Convert;
 use crate::ids::{FencingToken, TaskId};
 use crate::proto as pb;
 use crate::proto::snapshot_record::Record;
+use crate::state::journal_command::{Blame, Entry, Key, Signal, keys_from_proto, keys_to_proto};
 use crate::state::messages::{ids_from_proto, ids_to_proto};
 use crate::state::retention::{Done, End};
 use crate::state::snapshot::Records;

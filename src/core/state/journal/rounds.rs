@@ -1,11 +1,12 @@
-//! Passes the signals of a workflow on to its next round.
+//! Passes the signals of a workflow on to its next round. The *predecessors* of a journal are the earlier rounds and
+//! runs whose ids still receive signals for it.
 
 use super::Journal;
 use super::cleanup::cleanup_id;
-use super::entry::{EntryState, Key};
 use crate::ids::TaskId;
 use crate::messages::Change;
 use crate::state::ClusterState;
+use crate::state::journal_command::{EntryState, Key};
 use crate::task::{Outcome, TaskSpec};
 use std::collections::BTreeSet;
 

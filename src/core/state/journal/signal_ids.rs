@@ -1,9 +1,9 @@
-//! Remembers the ids that senders have given to their signals. A sender may repeat one when its round has ended.
+//! Remembers *own* ids, which senders have given to their signals. A sender may repeat one when its round has ended.
 
-use super::entry::{Key, keys_from_proto, keys_to_proto};
 use super::{Journal, MAX_SIGNALS};
 use crate::ids::TaskId;
 use crate::state::ClusterState;
+use crate::state::journal_command::{Key, keys_from_proto, keys_to_proto};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,6 +51,7 @@ impl OwnSignalIds {
             }
             order.push_back(id);
             *counts.entry(id).or_default() += 1;
+            debug_assert!(counts.len() <= order.len() && order.len() <= MAX_SIGNALS);
         }
     }
 }
@@ -67,8 +68,7 @@ impl Journal {
 impl ClusterState {
     /// True if the task has ended, and had received the signal with this id of its sender.
     pub fn has_ended_with_signal(&self, task: TaskId, signal: Key) -> bool {
-        let done = self.done(task).or_else(|| self.failures.get(task).map(|failed| &*failed.done));
-        done.is_some_and(|done| done.own_signal_ids.contains(signal))
+        self.done_or_failed(task).is_some_and(|done| done.own_signal_ids.contains(signal))
     }
 }
 

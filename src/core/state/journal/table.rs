@@ -3,6 +3,8 @@
 //! The entries of an unfinished task are never dropped. Outcomes of children and the journals of failed tasks are kept
 //! within `limits.journal_bytes`. The largest go first, so that one task with large values cannot evict those of
 //! all others. That a child has succeeded is remembered without its value.
+//!
+//! What may be dropped in this way is *kept*. Its *weight* is its size and its rank in the order of eviction.
 
 use super::Journal;
 use super::index::Index;
@@ -135,6 +137,7 @@ impl Journals {
         self.kept_blob_bytes -= weight.blob_bytes;
         self.kept.remove(&weight.rank);
         self.large.remove(&weight.rank);
+        debug_assert!(self.kept_blob_bytes <= self.kept_bytes);
     }
 
     fn count(&mut self, id: TaskId) {

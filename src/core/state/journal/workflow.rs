@@ -2,14 +2,15 @@
 //!
 //! A call of a workflow ends only when its attempt asks for that. So the order of the entries is the order in which the
 //! function saw them, and no signal goes to a wait that the function has given up.
+//!
+//! A *handler* is an `except` or `finally` block. A *repeated* call is one that a resumed run makes again.
 
 use super::Journal;
-use super::entry::{Entry, EntryState, Key, Signal};
 use crate::ids::TaskId;
-use crate::messages::Progress;
 use crate::state::active::Holder;
+use crate::state::journal_command::{Entry, EntryState, Key, Signal};
 use crate::state::renewal::derived_id;
-use crate::task::{Codec, Payload};
+use crate::task::{Codec, Payload, Progress};
 use crate::values::table::ValueTable;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,14 +2,13 @@
 
 use super::Journal;
 use super::workflow::Workflow;
-use super::workflow_change::WorkflowChange;
 use crate::ids::{FencingToken, TaskId};
 use crate::messages::Change;
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
+use crate::state::journal_command::WorkflowChange;
 use crate::state::replay_rules::ReplayRule;
-use crate::task::Declaration;
-use crate::task::TaskSpec;
+use crate::task::{Declaration, TaskSpec};
 use std::sync::Arc;
 
 /// A paused workflow is replayed after this time, since code may also change while no node joins. It doubles up to
@@ -54,12 +53,8 @@ impl ClusterState {
         if !self.journals.get(id).is_some_and(is_next) {
             return;
         }
-        // The budget is for a step that kills its process, not for all the deaths in a long life.
-        if change
-            .entries
-            .iter()
-            .any(|entry| entry.state.is_step() || entry.state.until_ms().is_some())
-        {
+        // The budget is for a step that kills its process, not for all the deaths in a long run.
+        if change.entries.iter().any(|it| it.state.is_step() || it.state.until_ms().is_some()) {
             (live.crashes, live.deaths) = (0, Vec::new());
         }
         if let Some((key, child)) = change.joined {

@@ -12,7 +12,11 @@
 //! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
 //! runs a task twice. Other ids are remembered for `id_memory_ms` after their outcome is dropped, if there is space.
 //!
-//! A reserved outcome that is beyond its usual time is evicted first, so it never shortens the life of another one.
+//! A reserved outcome that is beyond its usual time is evicted first, so it never displaces another one.
+//!
+//! An outcome is *acknowledged*, or *read*, once its submitter has received it. A large result is *delivered* once its
+//! download has ended, and *dropped* if its client cannot ask for it again. An id is *dated* if it contains its
+//! creation time. An *alias* is the id of a submission that has joined another task.
 
 mod done;
 mod recalls;
@@ -84,6 +88,14 @@ pub(super) struct Alias {
     pub(super) fingerprint: u64,
 }
 
+/// The rules for a new outcome that depend on the feature level.
+pub(super) struct KeepRules {
+    /// A large result is protected until [`Retention::deliver`].
+    pub awaits_delivery: bool,
+    /// The key of the task's limit is kept.
+    pub keeps_limit: bool,
+}
+
 impl Retention {
     /// Writes all but `forgotten_ms`, which is in the head of the snapshot.
     pub(super) fn write(&self, records: &mut Records<'_>) -> io::Result<()> {
@@ -129,11 +141,14 @@ impl Retention {
                 }
             }
             Record::Dated(list) => {
-                pairs(&list)?.into_iter().for_each(|(task, print)| self.dated.insert(task, print));
+                for (task, fingerprint) in pairs(&list)? {
+                    self.dated.insert(task, fingerprint);
+                }
             }
             Record::Undated(list) => {
-                let pairs = pairs(&list)?.into_iter();
-                pairs.for_each(|(task, print)| self.undated.insert(task, print));
+                for (task, fingerprint) in pairs(&list)? {
+                    self.undated.insert(task, fingerprint);
+                }
             }
             Record::UndatedByAge(list) => {
                 let pairs = pairs(&list)?.into_iter();
@@ -208,13 +223,14 @@ impl Retention {
         task.time_ms().is_some_and(|made_ms| made_ms <= self.forgotten_ms)
     }
 
-    /// Keeps an outcome. `awaits_delivery`: a large result is protected until [`Retention::deliver`].
-    /// `keeps_limit`: all voters know that field.
+    /// Keeps an outcome.
     pub(super) fn keep(
         &mut self,
         finished: Arc<Finished>,
-        (live, own_signal_ids): (ActiveTask, OwnSignalIds),
-        (at_ms, awaits_delivery, keeps_limit): (u64, bool, bool),
+        live: ActiveTask,
+        own_signal_ids: OwnSignalIds,
+        at_ms: u64,
+        KeepRules { awaits_delivery, keeps_limit }: KeepRules,
         blobs: &mut ValueTable,
     ) {
         let spec: &TaskSpec = &live.spec;
@@ -289,6 +305,7 @@ impl Retention {
                 self.large.remove(&done.large_place());
                 self.dropped_bytes -= if done.is_dropped { blob.size } else { 0 };
                 self.large_bytes -= blob.size;
+                debug_assert!(self.dropped_bytes <= self.large_bytes);
             }
         }
         Some(done)
@@ -479,15 +496,15 @@ impl Retention {
             self.reservations.end_one(done.session);
         }
         let end = End::of(&done.finished.outcome);
-        self.remember(task, (done.fingerprint, end), now_ms);
+        self.remember(task, done.fingerprint, end, now_ms);
         for &task in &done.joined {
             if let Some(alias) = self.aliases.remove(&task) {
-                self.remember(task, (alias.fingerprint, end), now_ms);
+                self.remember(task, alias.fingerprint, end, now_ms);
             }
         }
     }
 
-    fn remember(&mut self, task: TaskId, (fingerprint, end): (u64, End), now_ms: u64) {
+    fn remember(&mut self, task: TaskId, fingerprint: u64, end: End, now_ms: u64) {
         if end != End::Succeeded && self.remembers_ends {
             self.unsuccessful.insert(task, end);
         }

@@ -1,7 +1,7 @@
 //! Decides which large results a client must download now, although it has deferred that.
 //!
-//! Such a result stays undelivered, so nothing evicts it. It is recalled when it would go as a delivered one: at the
-//! end of its time, or when the unread results exceed their half of the store.
+//! Such a result stays undelivered, so nothing evicts it. A *recall* tells the client to download it. That happens
+//! when a delivered result would go: at the end of its time, or when the unread results exceed their half of the store.
 
 use super::{Done, Retention};
 use crate::ids::TaskId;
@@ -25,7 +25,8 @@ impl Retention {
         &self,
         deferred: impl Iterator<Item = TaskId>,
         now_ms: u64,
-        (rules, expires_by_time): (&Rules, bool),
+        rules: &Rules,
+        expires_by_time: bool,
         blobs: &ValueTable,
     ) -> Recalls {
         let (mut recalls, mut staying) = (Recalls::default(), Vec::new());

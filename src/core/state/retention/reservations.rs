@@ -6,6 +6,7 @@
 use super::Done;
 use crate::ids::{SessionId, TaskId};
 use crate::shared_map::SharedMap;
+use crate::sorted::set_membership;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -82,9 +83,7 @@ impl Reservations {
     }
 
     fn update_ended(&mut self, session: SessionId) {
-        match !self.open.contains_key(&session) && self.first_of(session).is_some() {
-            true => self.ended.insert(session),
-            false => self.ended.remove(&session),
-        };
+        let is_listed = !self.open.contains_key(&session) && self.first_of(session).is_some();
+        set_membership(&mut self.ended, session, is_listed);
     }
 }

@@ -9,8 +9,8 @@ use hustings_core::proto::Message;
 use hustings_core::scheduler::Scheduler;
 use hustings_core::state::ClusterState;
 use hustings_core::state::journal::Journal;
-use hustings_core::state::journal::entry::Key;
 use hustings_core::state::journal::workflow::REPEATED;
+use hustings_core::state::journal_command::Key;
 use hustings_core::task::TaskSpec;
 use std::cmp::Reverse;
 

@@ -3,12 +3,14 @@
 mod workflows;
 
 use super::Journal;
-use super::entry::{Blame, Entry, EntryState, JournalChange, Key, NEVER_MS, Signal};
 use crate::ids::{BlobId, BlobRef, FencingToken, SessionId, TaskId};
 use crate::messages::{Change, Refusal};
 use crate::state::cluster_state::tests::{A, B, Log, failure, spec, value};
 use crate::state::command::{
     AssignCause, Codec, Command, Failure, Member, Payload, ReleaseCause, Report, Rules, TaskSpec,
+};
+use crate::state::journal_command::{
+    Blame, Entry, EntryState, JournalChange, Key, NEVER_MS, Signal,
 };
 use crate::state::replay_rules::ReplayRule;
 use crate::state::retries::{Plan, RetryRequest};

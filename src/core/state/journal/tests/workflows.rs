@@ -3,7 +3,7 @@
 use super::*;
 use crate::state::journal::cleanup::cleanup_id;
 use crate::state::journal::workflow::REPEATED;
-use crate::state::journal::workflow_change::WorkflowChange;
+use crate::state::journal_command::WorkflowChange;
 use crate::task::Declaration;
 
 const WAITING: EntryState = EntryState::Waiting { until_ms: NEVER_MS };
