@@ -11,9 +11,8 @@ from typing import Any, Protocol
 from .._base.numbers import number
 from ..errors import ConfigError, HustingsError, NoQuorumError, WaitTimeoutError
 from ..history.members import ClockFault, LinkFault, Member, Snapshot
-from .injector import FailureInjector as FailureInjector
 from .nodes import LocalNode
-from .resolver import AnyNode, resolve, unknown_node as unknown_node
+from .resolver import AnyNode, resolve
 
 
 class NodeAccess(Protocol):

@@ -35,8 +35,6 @@ COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#D55E00", "#56B4E9", "#8
 yellow is darkened."""
 _TONES = ((0.0, "#000000"), (0.45, "#222222"), (0.45, "#FFFFFF"), (0.5, "#666666"))
 """What the colours of further names are mixed with, and how much of it."""
-MIN_CONTRAST = 4.5
-"""The contrast ratio that WCAG asks of text."""
 RED = "#C1121F"
 FROZEN: Look = {"facecolor": "#CFE8F7", "edgecolor": "#5AA9D6", "hatch": "xxxx"}
 ORANGE, PURPLE, INK, SOFT, FAINT = "#F28E2B", "#7B3294", "#222222", "#666666", "#C9CDD2"
@@ -91,14 +89,6 @@ def colour_of(name: str) -> str:
 def ink_on(name: str) -> str:
     """Return black or white, whichever is easier to read on the colour of a node."""
     return max(("#FFFFFF", "#000000"), key=lambda ink: contrast(ink, colour_of(name)))
-
-
-def text_colour_of(name: str) -> str:
-    """Return the colour of a node, darkened until text and thin lines can be read on white."""
-    darker = colour_of(name)
-    while contrast(darker, "#FFFFFF") < MIN_CONTRAST:
-        darker = _mix(darker, "#000000", 0.05)
-    return darker
 
 
 def contrast(one: str, other: str) -> float:

@@ -14,7 +14,7 @@ import sample_tasks
 from clusters import local_cluster, settle, views
 from fault_views import check_one_leader_per_term, leaders, other_names, wait_successor
 from harness import eventually, run_command
-from hustings._local.faults import unknown_node
+from hustings._local.resolver import unknown_node
 
 
 @pytest.fixture(scope="module")

@@ -140,7 +140,7 @@ def test_an_unknown_bug_is_refused_with_the_known_ones():
 
 
 def test_what_can_only_be_simulated_does_not_befall_live_nodes():
-    from hustings._local.faults import FailureInjector
+    from hustings._local.injector import FailureInjector
 
     with pytest.raises(hs.ConfigError, match="'one_way' can only be simulated"):
         FailureInjector(None, hs.RandomFailures(1, 1, kinds=("kill", "one_way")), ["n1"])
