@@ -10,8 +10,8 @@ use crate::work::{raised, value};
 use hustings_core::ids::SessionId;
 use hustings_core::messages::{Assignment, Event, FromClient};
 use hustings_core::state::command::{Report, TaskSpec};
-use hustings_core::state::journal::entry::{Entry, JournalChange};
-use hustings_core::state::journal::workflow_change::WorkflowChange;
+use hustings_core::state::journal_command::WorkflowChange;
+use hustings_core::state::journal_command::{Entry, JournalChange};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -19,10 +19,10 @@ use hustings_core::messages::{Assignment, Change};
 use hustings_core::registry::{Project, Registry};
 use hustings_core::state::command::Command;
 use hustings_core::state::journal::Journal;
-use hustings_core::state::journal::entry::{
+use hustings_core::state::journal_command::WorkflowChange;
+use hustings_core::state::journal_command::{
     Entry, EntryState, JournalChange, Key, NEVER_MS, Signal,
 };
-use hustings_core::state::journal::workflow_change::WorkflowChange;
 use hustings_core::task::{DedupKey, Failure, OnDuplicate, Outcome, Report, TaskSpec};
 use std::collections::BTreeMap;
 use std::time::Duration;

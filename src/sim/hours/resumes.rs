@@ -10,8 +10,8 @@ use crate::driver::AttemptId;
 use crate::work::value;
 use hustings_core::ids::TaskId;
 use hustings_core::state::command::{Report, TaskSpec};
-use hustings_core::state::journal::entry::{Entry, EntryState, Key};
-use hustings_core::state::journal::workflow_change::WorkflowChange;
+use hustings_core::state::journal_command::WorkflowChange;
+use hustings_core::state::journal_command::{Entry, EntryState, Key};
 use hustings_core::state::retries::{Plan, RetryRequest};
 use std::time::Duration;
 

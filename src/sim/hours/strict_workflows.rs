@@ -11,8 +11,8 @@ use crate::work::value;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::{Report, TaskSpec};
 use hustings_core::state::journal::Journal;
-use hustings_core::state::journal::entry::{Entry, EntryState, Key, NEVER_MS};
-use hustings_core::state::journal::workflow_change::WorkflowChange;
+use hustings_core::state::journal_command::WorkflowChange;
+use hustings_core::state::journal_command::{Entry, EntryState, Key, NEVER_MS};
 use hustings_core::task::Timing;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::driver::{AttemptId, id_of};
 use crate::work::value;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::{Command, Failure, Report, TaskSpec};
-use hustings_core::state::journal::entry::{
+use hustings_core::state::journal_command::{
     Entry, EntryState, JournalChange, Key, NEVER_MS, Signal,
 };
 use hustings_core::task::{GivenId, Parent, Retry};

@@ -39,7 +39,6 @@ mod tests;
 pub mod workflow;
 mod workflow_lifecycle;
 
-pub use super::{journal_command as entry, journal_command as workflow_change};
 pub(super) use children::Replay;
 pub(super) use signal_ids::OwnSignalIds;
 
