@@ -279,5 +279,5 @@ with hs.Cluster.local(1, slots=1) as cluster:
 @pytest.mark.slow
 def test_a_source_that_changes_a_global_of_the_function_is_reported():
     ran = run_script(CHANGING_SOURCE)
-    assert ran.stderr.count("map: a global of") == 1, ran.stderr
+    assert ran.stderr.count("HustingsWarning: map: a global of") == 1, ran.stderr
     assert "HustingsWarning: map: a global of __main__.scaled changed" in ran.stderr
