@@ -1,4 +1,5 @@
 """A pytest plugin: ``--costs FILE`` appends each test's wall and processor time to that file.
+A failure is appended to ``failures.txt`` beside it at once, since pytest reports only at its end.
 
 The processor time includes the children of the test process, whether they still run or have been
 waited for. It lacks processes whose parent was killed. A shared fixture counts for the first and
@@ -55,3 +56,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     with (item.config.invocation_params.dir / path).open("a") as file:
         print(json.dumps(row), file=file)
     return result
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item,
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if report.failed and (path := item.config.getoption("--costs")) is not None:
+        failures = (item.config.invocation_params.dir / path).with_name("failures.txt")
+        with failures.open("a", encoding="utf-8", errors="backslashreplace") as file:
+            file.write(f"FAILED {item.nodeid}\n{report.longreprtext}\n")
+    return report
