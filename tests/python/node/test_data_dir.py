@@ -333,11 +333,13 @@ def test_the_folder_shrinks_after_a_backlog_and_keeps_what_still_waits(tmp_path:
     node.register("square", sample_tasks.square)
     with node:
         later, fresh = node.cluster.options(delay="7d"), mebibytes()
-        kept, *backlog = [later.submit("square", "x" * 50_000) for _ in range(800)]
+        kept = later.submit("square", "x" * 50_000)
+        backlog = node.cluster.options(delay="7d", client="backlog")
+        futures = [backlog.submit("square", "x" * 50_000) for _ in range(799)]
         node.cluster.flush(60)
         assert mebibytes() > fresh + 35
-        for future in backlog:
-            future.cancel()
+        # In one call: a snapshot between two cancellations may keep less than is worth reclaiming.
+        assert len(node.cluster.cancel_all(client="backlog")) == len(futures)
         eventually(lambda: mebibytes() < fresh + 12)
         waiting = kept.task_id
         node.abort()
