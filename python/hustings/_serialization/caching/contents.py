@@ -33,7 +33,7 @@ _AS_PICKLED = frozenset({type(None), bool, int, float, list, dict})
 _LOCKS = (type(threading.Lock()), type(threading.RLock()))
 _DERIVED = re.compile(
     r"__(dict|weakref|slotnames|firstlineno|static_attributes|signature|doc|annotat\w+)__|_abc_impl"
-    r"|_value2member_map_|__attrs_props__"
+    r"|_value2member_map_|__attrs_props__|__classdictcell__"
     r"|__pydantic_(core_schema|validator|serializer|parent_namespace|setattr_handlers|complete)__"
 )
 """Attributes of classes that follow from the others, or from the place in the script."""
