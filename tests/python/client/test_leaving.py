@@ -354,6 +354,7 @@ def test_a_thread_gets_the_cluster_of_the_with_or_has_to_say_which() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_leaves_its_parents_cluster_alone() -> None:
     with hs.Cluster.local(1, name="forked", config=CI) as c:
         future = c.submit(sample_tasks.square, 3)
