@@ -237,6 +237,38 @@ def test_scripts_with_the_same_names_share_a_cluster(address: str, tmp_path: Pat
     assert said == [("fine\n", "")] * 8
 
 
+STATIC = """
+import enum, sys
+import hustings as hs
+
+class Light(enum.Enum):
+    RED, GREEN = "stop", "go"
+
+    @staticmethod
+    def first():
+        return Light.RED
+
+NEXT = {Light.RED: Light.GREEN}
+rounds = 0
+
+def step():
+    return rounds, NEXT[Light.first()].name
+
+if __name__ == "__main__":
+    with hs.Cluster.connect(sys.argv[1], allow_pickle=True) as c:
+        for rounds in range(2):
+            print(*c.options(labels={"only": "n1"}).submit(step).result(60))
+"""
+
+
+def test_a_class_with_a_static_method_stays_when_another_global_changes(
+    address: str, tmp_path: Path
+) -> None:
+    script = tmp_path / "script.py"
+    script.write_text(STATIC)
+    assert start([str(script), address]) == "0 GREEN\n1 GREEN\n"
+
+
 def test_a_script_that_cannot_be_imported_is_not_started_again(address: str) -> None:
     path = SCRIPTS / "starts_at_once.py"
     assert start([str(path), address]) == "once\n8\n"

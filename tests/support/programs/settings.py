@@ -1,5 +1,6 @@
 """What the script sets before it starts counts in every process."""
 
+import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
 
 SETTINGS = {"currency": "EUR"}
@@ -22,4 +23,6 @@ def main():
 
 
 if __name__ == "__main__":
+    # Only forked processes see the settings, and since Python 3.14 a pool does not fork by default.
+    multiprocessing.set_start_method("fork")
     main()

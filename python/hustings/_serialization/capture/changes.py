@@ -213,9 +213,12 @@ class _Bindings:
     def release(self, names: Mapping[str, Any]) -> None:
         """Releases objects that the script has replaced."""
         for name, (held, count) in list(self._held.items()):
-            owner, _, attribute = name.partition(".")
+            owner, *path = name.split(".")
             value = names.get(owner)
-            if (getattr(value, attribute, None) if attribute else value) is not held:
+            for attribute in path:
+                # `getattr` would give the function of a static method, not what the class holds.
+                value = getattr(value, "__dict__", {}).get(attribute)
+            if value is not held:
                 self._held[name] = _RELEASED, count
 
 
