@@ -32,14 +32,16 @@ PROGRAMS := $(if $(IS_SHORT),$(SHORT_PROGRAMS),$(ALL_PROGRAMS))
 
 # The time limit of each test in Rust.
 RUST_TEST_S ?= 900
-RUNNER = "$(PYTHON)", "$(abspath tests/make/rust_runner.py)", "--jobs=$(1)", "--timeout=$(RUST_TEST_S)", "--costs=$(COSTS)"
-# $(call rust,PROGRAMS,JOBS,FILTERS)
-rust = $(CARGO) test --locked --no-fail-fast $(1) --config 'target."cfg(unix)".runner = [$(call RUNNER,$(2))]' -- $(3)
+# Simulations have the lowest priority, so they wait for the tests in Python.
+SIMULATION_S ?= 2700
+RUNNER = "$(PYTHON)", "$(abspath tests/make/rust_runner.py)", "--jobs=$(1)", "--timeout=$(or $(2),$(RUST_TEST_S))", "--costs=$(COSTS)"
+# $(call rust,PROGRAMS,JOBS,FILTERS[,SECONDS])
+rust = $(CARGO) test --locked --no-fail-fast $(1) --config 'target."cfg(unix)".runner = [$(call RUNNER,$(2),$(4))]' -- $(3)
 skip = $(patsubst %,--skip %,$(1))
 
 REAL_TIME_FILTERS := $(call choose,$(call skip,$(SLOW_IN_REAL_TIME)),$(SLOW_IN_REAL_TIME)) $(call skip,$(SLOW_IN_VIRTUAL_TIME))
 RUST_PARTS = $(call part,Rust,$(call rust,$(PROGRAMS),2,$(REAL_TIME_FILTERS)))$(if $(IS_SHORT),,; \
-	nice -n 19 $(call part,Rust simulations,$(call rust,$(PROGRAMS),2,$(SLOW_IN_VIRTUAL_TIME) $(call skip,$(NEEDS_VALGRIND)))))
+	nice -n 19 $(call part,Rust simulations,$(call rust,$(PROGRAMS),2,$(SLOW_IN_VIRTUAL_TIME) $(call skip,$(NEEDS_VALGRIND)),$(SIMULATION_S))))
 
 # --- Python ---
 
