@@ -53,7 +53,8 @@ def ask(url: str, data: bytes | None = None) -> tuple[int, bytes]:
         with urllib.request.urlopen(url, data, timeout=60) as answer:
             return answer.status, answer.read()
     except urllib.error.HTTPError as error:
-        return error.code, error.read()
+        with error:
+            return error.code, error.read()
 
 
 @pytest.mark.slow
