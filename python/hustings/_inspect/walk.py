@@ -41,6 +41,12 @@ class Walk:
         raise NotImplementedError
 
 
+def members_of(owner: Owner) -> list[tuple[str, Any]]:
+    """Return the attributes of a class or module, without the function that makes its annotations
+    since Python 3.14. The closure of that function holds all attributes of a class."""
+    return [(name, x) for name, x in list(vars(owner).items()) if name != "__annotate_func__"]
+
+
 def place_of(owner: Owner) -> tuple[str, ...]:
     """Return the module of a class and its name there, or the name of a module."""
     if isinstance(owner, type):

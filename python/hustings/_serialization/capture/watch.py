@@ -15,6 +15,7 @@ from ..._base.warning import warn
 from ..._inspect.digests.hashing import Fingerprints
 from ..._inspect.kinds import IMMUTABLE
 from ..._inspect.names import data_of_task, is_task
+from ..._inspect.walk import members_of
 from . import changes
 
 SMALL_BYTES = 4 << 10
@@ -152,7 +153,7 @@ class GlobalsWatch:
             return
         self._seen.add(id(cls))
         self._attributes.append((vars(cls), tuple(vars(cls).values())))
-        for held in list(vars(cls).values()):
+        for _, held in members_of(cls):
             fn = getattr(held, "__func__", held)
             if isinstance(held, type) and held.__qualname__.startswith(f"{cls.__qualname__}."):
                 self._watch_class(held)

@@ -29,7 +29,7 @@ from ..._inspect.code import (
 from ..._inspect.kinds import CACHED, CODE, is_ref
 from ..._inspect.modules import is_own
 from ..._inspect.names import is_task
-from ..._inspect.walk import Owner, Walk, place_of
+from ..._inspect.walk import Owner, Walk, members_of, place_of
 from .values import ABSENT, SIMPLE, attributes_of, is_generator, step_into
 
 MAX_DEPTH = 6
@@ -302,7 +302,7 @@ class Reads(Walk):
         bases = [x.__module__ for x in owner.__mro__] if isinstance(owner, type) else []
         is_derived = not all(x in _NEUTRAL_BASES or is_own(x) for x in bases)
         reflects = not _REFLECTION.isdisjoint(self.words)
-        for name, value in list(vars(owner).items()):
+        for name, value in members_of(owner):
             is_special, is_method = (
                 name.startswith(("__", "_abc_")),
                 hasattr(type(value), "__get__"),
