@@ -18,9 +18,12 @@ SLOW_IN_VIRTUAL_TIME := in_every_order instructions:: simulated_ simulation:: st
 	after_a_failed_sync_or_write a_conversion_that_the_power_interrupts \
 	with_deaths_and_new_leaders_every_task limits_hold_under_deaths tasks_with_terms_have_one_outcome \
 	a_liar_gets_the_leadership a_freeze_at_any_phase no_decoder_panics two_lists_are_never_held \
-	clients_get_equal_time_whatever ten_times_the_clients_make
+	clients_get_equal_time_whatever ten_times_the_clients_make hours::year:: no_task_is_passed_for_long \
+	a_small_job_runs_as_on_half wide_tasks_wait_for_two_tasks a_client_with_wide_tasks a_stream_of_short_and_long_tasks \
+	in_any_order_each_attempt where_too_many_ids one_key_too_many every_workload_comes_out_whole
 SLOW_IN_REAL_TIME := storage::bounds:: storage::suite:: passes_the_librarys_own_suite a_leader_whose_task_loop_is_stuck \
-	at_expiry_a_worker_ends a_black_hole_is_noticed_by_keep_alive
+	at_expiry_a_worker_ends a_black_hole_is_noticed_by_keep_alive all_voters_die_at_once_and_the_cluster \
+	a_voter_that_comes_back_after_the_log a_node_whose_disk_fails_ends another_cluster_at_a_voters
 # The count of instructions fails without valgrind. Outside of CI it is left out then, with a message.
 NEEDS_VALGRIND := $(if $(IS_SHORT)$(CI)$(shell command -v valgrind),,tasks_cost_no_more_instructions)
 
@@ -91,7 +94,7 @@ VERSION_TESTS := $(patsubst %,tests/python/%.py,cache/test_data_files cache/test
 	$(addprefix insight/test_,debug failure_reports stacks) \
 	$(addprefix runner/test_,interpreter journal programs_of_users registry runner) \
 	$(addprefix workflows/test_,compared_calls finally_blocks new_fields rules))
-TESTS_3.10 = -m "not slow" $(VERSION_TESTS)
+TESTS_3.10 = -m "not slow or slow(versions=True)" $(VERSION_TESTS)
 TESTS_3.11 := -k 'python311 or test_cpython_suite' \
 	$(patsubst %,tests/python/%.py,client/test_cpython_suite node/test_data_dir package/test_compat runner/test_costs)
 VERSION_PACKAGES := pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis dask gevent grpcio-tools httpx joblib \

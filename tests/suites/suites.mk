@@ -97,7 +97,7 @@ advisories: $(TOOLS)/.installed  ## ~1 min: no crate has a known vulnerability o
 
 versions: $(VENV)/.zig  ## ~20 min: a wheel, the short tests and the notebooks on the newest Python (full: all tests on each); VERSIONS="3.10 3.13"
 	$(IN_VENV) $(BIN)/python tests/suites/versions.py $(call size,$(lastword $(VERSIONS)),$(VERSIONS)) \
-	--pytest='$(IN_PARALLEL) $(call size,-m "not slow")'
+	--pytest='$(IN_PARALLEL) $(call size,-m "not slow or slow(versions=True)")'
 
 sdist: $(VENV)/.maturin  ## 8 min: the source distribution is installed and tested outside of the checkout
 	rm -rf target/sdist

@@ -195,6 +195,7 @@ def test_layouts_count_neither_for_keys_nor_for_ids(cluster, cached, rows):
         assert isinstance(by_id.submit(token, equal[0] + 1).exception(30), hs.TaskIdConflictError)
 
 
+@pytest.mark.slow
 def test_a_full_cache_is_reported(gate, recwarn):
     config = hs.Config.ci(limits=hs.Limits(cache_bytes=5 << 20))
     with hs.Cluster.local(1, config=config, on_exit="cancel") as cluster:

@@ -68,6 +68,7 @@ def test_a_named_file_counts_also_if_only_another_task_gets_the_hit(cluster, tmp
         cluster.submit(len, cluster.options(cache=True).submit(*call)).result(30)
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("text", ["old", "new"])
 def test_a_hit_warns_if_its_files_were_written_while_it_waited(data, gate, recwarn, text):
     with hs.Cluster.local(1, slots=1) as cluster:
@@ -83,6 +84,7 @@ def test_a_hit_warns_if_its_files_were_written_while_it_waited(data, gate, recwa
     assert len(told) == (text == "new")
 
 
+@pytest.mark.slow(versions=True)
 def test_outputs_cause_no_warning(one, tmp_path):
     paths = [tmp_path / name for name in ("log", "scratch", "database")]
     for path in paths:
@@ -92,6 +94,7 @@ def test_outputs_cause_no_warning(one, tmp_path):
         assert [(x.result(30), x.attempt) for x in futures][-1] == ("oddodd", attempts)
 
 
+@pytest.mark.slow(versions=True)
 def test_records_and_parts_outlive_a_leader_and_a_restart(tmp_path, data, capfd):
     call = reader_tasks.opened, str(tmp_path / "a")
     with hs.Cluster.local(3, data_dir=tmp_path / "state") as cluster:
@@ -108,6 +111,7 @@ def test_records_and_parts_outlive_a_leader_and_a_restart(tmp_path, data, capfd)
     assert "computing `reader_tasks.opened` again: its cache= changed" in capfd.readouterr().err
 
 
+@pytest.mark.slow(versions=True)
 def test_the_files_and_variables_of_another_machine_cause_no_warning(tmp_path, monkeypatch):
     for name in "script", "node":
         (tmp_path / name).mkdir()
@@ -138,6 +142,7 @@ def test_only_a_variable_that_was_read_counts(monkeypatch):
             cluster.options(cache=True).submit(reader_tasks.variable, "place").result()
 
 
+@pytest.mark.slow(versions=True)
 def test_only_the_calls_whose_file_has_changed_run_again(one, tmp_path, capfd):
     paths = [tmp_path / f"{x}[1].txt" for x in range(3)]
     cached = one.options(cache=True, depends_on=lambda path: path)
@@ -149,6 +154,7 @@ def test_only_the_calls_whose_file_has_changed_run_again(one, tmp_path, capfd):
     assert capfd.readouterr().err.count("1[1].txt changed") == 1
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize(("pattern", "count"), [("", MAX_NAMED - 1), ("**/*.csv", MAX_NAMED + 1)])
 def test_folders_and_patterns_count_by_their_files(one, tmp_path, pattern, count, capfd):
     def is_computed():
@@ -175,6 +181,7 @@ def test_a_large_file_counts_by_its_time(cluster, data, more):
         os.utime(data, (1e9, 1e9))
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("how", ["by_per_runner", "by_async_per_runner"])
 def test_a_runner_loads_a_changed_file_again_for_a_cached_call(one, tmp_path, data, how):
     call = getattr(reader_tasks, how), str(tmp_path / "a")
@@ -184,6 +191,7 @@ def test_a_runner_loads_a_changed_file_again_for_a_cached_call(one, tmp_path, da
     assert one.options(cache=True).submit(*call).result(30) == "new"
 
 
+@pytest.mark.slow(versions=True)
 def test_a_keyed_file_is_loaded_again_although_nothing_names_it(one, tmp_path, data):
     cached = one.options(cache=True, depends_on=data)
     for text in "old", "new":
@@ -191,6 +199,7 @@ def test_a_keyed_file_is_loaded_again_although_nothing_names_it(one, tmp_path, d
         assert cached.submit(reader_tasks.by_unseen_load, str(tmp_path / "a")).result(30) == text
 
 
+@pytest.mark.slow(versions=True)
 def test_a_result_is_not_stored_if_its_file_has_changed_since_the_submit(one, data, gate):
     first = one.submit(pass_gate, gate.path)
     future = one.options(cache=True, depends_on=data, after=[first]).submit(data.read_text)
@@ -201,6 +210,7 @@ def test_a_result_is_not_stored_if_its_file_has_changed_since_the_submit(one, da
     assert one.cached() == []
 
 
+@pytest.mark.slow(versions=True)
 def test_a_result_from_an_old_file_in_a_runners_memory_is_not_stored(one, data):
     cached = one.options(cache=True, depends_on=data)
     cached.submit(reader_tasks.by_memo, data).result(30)
@@ -210,6 +220,7 @@ def test_a_result_from_an_old_file_in_a_runners_memory_is_not_stored(one, data):
     assert (len(caught), len(one.cached())) == (2, 1)
 
 
+@pytest.mark.slow(versions=True)
 def test_too_many_files_for_a_record_are_reported(cluster, tmp_path):
     for number in range(MAX_FILES):
         (tmp_path / str(number)).write_text(str(number))
@@ -219,6 +230,7 @@ def test_too_many_files_for_a_record_are_reported(cluster, tmp_path):
         cluster.options(cache="more").submit(reader_tasks.reads_all, tmp_path).result(60)
 
 
+@pytest.mark.slow(versions=True)
 def test_many_files_are_scanned_again_once_the_script_has_waited(one, tmp_path, monkeypatch):
     monkeypatch.setattr("hustings._serialization.caching.dependencies._SCAN_SHARE", 1e-9)
     for number in range(150):
@@ -238,6 +250,7 @@ def test_bad_dependencies_are_refused(cluster):
             cluster.options(cache=True, depends_on=missing).submit(abs, 1)
 
 
+@pytest.mark.slow(versions=True)
 def test_a_call_that_uses_a_functools_cache_has_its_file(one, tmp_path, data):
     cached, call = one.options(cache=True), (reader_tasks.by_functools, str(tmp_path / "a"))
     assert [cached.submit(*call, x).result(30) for x in (0, 1, 1)] == ["old"] * 3
@@ -247,6 +260,7 @@ def test_a_call_that_uses_a_functools_cache_has_its_file(one, tmp_path, data):
             cached.submit(*call, number).result(30)
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("was_cached", [False, True])
 def test_an_old_value_of_a_functools_cache_gets_no_new_key(one, tmp_path, data, was_cached):
     call = reader_tasks.by_functools, str(tmp_path / "a"), 0
@@ -259,6 +273,7 @@ def test_an_old_value_of_a_functools_cache_gets_no_new_key(one, tmp_path, data, 
     assert keyed.submit(*call).result(30) == "new"
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("choose", [lambda stem: stem + "-data", lambda stem: f"{stem}-data"])
 def test_a_path_may_arrive_as_a_future(one, data, choose):
     cached = one.options(cache=True, depends_on=choose)
@@ -271,6 +286,7 @@ def test_a_path_may_arrive_as_a_future(one, data, choose):
     assert failed.exception(30) is not None
 
 
+@pytest.mark.slow(versions=True)
 def test_a_submit_waits_for_no_future_that_its_files_do_not_need(one, data, gate):
     cached = one.options(cache=True, depends_on=lambda path, _: f"{path}-data")
     waiting = one.submit(pass_gate, gate.path)
@@ -279,6 +295,7 @@ def test_a_submit_waits_for_no_future_that_its_files_do_not_need(one, data, gate
     assert future.result(30) == "old"
 
 
+@pytest.mark.slow(versions=True)
 def test_a_hit_names_a_file_that_only_the_nodes_have(tmp_path, data, monkeypatch):
     (tmp_path / "script").mkdir()
     monkeypatch.chdir(tmp_path)
@@ -310,6 +327,7 @@ def test_a_rewrite_within_a_second_changes_the_key_where_times_are_coarse(data, 
     assert len(digests) == 2
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("is_kept", [False, True])
 def test_a_cache_that_ends_with_its_cluster_is_told_of_once(tmp_path, monkeypatch, capfd, is_kept):
     monkeypatch.setattr(cache, "_told", set())

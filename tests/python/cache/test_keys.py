@@ -214,6 +214,7 @@ def test_the_chunks_of_a_frame_do_not_count():
         assert other not in same
 
 
+@pytest.mark.slow(versions=True)
 def test_an_address_in_a_vectorizer_does_not_count():
     from sklearn.feature_extraction.text import CountVectorizer  # slow, so not while collecting
 

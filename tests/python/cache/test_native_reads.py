@@ -55,6 +55,7 @@ def test_a_hit_warns_of_files_below_the_working_folder_and_in_named_ones(work):
                 assert cluster.submit(cached, *words).result(30) == "old"
 
 
+@pytest.mark.slow
 def test_a_call_with_only_numbers_has_its_own_files_and_not_those_of_its_neighbours(work):
     with hs.Cluster.local(1, slots=1) as cluster:
         cached = cluster.options(cache=True)
@@ -91,6 +92,7 @@ def test_a_native_output_causes_no_warning(work):
             write("out", "other")
 
 
+@pytest.mark.slow
 def test_the_files_of_other_calls_change_no_result_and_are_excused_by_their_keys(work, gate):
     for name in "a1", "b1":
         write(name, "old")
@@ -108,6 +110,7 @@ def test_the_files_of_other_calls_change_no_result_and_are_excused_by_their_keys
             assert (future.result(30), future.attempt) == wanted
 
 
+@pytest.mark.slow
 def test_the_files_of_other_calls_may_be_written_again_alike_and_warn_once(work, gate):
     stems = [str(x) for x in range(2 * MAX_DIGESTED_OBSERVED)]
     for name in "a1", *(f"{x}-data" for x in stems):
@@ -130,6 +133,7 @@ def test_the_files_of_other_calls_may_be_written_again_alike_and_warn_once(work,
         assert len(caught) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["days", "days/*/*.csv"])
 def test_a_new_file_counts_if_the_call_has_read_all_of_its_folder(work, source):
     for name in "days/1/a.csv", "days/2/a.csv", "days/README.md":
@@ -146,6 +150,7 @@ def test_a_new_file_counts_if_the_call_has_read_all_of_its_folder(work, source):
             assert whole(reader_tasks.all_tables, source).result(30) == "11"
 
 
+@pytest.mark.slow
 def test_other_files_of_a_folder_do_not_count_for_a_call_that_picks_one(work):
     write("days/monday.csv", "1")
     with hs.Cluster.local(1, slots=1) as cluster:
@@ -158,6 +163,7 @@ def test_other_files_of_a_folder_do_not_count_for_a_call_that_picks_one(work):
                 write("days/friday.csv", f"{day} {attempts}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", ["out/a.txt", "out/", None])
 def test_a_hit_warns_if_its_output_was_overwritten_or_removed(work, result):
     (path := Path("out/a.txt")).parent.mkdir()

@@ -64,6 +64,7 @@ def test_stable_digests_are_the_same_with_every_python_and_library(text):
     assert stable(text)[:count] == STABLE[text].split()[:count]
 
 
+@pytest.mark.slow(versions=True)
 def test_the_globals_of_a_script_keep_their_versions_ids_and_cache_keys():
     """A runner compares the versions in a stored function with those that it computes itself."""
     if (known := OF_GLOBALS.get(sys.implementation.cache_tag)) is None:

@@ -305,6 +305,7 @@ def test_arrow_that_would_change_or_unfold_is_refused() -> None:
             _core.safe_loads(body)
 
 
+@pytest.mark.slow(versions=True)
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.data())
 def test_a_damaged_stream_is_read_or_refused(data: st.DataObject) -> None:
@@ -370,6 +371,7 @@ def strict() -> Iterator[hs.Cluster]:
         yield cluster
 
 
+@pytest.mark.slow(versions=True)
 def test_it_is_the_codec_where_pickle_is_refused(strict: hs.Cluster) -> None:
     sent = {"when": dt.datetime(2026, 11, 24, tzinfo=dt.timezone.utc), 1: (b"x", {2, 3})}
     assert alike(strict.submit("give_back", sent).result(30), sent)

@@ -261,6 +261,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow(versions=True)
 def test_a_class_with_a_static_method_stays_when_another_global_changes(
     address: str, tmp_path: Path
 ) -> None:
@@ -285,6 +286,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow(versions=True)
 def test_what_a_script_sets_up_holds_for_functions_of_modules(tmp_path: Path) -> None:
     script = tmp_path / "script.py"
     script.write_text(SET_UP)

@@ -293,6 +293,7 @@ def test_data_files_keep_their_relative_places(address, tmp_path):
     )
 
 
+@pytest.mark.slow(versions=True)
 def test_a_missing_package_is_an_error_and_another_version_a_warning(address, tmp_path):
     write(
         tmp_path,

@@ -201,6 +201,7 @@ def test_connect_reads_the_variable_unless_it_is_given_an_address(
         hs.Cluster.connect()
 
 
+@pytest.mark.slow
 def test_systemd_restarts_a_node_whose_port_is_taken_but_not_after_bad_input(
     tmp_path: Path,
 ) -> None:

@@ -26,6 +26,7 @@ def test_nothing_to_wait_for_is_done_at_once() -> None:
     assert hs.gather() == []
 
 
+@pytest.mark.slow
 def test_a_timeout_ends_the_iteration(cluster: hs.Cluster, gate: Any) -> None:
     held = sample_tasks.pass_gate.submit(gate.path)
     quick = sample_tasks.square.submit(2)
@@ -62,6 +63,7 @@ def test_wait_reports_what_is_not_done(cluster: hs.Cluster, gate: Any) -> None:
         hs.wait([], return_when="SOME")
 
 
+@pytest.mark.slow
 def test_gather_keeps_the_order_and_raises_the_failure(cluster: hs.Cluster) -> None:
     futures = [sample_tasks.square.submit(i) for i in range(20)]
     assert hs.gather(*futures) == [i * i for i in range(20)]

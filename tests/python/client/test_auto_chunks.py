@@ -110,6 +110,7 @@ def test_futures_large_values_and_options_of_each_call_keep_single_tasks(cluster
         assert found == ([70_000] * 40, 40)
 
 
+@pytest.mark.slow
 def test_arguments_are_read_ahead_within_bounds(cluster, monkeypatch):
     endless = cluster.map(abs, itertools.count(), buffersize=2, **AUTO)
     assert list(itertools.islice(endless, 3000)) == list(range(3000))
@@ -137,6 +138,7 @@ def test_no_call_is_lost_with_the_leader(isolated):
     assert list(results) == list(range(5000))
 
 
+@pytest.mark.slow
 def test_a_long_map_of_tiny_calls_names_the_remedy_once(cluster, monkeypatch, caplog):
     bounds = {
         "MIN_CALLS": 50,
@@ -158,6 +160,7 @@ def notices(monkeypatch, caplog):
     return lambda: [x for x in caplog.messages if x.startswith('map: chunksize="auto"')]
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("options", "item", "words"),
     [
@@ -177,6 +180,7 @@ def test_what_prevents_chunks_is_said_once(cluster, notices, options, item, word
     assert words in notice
 
 
+@pytest.mark.slow
 def test_slow_copies_are_reported_once_and_each_call_keeps_its_own(cluster, notices, monkeypatch):
     class Slow(list):
         def __setstate__(self, _):
@@ -235,6 +239,7 @@ def test_a_failing_source_loses_no_earlier_call(cluster):
     assert list(cluster.map(abs, [1, cluster.submit(abs, 2)], **AUTO)) == [1, 2]
 
 
+@pytest.mark.slow
 def test_the_name_of_the_function_pauses_and_cancels_its_chunks(cluster):
     cluster.submit(hex, 0).result(60)
     cluster.pause_function("builtins.hex")
@@ -249,6 +254,7 @@ def test_the_name_of_the_function_pauses_and_cancels_its_chunks(cluster):
     cluster.resume_function("builtins.hex")
 
 
+@pytest.mark.slow
 def test_a_source_that_waits_for_results_is_reported(cluster, monkeypatch):
     said, pending = queue.Queue(), list(range(20))
     monkeypatch.setattr(lazy_source, "BLOCKED_S", 0.1)

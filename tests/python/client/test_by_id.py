@@ -88,6 +88,7 @@ def test_where_nobody_can_say_the_answer_is_no_guess(gate: Any) -> None:
         assert held.state == "accepted", "its submitter knows that much"
 
 
+@pytest.mark.slow
 async def test_whoever_stops_waiting_for_it_cancels_nothing(
     cluster: hs.Cluster, other: hs.Cluster, gate: Any
 ) -> None:
@@ -200,6 +201,7 @@ def test_an_id_stands_for_a_call_also_of_a_script_that_was_started_again(
     assert cluster.metrics()["accepted"] == accepted, "nothing ran twice"
 
 
+@pytest.mark.slow
 def test_an_id_that_left_no_result_runs_anew_if_asked(
     cluster: hs.Cluster, other: hs.Cluster, tmp_path: Path
 ) -> None:

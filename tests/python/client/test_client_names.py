@@ -120,11 +120,12 @@ def test_schedules_are_one_client_unless_they_name_another():
 
 
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.matrix
+@pytest.mark.slow
 def test_children_have_the_client_of_their_root(cluster, way):
     assert cluster.options(client="root").submit(getattr(client_tasks, way)).result(60) == "root"
 
 
+@pytest.mark.slow
 def test_the_client_is_no_part_of_what_identifies_a_call():
     assert "client" not in vars(pickle.loads(pickle.dumps(TaskOptions())))
     with hs.testing.inline():

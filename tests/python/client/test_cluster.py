@@ -134,6 +134,7 @@ def test_nobody_at_the_address_is_an_error_within_the_timeout() -> None:
         hs.Cluster.connect("127.0.0.1:1", timeout=0.5).submit(len, "x").result(1)
 
 
+@pytest.mark.slow
 def test_a_connection_without_pickle_sends_names_and_data_only(cluster: hs.Cluster) -> None:
     sample_tasks.square.submit(1).result(30)
     address = cluster.nodes[0].address

@@ -51,6 +51,7 @@ async def test_the_leader_is_awaited(cluster: hs.Cluster) -> None:
         await cluster.wait_leader_async(-1)
 
 
+@pytest.mark.slow
 async def test_a_wait_can_be_cancelled_and_times_out(isolated: hs.Cluster) -> None:
     for node in list(isolated.nodes):
         isolated.kill(node)

@@ -86,6 +86,7 @@ def test_max_workers_bounds_what_the_cluster_has(cluster: hs.Cluster, gate: Any)
     assert cluster.metrics()["accepted"] == before + 5
 
 
+@pytest.mark.slow
 def test_cancel_reaches_the_cluster_and_spares_what_runs(cluster: hs.Cluster, gate: Any) -> None:
     # What members say is a moment old: an earlier test's work is none of these.
     eventually(lambda: not any(m.running for m in cluster.members()))
@@ -131,6 +132,7 @@ def test_a_cancelled_future_wakes_who_waits(cluster: hs.Cluster, gate: Any) -> N
         gate.open()
 
 
+@pytest.mark.slow
 async def test_an_event_loop_runs_calls_in_it(cluster: hs.Cluster, gate: Any) -> None:
     loop = asyncio.get_running_loop()
     async with cluster.executor() as executor:
@@ -142,6 +144,7 @@ async def test_an_event_loop_runs_calls_in_it(cluster: hs.Cluster, gate: Any) ->
         gate.open()
 
 
+@pytest.mark.slow
 def test_options_are_those_of_tasks(
     cluster: hs.Cluster, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -160,6 +163,7 @@ def test_a_bad_max_workers_is_refused(cluster: hs.Cluster, bad: int) -> None:
         cluster.executor(max_workers=1.5)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_nothing_keeps_a_callers_object_alive(cluster: hs.Cluster) -> None:
     held = Held()
     gone = weakref.ref(held)
@@ -178,6 +182,7 @@ def test_what_cannot_travel_is_refused_at_submit(cluster: hs.Cluster) -> None:
         executor.submit(add, threading.Lock())  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_a_closed_cluster_ends_its_calls(tmp_path_factory: pytest.TempPathFactory) -> None:
     gate = str(tmp_path_factory.mktemp("gate") / "open")
     made = hs.Cluster.local(1, name="short", config=hs.Config.ci())

@@ -84,6 +84,7 @@ def test_status_suggests_a_retry_only_for_tasks_that_have_their_arguments():
         assert f"hustings retry --resume {kept.task_id}\n" in run_command(*status).stdout
 
 
+@pytest.mark.slow
 def test_failures_that_were_run_again_are_evicted_first(tmp_path):
     file = tmp_path / "input"
     with hs.Cluster.local(1, config=hs.Config.ci(limits=hs.Limits(failures=10))) as cluster:

@@ -88,6 +88,7 @@ def test_as_future_is_a_standard_future(cluster: hs.Cluster) -> None:
     assert sorted(f.result() for f in done) == [0, 1, 4, 9, 16]
 
 
+@pytest.mark.slow
 async def test_a_future_can_be_awaited(cluster: hs.Cluster) -> None:
     assert await sample_tasks.square.submit(5) == 25
     results = await asyncio.gather(*(sample_tasks.square.submit(i) for i in range(50)))

@@ -57,6 +57,7 @@ def check(cluster, kind, counts):
             assert future.progress == ((count, None, f"page {count}") if count else None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CALLS)
 def test_it_arrives_from_every_host(cluster, kind):
     check(cluster, kind, [0, 0, 0, 1, 0, 2, 50] * 10)

@@ -245,6 +245,7 @@ def test_on_exit_cancel_waits_for_nothing() -> None:
     assert isinstance(rest.exception(0), hs.StoppedError)
 
 
+@pytest.mark.slow
 def test_without_a_majority_the_rest_is_cancelled_and_counted(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
@@ -301,6 +302,7 @@ def count_for_ever() -> Iterator[int]:
         n += 1
 
 
+@pytest.mark.slow
 def test_a_cluster_entered_twice_ends_with_the_outer_block() -> None:
     with hs.Cluster.local(1, name="leaving", config=CI) as c:
         with c:
@@ -324,6 +326,7 @@ def test_a_script_that_ends_without_closing_says_what_it_leaves() -> None:
 # --- threads
 
 
+@pytest.mark.slow
 def test_a_thread_gets_the_cluster_of_the_with_or_has_to_say_which() -> None:
     def ask(run: Any = lambda fn: fn()) -> object:
         found: list[object] = []
@@ -449,6 +452,7 @@ def test_who_has_handled_a_refusal_hears_no_more_of_the_others(full: hs.Cluster,
     full.flush()
 
 
+@pytest.mark.slow
 def test_a_refusal_that_gather_did_not_meet_is_told(full: hs.Cluster) -> None:
     refused = full.submit(abs, 1)
     with pytest.raises(hs.WaitTimeoutError):

@@ -33,11 +33,13 @@ def test_every_way_gives_every_result(
     assert (list(results) if ordered else sorted(results)) == expected
 
 
+@pytest.mark.slow
 def test_several_iterables_stop_at_the_shortest(cluster: hs.Cluster) -> None:
     assert list(sample_tasks.add_later.map([1, 2, 3], [10, 20], chunksize=2)) == [11, 22]
     assert list(cluster.map(lambda a, b: a * b, [1, 2, 3], [10, 20])) == [10, 40]
 
 
+@pytest.mark.slow
 def test_calls_with_numbers_and_with_other_values_may_follow_each_other(cluster):
     values = [1, True, 1.0, None, "a", 2, 3, bytes(1 << 20), 4, 5, 2**20_000]
     given = [*values, cluster.submit(abs, -6), 7]
@@ -65,6 +67,7 @@ def test_a_failure_is_raised_where_it_stands(cluster: hs.Cluster) -> None:
         next(results)
 
 
+@pytest.mark.slow
 def test_a_loop_that_is_left_cancels_the_rest(
     cluster: hs.Cluster, gate: Any, tmp_path: Path
 ) -> None:

@@ -138,6 +138,7 @@ def test_cancel(client: _core.Client, node: HoldingNode) -> None:
     assert client.cancel([uuid.UUID(done.task_id).bytes]) == []
 
 
+@pytest.mark.slow
 def test_callbacks_run_once_and_their_errors_are_logged(
     client: _core.Client, node: HoldingNode, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -164,6 +165,7 @@ def test_callbacks_run_once_and_their_errors_are_logged(
     assert "my own fault" in caplog.text
 
 
+@pytest.mark.slow
 def test_std_futures(client: _core.Client, node: HoldingNode) -> None:
     early, held, failed = (
         submit(client, "echo", 1),
@@ -241,6 +243,7 @@ def test_ids_join_and_conflict(client: _core.Client) -> None:
             submit(client, "echo", task_id=bad)
 
 
+@pytest.mark.slow
 def test_pickle_is_refused_unless_allowed(node: HoldingNode) -> None:
     import pickle
 
@@ -335,6 +338,7 @@ def test_ctrl_c_ends_a_wait(client: _core.Client) -> None:
     timer.join()
 
 
+@pytest.mark.slow
 def test_a_forked_child_is_told(client: _core.Client, node: HoldingNode) -> None:
     """In a process of its own: a fork of a test runner with gRPC threads is another story."""
     script = """

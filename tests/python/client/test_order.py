@@ -25,6 +25,7 @@ def assigned_as():
     return nap(0)
 
 
+@pytest.mark.slow
 def test_a_second_session_does_not_wait_for_the_backlog_of_the_first(cluster):
     backlog = [cluster.submit(nap, 0.05) for _ in range(10_000)]
     cluster.flush(60)
@@ -43,6 +44,7 @@ def test_an_executor_assigns_short_calls_before_later_long_ones(cluster):
             assert tokens == sorted(tokens)
 
 
+@pytest.mark.slow
 def test_later_tasks_delay_a_wide_one_at_most_once(cluster, gate, tmp_path):
     one, both = (cluster.options(resources={"gpu": n}) for n in (1, 2))
     first_gate = tmp_path / "first"

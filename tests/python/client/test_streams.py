@@ -115,12 +115,14 @@ def test_items_travel_in_the_codec_of_the_call(cluster: hs.Cluster, codec: str) 
     assert list(stream) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_many_streams_at_once(cluster: hs.Cluster) -> None:
     streams = [stream_tasks.count_up.stream(200) for _ in range(3)]
     taken = [[stream.next(60) for stream in streams] for _ in range(200)]
     assert taken == [[i] * 3 for i in range(200)]
 
 
+@pytest.mark.slow
 def test_by_registered_name_and_without_pickle() -> None:
     with hs.Cluster.local(1, name="plain") as c:
         c.wait_leader()
@@ -158,6 +160,7 @@ def test_an_item_that_cannot_travel_says_which(cluster: hs.Cluster) -> None:
         next(stream)
 
 
+@pytest.mark.slow
 def test_a_retry_goes_on_where_the_reader_is(cluster: hs.Cluster) -> None:
     stream = stream_tasks.stumble_once.stream(300, 200)
     assert list(stream) == list(range(300))
@@ -256,6 +259,7 @@ def is_cancelled(stream: hs.Stream[Any]) -> bool:
     return stream.future.cancelled()
 
 
+@pytest.mark.slow
 def test_closing_cancels_the_task(one: hs.Cluster, tmp_path: Path) -> None:
     path = tmp_path / "noted"
     with stream_tasks.noted.stream(10_000, str(path)) as stream:

@@ -96,6 +96,7 @@ def test_an_importable_task_runs_on_the_cluster(cluster: hs.Cluster) -> None:
     assert sample_tasks.say_hello.submit("you", mark="?").result(30) == "hello you?"
 
 
+@pytest.mark.slow
 def test_closures_lambdas_and_builtins_travel_by_value(cluster: hs.Cluster) -> None:
     base = 100
 

@@ -106,6 +106,7 @@ def test_a_key_joins_the_task_that_holds_it(cluster: hs.Cluster, busy: Any, tmp_
     assert once.submit(path, "d").result(30) == "d"
 
 
+@pytest.mark.slow
 def test_a_key_that_is_held_rejects_or_replaces(
     cluster: hs.Cluster, gate: Any, tmp_path: Path
 ) -> None:

@@ -94,6 +94,7 @@ def test_all_waits_move_the_inline_clock():
         assert sorted(later.map(abs, range(3), ordered=False, buffersize=1)) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_the_end_of_a_with_waits_for_callbacks_and_their_tasks():
     saved = []
 

@@ -125,6 +125,7 @@ def test_what_tasks_do_is_counted_by_function_and_outcome(
     assert after['hustings_members{state="alive"}'] == 1
 
 
+@pytest.mark.slow
 def test_a_voter_that_is_gone_is_counted() -> None:
     places = [f"127.0.0.1:{port}" for port in free_ports(3)]
     config = hs.Config.ci()
@@ -414,6 +415,7 @@ def test_a_taken_port_is_named(node: hs.Node) -> None:
         second.bind()
 
 
+@pytest.mark.slow
 def test_the_command_says_where_it_can_be_looked_at(tmp_path: Path) -> None:
     anywhere = [
         part for name in ("listen", "metrics", "http") for part in (f"--{name}", "127.0.0.1:0")

@@ -119,6 +119,7 @@ def test_text_ids_are_shown_and_searched_only_by_the_flag(start, failures):
     assert json.loads(ask(page, "/trouble?search=INVO")[2])["failed"]["found"] == failures
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("failures", "values"), [(False, False), (True, False), (True, True)])
 def test_values_and_stacks_are_shown_only_by_their_flags(start, failures, values):
     node, page = start(http="0.0.0.0:0", http_open=True, http_failures=failures, http_values=values)

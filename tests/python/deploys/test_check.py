@@ -125,6 +125,7 @@ def test_arguments_that_would_reach_other_parameters(former, present, positional
     assert found.partition(":")[0].removeprefix("the argument for ") == moved
 
 
+@pytest.mark.slow(versions=True)
 def test_the_nodes_signatures_are_compared_and_the_unknown_is_listed(app, nodes, monkeypatch):
     waiting = [nodes.options(delay=600).submit("deployed_app.record", "word")]
     waiting.append(app.waiting(deployed_app.order.submit([b""])))

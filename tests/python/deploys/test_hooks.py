@@ -106,6 +106,7 @@ def test_the_error_of_a_hook_fails_its_work():
         assert str(cluster.options(retries=1).submit(abs, 1).exception()) == "attempt 2"
 
 
+@pytest.mark.slow
 def test_a_connection_is_made_while_the_cluster_is_down(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with hs.Cluster.connect(address, wait=False) as cluster:

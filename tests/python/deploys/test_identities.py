@@ -24,6 +24,7 @@ def resume(nodes, future):
     return nodes.retry(future, resume=True)[0]
 
 
+@pytest.mark.slow
 def test_a_step_keeps_its_key_through_resumes_and_patches_before_it(app, nodes):
     future = deployed_app.pay.submit(2)
     for changes in ("fee", "fee tax repaired"):
@@ -36,6 +37,7 @@ def test_a_step_keeps_its_key_through_resumes_and_patches_before_it(app, nodes):
     assert len({first, other, *keys(app, 1)}) == 4
 
 
+@pytest.mark.slow
 def test_equal_steps_that_failed_together_keep_a_key_each(app, nodes):
     future = deployed_app.pay_at_once.submit(3)
     future.exception(60)
@@ -45,6 +47,7 @@ def test_equal_steps_that_failed_together_keep_a_key_each(app, nodes):
     assert (len(set(found[:3])), set(found[:3]), len(found)) == (3, set(found[3:]), 6)
 
 
+@pytest.mark.slow
 def test_a_retry_from_the_start_and_other_arguments_get_new_keys(app, nodes):
     future = deployed_app.pay.submit(1)
     future.exception(60)
@@ -103,6 +106,7 @@ def test_the_id_of_a_signal_is_text(inline, bad):
         inline.signal(account.submit(1), "event", signal_id=bad)
 
 
+@pytest.mark.slow
 def test_the_command_sends_a_signal_once_for_its_id(app, nodes, command):
     future = app.waiting(deployed_app.order.submit([b""]))
     for _ in range(2):
@@ -111,6 +115,7 @@ def test_the_command_sends_a_signal_once_for_its_id(app, nodes, command):
     assert future.cancel(kill=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resumes", [True, False])
 def test_a_retried_workflow_runs_its_failed_child_again_also_under_an_own_id(app, nodes, resumes):
     future = deployed_app.pay_by_child.submit(name := f"payment {resumes}")

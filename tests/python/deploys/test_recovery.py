@@ -56,12 +56,14 @@ def test_force_resumes_after_an_alert_also_twice_and_under_a_new_leader(app, nod
     )
 
 
+@pytest.mark.slow
 def test_force_does_not_pass_over_calls_outside_of_handlers(nodes):
     future = failed(deployed_app.deliver, "outside")
     with pytest.raises(hs.HustingsError, match="also not by force"):
         nodes.retry(future, resume=True, force=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resume", [True, False])
 def test_a_child_whose_failure_was_handled_is_neither_advised_nor_retried(app, nodes, resume):
     deployed_app.with_fallback.submit().result(60)
@@ -77,6 +79,7 @@ def test_a_child_whose_failure_was_handled_is_neither_advised_nor_retried(app, n
     assert app.ledger() == ["posted", "shipped"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_nor_is_a_task_below_a_workflow_that_has_refunded_and_failed(app, nodes, is_nested):
     failed(deployed_app.refund_and_fail, is_nested)
@@ -143,6 +146,7 @@ def test_a_deploy_changes_no_verdict_on_a_signal(inline, monkeypatch, field, dif
     assert "cannot be read" in str(future.exception()) if differs else future.result() == "b"
 
 
+@pytest.mark.slow
 def test_a_resume_waits_again_after_a_signal_of_another_class(nodes):
     future = deployed_app.await_receipt.submit(deployed_app.Receipt("a"))
     nodes.signal(future, "paid", deployed_app.Receipt(None))

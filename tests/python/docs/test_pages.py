@@ -34,7 +34,7 @@ CHARTS = {"calm.png", "kill.png", "peers.png", "shares.png"}
 """Benchmarks draw them."""
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("page", WITH_EXAMPLES)
 def test_the_examples_of_a_page_print_and_draw_what_it_shows(page: str, tmp_path: Path) -> None:

@@ -69,6 +69,7 @@ def test_whoever_lacks_leave_keeps_all_its_links_whole() -> None:
     bold.stop()
 
 
+@pytest.mark.slow
 def test_every_fault_is_a_row_and_shows_until_it_is_mended(broken: hs.Cluster) -> None:
     before = len(broken.events.filter("fault"))
     broken.cut("n1", "n2")
@@ -137,6 +138,7 @@ def test_a_frozen_node_is_told_of_faults_when_it_goes_on() -> None:
         settle(cluster)
 
 
+@pytest.mark.slow
 def test_a_follower_with_a_fast_clock_suspects_early_and_work_goes_on() -> None:
     # The follower adapts to the round trips that it measures, which its clock also makes longer.
     # So its gap between heartbeats, 20 s, is above the 16 s that it can come to tolerate.

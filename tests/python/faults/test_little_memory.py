@@ -26,6 +26,7 @@ def fail_in_process(kind):
     raise kind(os.getpid())
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("kind", [MemoryError, Exhausted, ValueError])
 def test_only_a_runner_without_memory_is_replaced(kind):
     with hs.Cluster.local(1, slots=1) as cluster:

@@ -93,6 +93,7 @@ def test_a_seat_that_nobody_has_taken_yet_counts_for_the_majority() -> None:
     assert not spares_majority(joint, everybody - {"n4"}, "n3")
 
 
+@pytest.mark.slow
 def test_a_config_with_faults_begins_at_once_and_ends_with_the_cluster() -> None:
     config = hs.Config.ci(faults=hs.RandomFailures(0.2, 0.05, kinds=("freeze",), seed=3))
     with hs.Cluster.local(3, name="doomed", config=config) as cluster:

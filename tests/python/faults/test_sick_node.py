@@ -73,6 +73,7 @@ async def awaiting(file):
     return await hs.get_context().step(fail_in_a_coroutine, file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backoff", [0, 0.05])
 @pytest.mark.parametrize("workflow", [plain, awaiting])
 def test_a_step_is_retried_on_another_node(cluster, tmp_path, workflow, backoff):

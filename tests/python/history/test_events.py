@@ -200,6 +200,7 @@ def test_a_leader_whose_rows_died_with_it_is_known_by_its_followers() -> None:
     assert log.nodes == ["n1", "n2"]
 
 
+@pytest.mark.slow
 def test_a_live_cluster_tells_its_elections(cluster: hs.Cluster) -> None:
     election = eventually(lambda: cluster.events.elections())[0]
     assert election.leader in {"n1", "n2", "n3"}
@@ -235,6 +236,7 @@ def test_findings_do_not_depend_on_the_wording_of_rows() -> None:
     assert [[row[k] for k in typed] for row in released] == [[r[k] for k in typed] for r in rows]
 
 
+@pytest.mark.slow
 def test_a_log_that_was_pickled_without_typed_fields_gets_them() -> None:
     script = [(2.0, "kill", "n1"), (4.0, "restart", "n1")]
     log = hs.Simulation(3, seed=1, idle=[0.9, 0.7, 0.5], script=script).run(seconds=6).events

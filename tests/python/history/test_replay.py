@@ -297,6 +297,7 @@ def test_the_sides_of_a_partition_are_drawn_and_explained(browser: Any, tmp_path
         assert tab.faults == []
 
 
+@pytest.mark.slow
 def test_odd_names_stay_text(browser: Any, tmp_path: Path) -> None:
     rows = Rows()
     rows.table(0.0, "n1", 1, *list(IDS)[:5])

@@ -23,6 +23,7 @@ def fail(client, *call):
     return future.task_id
 
 
+@pytest.mark.slow(versions=True)
 def test_the_exception_has_the_frames_of_the_call(client):
     task = fail(
         client, stuck_tasks.divide, client.submit(stuck_tasks.divide, float("inf")), bytes(1 << 20)
@@ -33,6 +34,7 @@ def test_the_exception_has_the_frames_of_the_call(client):
     assert client.debug(task, lambda x, data: len(data)) == 1 << 20
 
 
+@pytest.mark.slow(versions=True)
 def test_children_run_inline_also_inside_of_an_event_loop(client):
     async def in_notebook():
         with pytest.raises(ZeroDivisionError):
@@ -46,6 +48,7 @@ def test_children_run_inline_also_inside_of_an_event_loop(client):
     assert client.metrics() == before
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("workflow", [stuck_tasks.buy, stuck_tasks.buy_async])
 def test_of_a_workflow_only_the_failed_step_runs(client, workflow, tmp_path):
     task = fail(client, workflow, str(tmp_path / "card"))
@@ -95,6 +98,7 @@ def test_what_cannot_be_debugged_says_why(nodes, plain):
         plain.debug(fail(nodes, stuck_tasks.divide, 0))
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("kind", [hs.task, hs.workflow])
 def test_finished_steps_stay_finished_and_children_keep_their_keys(nodes, kind, tmp_path):
     def note(name):
@@ -116,6 +120,7 @@ def test_finished_steps_stay_finished_and_children_keep_their_keys(nodes, kind, 
     assert first == second
 
 
+@pytest.mark.slow(versions=True)
 def test_a_call_that_has_killed_its_runner_needs_its_function(nodes):
     task = fail(nodes, os._exit, 3)
     with pytest.raises(hs.ConfigError, match="may kill this process"):

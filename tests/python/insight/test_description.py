@@ -66,6 +66,7 @@ def test_small_values_are_whole_and_text_stays_text(plain):
     assert str(found).replace("\n", "").isprintable()
 
 
+@pytest.mark.slow
 def test_only_a_client_that_allows_pickle_decodes_it(nodes, plain):
     zero = 0
     future = nodes.submit(lambda x, y: x / zero, 3, bytes(1 << 20))
@@ -80,6 +81,7 @@ def test_arguments_that_are_not_to_be_kept_are_never_shown(plain):
     assert future.describe().missing == ["arguments: it has keep_arguments=False"]
 
 
+@pytest.mark.slow
 def test_a_long_journal_comes_in_pages_and_says_what_is_left_out(plain):
     future = plain.submit(stuck_tasks.many_steps, 50, 60_000)
     hs.wait([future], 60)

@@ -57,12 +57,14 @@ def test_the_handlers_of_a_script_get_the_exception(caplog, isolated):
     assert (record.levelname, repr(record.exc_info[1])) == ("ERROR", "KeyError('rate')")
 
 
+@pytest.mark.slow(versions=True)
 def test_a_script_without_logging_prints_no_failure():
     code = "import hustings as hs\nwith hs.Cluster.local(1) as c: c.submit(int, 'x').exception()"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, timeout=60)
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
 
 
+@pytest.mark.slow(versions=True)
 def test_a_refusal_is_logged_when_its_future_is_dropped_unread(plain, caplog):
     held = plain.submit("still.held")
     assert plain.submit("was.read").exception(60)
@@ -76,6 +78,7 @@ def test_a_refusal_is_logged_when_its_future_is_dropped_unread(plain, caplog):
         plain.flush()
 
 
+@pytest.mark.slow(versions=True)
 def test_tasks_log_by_the_levels_of_the_application(caplog):
     def log():
         for name in ("verbose", "other", "quiet"):
@@ -90,6 +93,7 @@ def test_tasks_log_by_the_levels_of_the_application(caplog):
     assert future.output() == "DEBUG verbose: d\nINFO verbose: i\nINFO other: i\n"
 
 
+@pytest.mark.slow(versions=True)
 def test_the_traceback_of_a_cell_has_its_source(nodes, monkeypatch):
     source, names = "def ratio(a, b):\n    return a / b\n", {}
     monkeypatch.setitem(linecache.cache, "<cell-1>", (0, None, source.splitlines(True), "<cell-1>"))
@@ -132,6 +136,7 @@ def test_status_begins_with_a_broken_deploy(tmp_path):
     assert f"{tmp_path}/app.py, line 1" in first
 
 
+@pytest.mark.slow(versions=True)
 def test_the_logged_exception_has_the_frames_of_its_step_and_its_cause(nodes, caplog):
     def tax():
         try:
@@ -149,6 +154,7 @@ def test_the_logged_exception_has_the_frames_of_its_step_and_its_cause(nodes, ca
     assert repr(error.__cause__) == "KeyError('VAT')"
 
 
+@pytest.mark.slow(versions=True)
 def test_a_task_that_is_still_retried_names_its_error(nodes, command):
     future = nodes.options(retries=1, backoff=600).submit(stuck_tasks.divide, 0)
     error = eventually(lambda: future.why().facts.get("last_error"))
@@ -176,6 +182,7 @@ def test_a_group_of_exceptions_names_its_member(nodes, caplog):
     assert nodes.describe(task_id).error.endswith("(1 sub-exception): ConnectionError: refused")
 
 
+@pytest.mark.slow(versions=True)
 def test_the_lines_of_tasks_can_be_left_out():
     code = (
         "import logging, hustings as hs\nlogging.getLogger('hustings.task').propagate = False\n"

@@ -33,12 +33,14 @@ def test_a_deadlock_shows_its_line_and_its_runner(stuck):
     eventually(lambda: future.describe().output == "taking it twice\n")
 
 
+@pytest.mark.slow(versions=True)
 def test_native_code_that_holds_the_lock_has_a_stack(stuck, command):
     future, _ = stuck(stuck_tasks.backtrack, "re.match(")
     eventually(lambda: future.stack().holds_lock)
     assert "return re.match(" in command("stack", future.task_id[-8:]).stdout
 
 
+@pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("holds_lock", [False, True])
 def test_a_stack_interrupts_no_system_call(stuck, holds_lock):
     future, _ = stuck(stuck_tasks.native_sleep, ".sleep(3)", holds_lock)
@@ -62,6 +64,7 @@ def test_a_task_in_a_thread_has_a_stack(stuck, gate):
     gate.open()
 
 
+@pytest.mark.slow(versions=True)
 def test_a_stopped_runner_is_reported_and_answers_again(stuck, command):
     future, stack = stuck(stuck_tasks.deadlock, "lock.acquire()")
     os.kill(stack.runner["pid"], signal.SIGSTOP)
@@ -110,6 +113,7 @@ def test_the_crash_of_a_program_is_not_the_place_where_its_runner_ended(nodes):
     assert "in string_at" in future.output()
 
 
+@pytest.mark.slow(versions=True)
 def test_a_kill_at_the_timeout_keeps_the_stack(nodes):
     def add_all():
         return sum(range(10**13))
@@ -134,6 +138,7 @@ def test_a_stack_reaches_into_an_own_event_loop_and_its_generators(stuck):
     assert functions(stack.threads[1]) == ["main", "rows", "wait"]
 
 
+@pytest.mark.slow(versions=True)
 def test_a_shared_runner_shows_no_thread_of_another_call(stuck, tmp_path):
     def wait():
         while not (tmp_path / "end").exists():
@@ -149,6 +154,7 @@ def test_a_shared_runner_shows_no_thread_of_another_call(stuck, tmp_path):
     assert {len(x.threads) for x in stacks} == {2}
 
 
+@pytest.mark.slow(versions=True)
 def test_a_cancelled_workflow_shows_its_running_step_and_its_cleanup(stuck, tmp_path):
     def wait():
         while not (tmp_path / "end").exists():

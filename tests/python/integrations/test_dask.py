@@ -55,6 +55,7 @@ def test_an_array(cluster: hs.Cluster) -> None:
     assert float(compute(cluster, (matrix @ matrix.T).mean())) == 300.0
 
 
+@pytest.mark.slow
 def test_a_bag(cluster: hs.Cluster) -> None:
     numbers = bag.from_sequence(range(100), npartitions=5)
     assert compute(cluster, numbers.filter(lambda n: n % 2).map(lambda n: n * 10).sum()) == 25_000
@@ -77,6 +78,7 @@ def test_a_shuffle_loses_no_rows_on_nodes_that_share_no_folder(tmp_path):
             assert shuffle or os.getpid() not in places
 
 
+@pytest.mark.slow
 def test_a_failure_is_the_tasks_own(cluster: hs.Cluster) -> None:
     with pytest.raises(LookupError, match="no 3"):
         compute(cluster, dask.delayed(fail)(3))
@@ -91,6 +93,7 @@ def test_each_task_is_one_of_the_cluster_unless_chunks_are_asked_for(cluster: hs
         assert len(set(compute(cluster, ids))) == 1
 
 
+@pytest.mark.slow
 def test_tasks_are_retried_and_keep_their_last_exception(cluster: hs.Cluster) -> None:
     class LateError(Exception):
         pass

@@ -218,6 +218,7 @@ for unknown in ("no id", "00000000-0000-4000-8000-000000000001"):
     assert said.split() == ["refused", "refused", "unknown", "unknown"]
 
 
+@pytest.mark.slow
 def test_the_id_of_another_task_is_refused(shop: Run) -> None:
     check = """
 import asyncio, datetime

@@ -54,6 +54,7 @@ def fill(holder, at):
     holder["out"][at] = at + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [8, 400_000])
 def test_writes_to_a_memmap_reach_its_file_or_fail(backend, tmp_path, size, monkeypatch):
     out = np.memmap(tmp_path / "out", dtype=int, shape=size, mode="w+")
@@ -86,6 +87,7 @@ def test_calls_leave_this_process_on_a_cluster_of_one_slot():
         assert os.getpid() not in joblib.Parallel()(joblib.delayed(pid_of)(i) for i in range(2))
 
 
+@pytest.mark.slow
 def test_closures_and_generators(backend: Any) -> None:
     offset = 5
     parallel = joblib.Parallel(n_jobs=2, return_as="generator")
@@ -96,6 +98,7 @@ def test_closures_and_generators(backend: Any) -> None:
     assert sorted(some(joblib.delayed(abs)(-i) for i in range(20))) == list(range(20))
 
 
+@pytest.mark.slow
 def test_an_exception_is_the_calls_own_and_the_backend_goes_on(backend: Any) -> None:
     with pytest.raises(sample_tasks.OwnError):
         joblib.Parallel(n_jobs=2)(

@@ -248,7 +248,7 @@ def kill_while_it_converts(voters: Voters, made: str) -> bool:
 
 
 @pytest.mark.python311
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("saved", ["format5", "format5-snapshot"])
 def test_tasks_that_an_earlier_release_stored_run_though_a_node_was_killed_while_it_converted_them(
     voters: Voters, saved: str

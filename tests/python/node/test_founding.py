@@ -28,6 +28,7 @@ def test_the_best_node_leads_from_the_start() -> None:
         assert eventually(cluster.events.elections)[0].leader == best
 
 
+@pytest.mark.slow
 def test_founders_that_measure_wait_for_a_reading_and_no_longer() -> None:
     began = time.monotonic()
     with hs.Cluster.local(3) as cluster:
@@ -36,6 +37,7 @@ def test_founders_that_measure_wait_for_a_reading_and_no_longer() -> None:
         eventually(lambda: all(member.score > 0 for member in cluster.members()))
 
 
+@pytest.mark.slow
 def test_founders_wait_for_the_last_of_them() -> None:
     places = [f"127.0.0.1:{port}" for port in free_ports(3)]
     loads = (0.4, 0.6, 0.9)

@@ -110,6 +110,7 @@ def test_an_added_node_has_the_functions_and_may_vote():
             nodes.add_node("b")
 
 
+@pytest.mark.slow
 def test_the_functions_of_a_script_are_submitted_and_a_stale_copy_warns():
     code = """
         import warnings
@@ -173,6 +174,7 @@ def test_a_rolling_restart_in_memory_keeps_the_accepted_tasks(is_crash):
         assert future.result(60) == -1
 
 
+@pytest.mark.slow
 def test_a_group_whose_only_logs_are_dead_says_so_and_ends(capsys):
     with start() as nodes:
         nodes.register("sleep", "time:sleep")
@@ -187,6 +189,7 @@ def test_a_group_whose_only_logs_are_dead_says_so_and_ends(capsys):
     assert "majority of its voters is gone" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_stop_waits_for_the_tasks_within_its_grace(capsys):
     nodes = start("a")
     nodes.register("sleep", "time:sleep")

@@ -36,6 +36,7 @@ def test_the_standard_health_service_answers(address: str) -> None:
     assert answer.status == health.HealthCheckResponse.SERVING
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::hustings.HustingsWarning")
 def test_a_node_that_waits_for_its_last_task_is_not_serving(tmp_path) -> None:
     def work(begun, end):

@@ -110,6 +110,7 @@ for host, tls in ("lab1", sys.argv[1]), ("lab1", None), ("localhost", sys.argv[1
 """
 
 
+@pytest.mark.slow
 def test_the_machines_own_name_is_listened_on_where_others_reach_it(lab, tmp_path):
     (tmp_path / "hosts").write_text("127.0.0.1 localhost\n127.0.1.1 lab1\n")
     isolated = ["unshare", "--map-root-user", "--net", "--mount", "sh", "-ec"]

@@ -248,6 +248,7 @@ def test_a_group_that_is_started_anew_reports_the_jobs_of_the_earlier_one():
             hs.task(abs).submit(-1)
 
 
+@pytest.mark.slow
 def test_who_cannot_lead_is_told_so():
     with start() as nodes:
         follower = next(node for node in nodes if node.name != nodes.wait_leader().name)

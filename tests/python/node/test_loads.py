@@ -135,6 +135,7 @@ def test_a_bad_load_is_refused(make: Any) -> None:
         make()
 
 
+@pytest.mark.slow
 def test_given_loads_rank_the_members_and_are_labelled() -> None:
     scores = {"n1": 0.3, "n2": 0.95, "n3": 0.5}
     config = hs.Config.ci(election=hs.ElectionConfig(score_tau_s=0))

@@ -133,6 +133,7 @@ if __name__ == "__main__":
     assert not any(line.startswith(forged) for line in lines)
 
 
+@pytest.mark.slow
 def test_a_warning_that_repeats_is_written_once_with_its_count(tmp_path: Path) -> None:
     port = free_ports(1)[0]
     command = [sys.executable, "-m", "hustings", "node", "--listen", f"127.0.0.1:{port}"]

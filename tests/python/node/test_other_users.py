@@ -286,6 +286,7 @@ def test_an_open_page_shows_the_texts_of_failures_only_on_request():
     assert shows_texts(http_open=True, http_failures=True)
 
 
+@pytest.mark.slow
 def test_an_unknown_user_in_the_setting_is_an_error():
     for words in ("node", "--listen", "127.0.0.1:0"), ("status", "--connect", "127.0.0.1:9"):
         refused = run_command(*words, **{SETTING: "root,no-such-user"})
@@ -323,6 +324,7 @@ with hs.Cluster.local(1, slots=1) as cluster:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="platform: seccomp")
 def test_where_the_kernel_cannot_tell_the_start_fails_and_names_the_setting(tmp_path):
     done = run_script(WITHOUT_NETLINK, str(tmp_path / "lab"))

@@ -117,6 +117,7 @@ def _statuses(events: Any) -> Iterator[Any]:
             yield json.loads(line.removeprefix(b"data: "))["status"]
 
 
+@pytest.mark.slow
 def test_clients_may_have_a_listener_of_their_own(land: Land, tmp_path: Path) -> None:
     with pytest.raises(hs.ConfigError, match="advertise_clients: give listen_clients="):
         hs.Node(advertise_clients="far.example:7401", slots=1)
@@ -366,6 +367,7 @@ def test_a_node_refuses_a_token_that_all_users_can_read(land: Land, tmp_path: Pa
     assert "token: it lacks its address" in refusal("--token", given)
 
 
+@pytest.mark.slow
 def test_no_secret_shows_in_logs_errors_or_a_tasks_environment(tmp_path: Path) -> None:
     """The token and every line of every key are canaries: they are looked for in all that was
     said, at the most talkative level, with right and wrong tokens."""

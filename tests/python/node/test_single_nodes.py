@@ -116,6 +116,7 @@ def test_another_name_does_not_replace_a_node():
         assert first.role == "leader"
 
 
+@pytest.mark.slow
 def test_all_of_a_group_know_the_synthetic_score_of_its_leader():
     places = {"a": (0, 0), "b": (1, 0), "c": 2}
     loads = hs.loads.constant([0.1, 0.9, 0.5])

@@ -90,10 +90,12 @@ def test_a_rust_test_that_does_not_end_is_named(summary):
     assert summary(cargo("hangs", timeout_s=0.1)) == (1, lines)
 
 
+@pytest.mark.slow
 def test_a_run_without_any_test_fails(summary):
     assert summary(cargo("no_such_test")) == (1, ["0 passed, 0 failed, 0 skipped"])
 
 
+@pytest.mark.slow
 def test_the_processor_time_of_a_test_includes_its_children(summary, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(SUPPORT))
     (tmp_path / "test_it.py").write_text(COSTLY_TESTS)

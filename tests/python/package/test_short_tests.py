@@ -39,7 +39,8 @@ def short_tests_in(path):
     if any(re.match(r"pytestmark = .*mark\.slow", line) for line in assignments):
         return []
     tests = [node for node in body if getattr(node, "name", "").startswith("test_")]
-    return [x.name for x in tests if "pytest.mark.slow" not in map(ast.unparse, x.decorator_list)]
+    marks = {test.name: " ".join(map(ast.unparse, test.decorator_list)) for test in tests}
+    return [name for name in marks if "pytest.mark.slow" not in marks[name]]
 
 
 @pytest.fixture(scope="module")

@@ -36,6 +36,7 @@ def test_dir_of_a_public_module_lists_its_own_classes_and_functions(name: str) -
     assert [x for x, home in homes.items() if x[0] == "_" or not home.startswith("hustings.")] == []
 
 
+@pytest.mark.slow
 def test_help_and_the_reference_begin_with_the_same_dozen_names() -> None:
     screen = "\n".join(pydoc.plain(pydoc.render_doc(hs)).splitlines()[:24])
     names = re.findall(r"^ +hs\.([\w.]+) +(.+)$", screen, re.M)

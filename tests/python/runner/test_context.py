@@ -57,6 +57,7 @@ def test_a_copy_of_the_context_tells_progress(one: hs.Cluster, tmp_path: Path) -
     assert future.result(60) is False
 
 
+@pytest.mark.slow
 def test_progress_is_told_without_waiting(one: hs.Cluster) -> None:
     future = execution_tasks.tell_often.submit(100_000)
     future.result(60)

@@ -160,6 +160,7 @@ def test_a_large_result_asks_for_huge_pages(cluster):
     assert requests() > before
 
 
+@pytest.mark.slow
 def test_a_closed_cluster_keeps_no_repeated_argument():
     before, value = set(tasks.ids_of_values()), os.urandom(200_000)
     with hs.Cluster.local(1, name="closed", isolated=True, slots=1) as cluster:

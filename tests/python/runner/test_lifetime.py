@@ -78,6 +78,7 @@ def test_without_pickle_only_the_nodes_own_functions_are_initializers(tmp_path):
         assert not (tmp_path / "made").exists()
 
 
+@pytest.mark.slow
 def test_runners_find_the_modules_of_the_current_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", [entry for entry in sys.path if entry])

@@ -71,6 +71,7 @@ def test_rounds_do_not_get_deeper(two_slots: hs.Cluster, tmp_path: Path) -> None
     assert max(map(int, note.read_text().split())) < 11, "ancestors that have ended count"
 
 
+@pytest.mark.slow
 def test_cancelling_a_parent_cancels_all_below(two_slots: hs.Cluster, tmp_path: Path) -> None:
     top = two_slots.submit(tasks.wait_below, str(tmp_path / "never"), 2)
 
@@ -94,6 +95,7 @@ def test_too_many_parents_are_told_the_limit() -> None:
             cluster.submit(tasks.descend, 3).result(60)
 
 
+@pytest.mark.slow
 def test_a_task_has_no_more_rights_than_a_script(two_slots: hs.Cluster) -> None:
     told = two_slots.submit(tasks.describe_rights).result(60)
     assert "may not call Handover" in told

@@ -142,6 +142,7 @@ def peers(stubs: Any) -> tuple[Any, Any]:
     )
 
 
+@pytest.mark.slow(versions=True)
 def test_what_a_leader_assigns_is_not_run_either(peers: tuple[Any, Any], stubs: Any) -> None:
     (pb, calls), (client_pb, client_calls) = peers, stubs
     with ExitStack() as stack:
@@ -196,6 +197,7 @@ def test_what_a_leader_assigns_is_not_run_either(peers: tuple[Any, Any], stubs: 
         assert named.WhichOneof("result") == "value", "its own function of that name"
 
 
+@pytest.mark.slow(versions=True)
 def test_clients_that_allow_pickle_do_not_meddle_with_each_other() -> None:
     with hs.Cluster.local(1, name="own", slots=1, config=CI) as one:
         addresses = [member.address for member in one.members()]
@@ -229,6 +231,7 @@ def test_functions_of_any_size_and_number() -> None:
             assert list(cluster.map(made, range(20))) == list(kept[:20])
 
 
+@pytest.mark.slow(versions=True)
 def test_code_of_another_python_is_refused_by_name() -> None:
     with hs.Cluster.local(1, name="other", slots=1, config=CI) as cluster:
         addresses = [member.address for member in cluster.members()]

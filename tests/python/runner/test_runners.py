@@ -69,6 +69,7 @@ def test_what_a_module_sets_on_import_stays(tmp_path: Path) -> None:
     assert read == ["kept", "kept"]
 
 
+@pytest.mark.slow
 def test_folder_and_environment_are_those_of_the_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

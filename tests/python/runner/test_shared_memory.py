@@ -50,6 +50,7 @@ def test_only_the_blocks_that_a_task_has_created_are_removed(cluster, end, tmp_p
         own.unlink()
 
 
+@pytest.mark.slow
 def test_a_task_that_runs_again_after_a_crash_finds_the_name_of_its_block_free(cluster):
     def work(name):
         block = shared_memory.SharedMemory(name, True, 9)

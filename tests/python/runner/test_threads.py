@@ -178,6 +178,7 @@ def lone_node(config: hs.Config, **options: Any) -> Iterator[hs.Cluster]:
         node.stop(5)
 
 
+@pytest.mark.slow
 def test_a_node_that_does_not_allow_threads_runs_it_in_a_process() -> None:
     with lone_node(hs.Config.ci()) as client:
         assert client.options(run_in="thread").submit("where").result(30)[0] != os.getpid()
@@ -313,6 +314,7 @@ begins.wait()
 """
 
 
+@pytest.mark.slow
 def test_a_script_ends_while_its_node_starts_a_thread() -> None:
     done = subprocess.run(
         [sys.executable, "-c", BEGINNING],

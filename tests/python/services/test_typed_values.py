@@ -195,6 +195,7 @@ def test_they_travel_as_arguments_inputs_steps_signals_and_results(service, task
     assert future.result(60) == [Parcel(41), Parcel(7), Parcel(41)]
 
 
+@pytest.mark.slow
 def test_a_misfit_costs_no_retry(service):
     with pytest.raises(hs.NotSerializableError, match="annotate the parameter 'padding'"):
         app.pack.submit(Parcel(1), Parcel(1))

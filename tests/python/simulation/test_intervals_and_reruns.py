@@ -92,6 +92,7 @@ def test_an_unfinished_failover_counts_as_infinite():
     assert hs.Simulation(3, script=script, heal=False).run(seconds=3).failover_s == math.inf
 
 
+@pytest.mark.slow
 def test_the_failures_follow_the_seed_of_the_simulation_unless_they_have_one():
     def victims(seed, /, **own):
         failures = hs.RandomFailures(2, 0.5, **own)
@@ -102,6 +103,7 @@ def test_the_failures_follow_the_seed_of_the_simulation_unless_they_have_one():
     assert victims(2, seed=1) == victims(1)
 
 
+@pytest.mark.slow
 def test_any_run_of_a_sweep_runs_again_with_its_events():
     simulation = hs.Simulation(3, failures=hs.RandomFailures(2, 0.5, seed=9), writes_per_s=0)
     sweep = simulation.sweep([1, 2], seconds=4, settings={"plain": hs.Config.raft()})
@@ -144,6 +146,7 @@ def test_failed_tasks_do_not_pass_for_fast_ones():
     assert f"{run.failed} FAILED" in repr(run)
 
 
+@pytest.mark.slow
 def test_a_stored_simulation_with_the_former_names_of_its_arguments_is_swept():
     present = hs.Simulation(3, idle=[0.1, 0.9, 0.5], disk="simulated")
     stored = pickle.loads(pickle.dumps(present))

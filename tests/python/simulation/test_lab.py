@@ -96,6 +96,7 @@ def sweep():
     return hs.Simulation(3, idle=loads, **KILL).sweep(range(2), seconds=1, settings=settings)
 
 
+@pytest.mark.slow
 def test_a_sweep_runs_every_combination_and_is_a_table(sweep):
     table = sweep.to_pandas()
     founders = table[table.cause == "founding"]
@@ -106,6 +107,7 @@ def test_a_sweep_runs_every_combination_and_is_a_table(sweep):
     assert sweep["cpu, loss=0"].fairness() == pytest.approx(2 / 3)
 
 
+@pytest.mark.slow
 def test_the_plots_of_a_sweep_show_its_figures(sweep):
     bars = hs.viz.winners(sweep["cpu, loss=0"]).patches
     assert [bar.get_width() for bar in bars] == [0.5, 0.5, 0.0]

@@ -70,6 +70,7 @@ def test_a_policy_sees_the_queues_and_the_estimates():
     assert 3 <= last.backlog_s <= 4
 
 
+@pytest.mark.slow
 def test_a_policy_that_waits_for_an_idle_worker_is_one_queue():
     def first_idle(task, workers, rng):
         return next((worker for worker in workers if worker.tasks == 0), None)
@@ -214,6 +215,7 @@ def test_a_wrong_placement_is_named(answer, text):
         hs.TaskSimulation(3, placement_fn=mine).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "text"),
     [

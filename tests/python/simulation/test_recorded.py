@@ -40,6 +40,7 @@ def test_the_votes_of_a_split_vote_are_those_of_its_events(split):
     assert 0.0099 < min(took) < max(took) < 0.0152
 
 
+@pytest.mark.slow
 def test_the_states_of_a_split_vote(split):
     at_s = split.events.filter("vote_refused", term=2)[-1]["at_us"] / 1e6
     states = split.states_at(at_s)
@@ -53,6 +54,7 @@ def test_the_states_of_a_split_vote(split):
     assert [s.node for s in states if s.score is None] == [split.changes[0].leader]
 
 
+@pytest.mark.slow
 def test_a_state_changes_at_the_very_time_of_its_event():
     run = simulate((1, "freeze", "leader"))
     won = run.changes[1]
@@ -65,12 +67,14 @@ def test_a_state_changes_at_the_very_time_of_its_event():
     assert then.score == pytest.approx(run.events.scores()[won.leader].scores[-1], abs=0.02)
 
 
+@pytest.mark.slow
 def test_a_follower_that_did_not_vote_has_no_vote():
     run = simulate((0.5, "kill", "n5"), (1, "kill", "leader"), (1.5, "restart", "n5"), seconds=3)
     state = run.states_at(3)[4]
     assert (state.node, state.role, state.term, state.vote) == ("n5", "follower", 2, None)
 
 
+@pytest.mark.slow
 def test_messages_across_a_partition_are_lost_and_a_frozen_node_sends_none():
     run = simulate((1, "partition", ["n1", "n2"], ["n3", "n4", "n5"]), (1.5, "freeze", "n1"))
     sent = run.messages_between(1.001, 1.9)

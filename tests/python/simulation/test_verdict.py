@@ -218,7 +218,7 @@ def test_a_good_history_is_good(rows: list[Row]) -> None:
     assert verdict.duplicate_starts == {t: n - 1 for t, n in sorted(starts.items()) if n > 1}
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("break_it", [lose, split, invent, contradict, unfound])
 @settings(max_examples=80, deadline=None, derandomize=True)
 @given(data=st.data())

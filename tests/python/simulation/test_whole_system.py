@@ -88,6 +88,7 @@ def test_a_voter_of_plain_raft_may_campaign_for_as_long_as_it_is_cut_off():
     assert run.violations == ()
 
 
+@pytest.mark.slow
 def test_voters_that_are_far_apart_found_a_cluster():
     run = hs.Simulation(3, latency_s=(0.6, 0.6)).run(seconds=15)
     assert (len(run.changes), run.violations) == (1, ())
@@ -167,7 +168,7 @@ def test_elections_that_never_ended_are_in_every_table_and_plot():
     assert "1 unfinished" in texts(hs.viz.failover_cdf(run.events))
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
     [

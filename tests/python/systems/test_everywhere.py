@@ -81,6 +81,7 @@ def test_a_client_sends_and_receives_a_large_value(other_nodes):
     assert result == data[::-1]
 
 
+@pytest.mark.slow
 def test_the_functions_of_os_are_those_of_the_node(other_nodes):
     addresses, system = other_nodes
     path, join, joined = os.path, os.path.join, "a\\b" if system == "win32" else "a/b"

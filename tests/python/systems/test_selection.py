@@ -52,6 +52,7 @@ def test_an_unknown_system_is_refused():
     assert 'HUSTINGS_PLATFORM="mac": give one of linux, macos, windows' in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["in order", "killed"])
 def test_the_files_of_large_values_are_removed(end, tmp_path):
     script = tmp_path / "script.py"

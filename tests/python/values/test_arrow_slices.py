@@ -58,6 +58,7 @@ def test_chunks_of_one_buffer_take_its_size(whole):
     assert pickle.loads(body).num_chunks == ROWS // 1000
 
 
+@pytest.mark.slow
 def test_put_repeated_arguments_and_results_stay_below_a_limit_that_the_whole_exceeds():
     part = pa.table({"x": pa.repeat(1, 2 << 20)}).slice(5, 200_000)
     small = part.slice(0, 20_000)

@@ -114,6 +114,7 @@ def test_a_deferred_result_can_be_passed_to_another_cluster(tmp_path):
         assert other.submit(len, part).result(60) == SIZE
 
 
+@pytest.mark.slow
 def test_the_error_of_a_result_that_was_not_downloaded_says_how_to_read_it(tmp_path):
     with start() as cluster:
         address = cluster.members()[0].address

@@ -106,6 +106,7 @@ def test_a_bad_store_is_refused_at_the_start(url, words):
     assert "hidden" not in str(raised.value)
 
 
+@pytest.mark.slow
 def test_the_limits_of_the_voters_do_not_count_large_values(store):
     config = hs.Config.ci(limits=hs.Limits(outcome_bytes=MB, cache_bytes=MB))
     with local(config=config, external_store=store) as cluster:
@@ -335,7 +336,8 @@ def test_a_full_folder_makes_room_by_the_oldest_cached_results(store):
         subprocess.run(["umount", "--lazy", store], check=True)
 
 
-@pytest.mark.parametrize("pattern", ["*-*", pytest.param("*", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("pattern", ["*-*", "*"])
 def test_a_cached_result_whose_object_has_expired_is_computed_again(tmp_path, store, pattern):
     options = {"data_dir": tmp_path / "data", "external_store": store}
     with local(**options) as cluster:
@@ -372,6 +374,7 @@ def test_the_marker_is_written_again_beside_a_value_in_use(store):
         assert value.cancel()
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize(
     ("given", "own"), [(0o755, 0o700), (0o1777, 0o700), (0o2775, 0o2770), (0o770, 0o2770)]
 )

@@ -62,6 +62,7 @@ def test_a_connection_closes_without_its_timeout(tmp_path, ending):
     assert ended.stdout.split()[0] in ended.stderr, "it names the task that was not accepted"
 
 
+@pytest.mark.slow
 def test_an_interrupted_connection_says_how_to_end_the_calls_that_run_on(
     tmp_path, monkeypatch, capfd
 ):

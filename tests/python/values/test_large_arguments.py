@@ -42,6 +42,7 @@ def test_map_gives_each_call_the_array(cluster: hs.Cluster) -> None:
     assert list(results) == pytest.approx([frame.sum() + i for i in range(5)])
 
 
+@pytest.mark.slow
 def test_an_array_that_was_changed_in_place_is_sent_as_it_is(cluster: hs.Cluster) -> None:
     frame = np.zeros(200_000)
     first = cluster.submit(tasks.total, frame)
@@ -160,7 +161,7 @@ def test_a_repeated_argument_of_any_type_is_shared(single, tmp_path, kind, size)
     assert hs.gather(futures, timeout=60) == [i + len(value) for i in range(CALLS)]
 
 
-@pytest.mark.matrix
+@pytest.mark.slow
 @pytest.mark.parametrize("chunksize", [1, 2])
 @pytest.mark.parametrize("way", ["argument", "partial", "closure", "generator"])
 def test_map_shares_a_large_value(single, tmp_path, way, chunksize):

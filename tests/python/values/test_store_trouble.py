@@ -93,6 +93,7 @@ def local(**options):
     return hs.Cluster.local(1, slots=1, config=config, external_store="s3://values/app", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "words"),
     [
@@ -145,6 +146,7 @@ def test_only_the_failed_part_is_sent_again(s3):
     assert (s3.requests[1], s3.requests[2]) == (1, 3)
 
 
+@pytest.mark.slow
 def test_a_private_authority_is_trusted_if_the_variable_names_it(s3, tmp_path, monkeypatch):
     command = """req -x509 -newkey rsa:2048 -nodes -subj /CN=store -out ca.pem -keyout key.pem
         -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"""

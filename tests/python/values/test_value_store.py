@@ -238,6 +238,7 @@ def test_a_task_that_maps_over_more_than_the_store_holds_waits_without_its_slot(
         assert cluster.submit(total_of_children, 12, 3 * MIB).result(100) == sum(range(12))
 
 
+@pytest.mark.slow
 def test_a_task_that_holds_the_room_for_its_own_children_fails_and_names_the_setting(monkeypatch):
     monkeypatch.setattr("hustings._client.room.PATIENCE_S", 0.5)
     with small_store() as cluster:

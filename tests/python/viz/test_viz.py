@@ -79,6 +79,7 @@ def test_elections_show_who_led_in_which_term() -> None:
     assert "noticed after 8.0 ms" in texts(detail)
 
 
+@pytest.mark.slow
 def test_every_kind_of_fault_has_its_mark() -> None:
     ax = hs.viz.elections(troubled())
     wanted = {"partition, side 1", "partition, side 2", "cut link", "slow link", "lossy link"}
@@ -115,6 +116,7 @@ def test_bars_of_leaders_never_overlap() -> None:
     assert story.lanes["n3"].led[0][1] == pytest.approx(4.5)
 
 
+@pytest.mark.slow
 def test_any_source_will_do_and_an_axes_is_reused() -> None:
     from matplotlib.figure import Figure
 
@@ -156,6 +158,7 @@ def test_scores_break_off_where_nothing_was_heard() -> None:
     assert "n3→n1" in texts(ax)
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("tables", [10, 700])
 @pytest.mark.parametrize("how", ["killed", "frozen", "stopped"])
 @pytest.mark.parametrize("is_listed", [True, False])
@@ -249,6 +252,7 @@ def test_names_of_nodes_are_shown_as_they_were_written(draw: Any) -> None:
     assert set(names.values()) <= set(shown)
 
 
+@pytest.mark.slow
 def test_workers_without_a_part_have_no_lane() -> None:
     rows = make_rows()
     for name in list(IDS)[5:]:

@@ -45,6 +45,7 @@ def title(ax):
     return ax.get_title("left").replace("\n", " ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("term", [None, 2, 3])
 def test_a_split_vote_is_explained(split, term):
     ax = hs.viz.messages(split, term=term)
@@ -79,6 +80,7 @@ def test_it_is_legible_in_a_column(split, stealing, height):
             check_legible(figure)
 
 
+@pytest.mark.slow
 def test_append_is_drawn_on_request_and_calls_differ_without_colour():
     run = simulate((1, "freeze", "leader"))
     assert {x[0] for x in arrows(hs.viz.messages(run))} == {"Poll", "RequestVote", "Heartbeat"}
@@ -118,6 +120,7 @@ def test_events_alone_give_the_polls_and_votes():
     assert title(ax) == "Term 2: n2 wins (from events)"
 
 
+@pytest.mark.slow
 def test_polls_without_a_majority_a_handover_and_the_founding_are_drawn():
     lost = simulate(*((1, "kill", name) for name in ("n1", "n2", "n3")), heal=False)
     assert title(hs.viz.messages(lost)) == "No poll finds a majority"
@@ -127,6 +130,7 @@ def test_polls_without_a_majority_a_handover_and_the_founding_are_drawn():
     assert title(hs.viz.messages(simulate())) == "Term 1: n1 wins"
 
 
+@pytest.mark.slow
 def test_the_picture_has_the_messages_of_its_failover():
     figure = hs.viz.picture(simulate((1, "kill", "leader")).events)
     assert ("RequestVote", "n3", "n2", "granted") in arrows(figure.axes[-1])
@@ -166,6 +170,7 @@ def test_a_wrong_choice_is_named(split, options, problem):
         hs.viz.messages(split, **options)
 
 
+@pytest.mark.slow
 def test_too_many_messages_are_refused():
     with pytest.raises(ValueError, match="give a shorter time"):
         hs.viz.messages(simulate(), since_s=0, append=True)

@@ -63,8 +63,9 @@ def in_a_column(name: str, *data: Any, layout: str | None = "constrained") -> An
 
 
 # `picture` is a whole figure of several plots.
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(set(hs.viz.__all__) - {"picture"}))
-@pytest.mark.parametrize("layout", ["constrained", pytest.param(None, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("layout", ["constrained", None])
 def test_a_plot_fits_one_column(name: str, layout: str | None) -> None:
     ax = in_a_column(name, layout=layout)
     room = ax.get_position(original=True)
@@ -80,6 +81,7 @@ def test_many_nodes_fit_one_column(name: str) -> None:
     assert min(room.size) > 0.5
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("name", ["failover_cdf", "fairness", "leader_moves", "scores", "winners"])
 def test_the_entries_of_a_legend_differ_without_their_colours(name: str) -> None:
     ax = getattr(hs.viz, name)(*arguments(name), Figure().add_subplot())

@@ -161,6 +161,7 @@ def test_which_child_ended_first_and_each_timeout_is_recorded():
     assert start(body).result() == [False, 1, 10, 20, 100, True, False, 1, 2]
 
 
+@pytest.mark.slow(versions=True)
 def test_so_are_those_of_asyncio():
     async def twice(ctx, seconds):
         await asyncio.sleep(seconds)
