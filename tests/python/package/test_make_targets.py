@@ -109,3 +109,16 @@ def test_the_guide_to_the_suites_names_suites_that_exist():
     named = set(re.findall(r"`([a-z][a-z\d-]*)`", section))
     suites = rules(MAKEFILES["suite"])
     assert set(suites["all"]) <= named <= set(suites)
+
+
+@pytest.mark.slow
+def test_the_rust_tests_need_no_library_with_other_features_than_the_extension():
+    """One feature more or less would compile that library and the node a second time."""
+
+    def libraries(*chosen):
+        command = ["cargo", "tree", "--locked", "--prefix=none", "--format={p} {f}", *chosen]
+        lines = subprocess.check_output(command, cwd=ROOT, text=True).replace(" (*)", "")
+        return {line for line in lines.splitlines() if line and not line.startswith("hustings ")}
+
+    extension = libraries("--package=hustings", "--features=python", "--edges=no-dev")
+    assert libraries("--workspace") - extension == set()
