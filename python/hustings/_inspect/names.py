@@ -24,6 +24,8 @@ class _Here(threading.local):
     main: Any = None
     """The ``portable.MainModule`` while a task of a script runs. ``None``: the main module is that
     of this process."""
+    imports_script = False
+    """True while this thread imports a script."""
     reduce: Callable[[Any], Any] | None = None
     """Set by an integration while it submits: reduces an object, or returns ``NotImplemented``."""
     warnings: tuple[str, ...] = ()
@@ -38,6 +40,8 @@ SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 """Types whose values never change and refer to nothing."""
 NUMBERS = (int, type(None), float, bool)
 """Scalar types whose values are nearly always small."""
+LAZY_ANNOTATIONS = ("__annotate_func__", "__annotations_cache__")
+"""Attributes in which a class keeps its annotations since Python 3.14."""
 WORKFLOW_MARK = "_hustings_workflow"
 """Attribute of a workflow's function, with its options as JSON, for calls by name."""
 
@@ -172,10 +176,7 @@ def data_of_task(task: Any) -> dict[str, Any]:
 def find(reference: str) -> Any:
     """Imports ``module:qualname``. Raises ``ImportError`` or ``AttributeError``."""
     module, _, qualname = reference.partition(":")
-    found: Any = importlib.import_module(module)
-    for part in qualname.split("."):
-        found = getattr(found, part)
-    return found
+    return functools.reduce(getattr, qualname.split("."), importlib.import_module(module))
 
 
 def sentinel_name(value: object) -> tuple[str, str] | None:

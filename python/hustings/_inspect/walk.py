@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from types import ModuleType
 from typing import Any
 
+from .names import LAZY_ANNOTATIONS
+
 Owner = type | ModuleType
 
 
@@ -44,7 +46,7 @@ class Walk:
 def members_of(owner: Owner) -> list[tuple[str, Any]]:
     """Return the attributes of a class or module, without the function that makes its annotations
     since Python 3.14. The closure of that function holds all attributes of a class."""
-    return [(name, x) for name, x in list(vars(owner).items()) if name != "__annotate_func__"]
+    return [(name, x) for name, x in list(vars(owner).items()) if name not in LAZY_ANNOTATIONS]
 
 
 def place_of(owner: Owner) -> tuple[str, ...]:

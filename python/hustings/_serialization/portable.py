@@ -91,22 +91,13 @@ class _Submitter:
 submitter = _Submitter()
 
 
-class _Importing(threading.local):
-    """True while this thread imports a script."""
-
-    is_on = False
-
-
-_importing = _Importing()
-
-
 class StartedAgain(BaseException):
     """Ends the import of a script that would start a cluster."""
 
 
 def refuse_import() -> None:
     """Raises ``StartedAgain`` while a script is imported. Called wherever a cluster starts."""
-    if _importing.is_on:
+    if here.imports_script:
         raise StartedAgain("it starts or joins a cluster outside of `if __name__ == '__main__':`")
 
 
@@ -146,7 +137,7 @@ class MainModule:
         linecache.cache[script.file] = (len(text), None, lines, script.file)
         before, sys.modules["__main__"] = sys.modules["__main__"], self.module
         arguments, sys.argv = sys.argv, list(script.arguments)
-        _importing.is_on = True
+        here.imports_script = True
         try:
             imported = as_imported(text, script.file)
             assert imported is not None, "the submitter has checked it"
@@ -164,7 +155,7 @@ class MainModule:
             vars(self.module).clear()
             vars(self.module).update(vars(_new_module(script)))
         finally:
-            _importing.is_on = False
+            here.imports_script = False
             sys.modules["__main__"], sys.argv = before, arguments
 
     def provide_file(self) -> None:
@@ -327,10 +318,7 @@ def _new_module(script: Script) -> ModuleType:
 def _owner(module: ModuleType, name: str) -> tuple[Any, str]:
     """Splits a name such as ``Tariff.base`` into the object that holds it and the attribute."""
     *path, last = name.split(".")
-    owner: Any = module
-    for part in path:
-        owner = getattr(owner, part)
-    return owner, last
+    return functools.reduce(getattr, path, module), last
 
 
 _main_modules: OrderedDict[tuple[str, bytes], MainModule] = OrderedDict()
@@ -631,7 +619,5 @@ def _share_main_module() -> None:
             delattr(shared, name)
         sys.modules["__main__"] = shared
 
-
-__all__ = ["MainModule", "PortableFunction", "Script"]
 
 pin_module(__name__, "hustings._portable")

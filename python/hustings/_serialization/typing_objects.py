@@ -7,7 +7,7 @@ import sys
 import typing
 from typing import Any
 
-from .._inspect.names import can_be_imported, is_sent_by_value
+from .._inspect.names import LAZY_ANNOTATIONS, can_be_imported, is_sent_by_value
 from .._inspect.signatures import annotations_of
 from . import unpickling
 
@@ -60,7 +60,7 @@ def _reduce_type_variable(value: Any) -> Any:
 def evaluate_annotations(cls: type, attributes: dict[str, Any]) -> None:
     """Replaces the lazy annotations among the ``attributes`` of a class by their values. The
     function that makes them refers to the namespace of the class, which cannot be pickled."""
-    for name in ("__annotate__", "__annotate_func__", "__annotations_cache__"):
+    for name in ("__annotate__", *LAZY_ANNOTATIONS):
         attributes.pop(name, None)
     if found := annotations_of(cls):
         attributes["__annotations__"] = found

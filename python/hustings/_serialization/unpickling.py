@@ -22,7 +22,7 @@ from types import CellType, CodeType, FunctionType
 from typing import Any
 
 from .._base.stored_names import pin_module
-from .._inspect.names import here, main_module, unwrap
+from .._inspect.names import LAZY_ANNOTATIONS, here, main_module, unwrap
 
 VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 """Python of this process. Code runs only where it is the same."""
@@ -282,7 +282,7 @@ def identity_of(cls: type) -> str:
     """
     identity, held = _identities.get(cls, ("", ()))
     # Pickle and copy note the slots in each class that they meet, and Python 3.14 its annotations.
-    caches = "__slotnames__", "__annotations_cache__", "__annotate_func__"
+    caches = "__slotnames__", *LAZY_ANNOTATIONS
     now = tuple(value for name, value in vars(cls).items() if name not in caches)
     if held is not None and not (len(held) == len(now) and all(map(operator.is_, held, now))):
         identity = os.urandom(16).hex()

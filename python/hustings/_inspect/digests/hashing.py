@@ -11,6 +11,8 @@ from ... import _core
 
 LARGE = 64 << 10
 """Larger pickles are digested as they are, which is much faster than part by part."""
+WITHOUT_REFERENCES = 2
+"""The version of ``marshal`` in which the identity of objects does not show."""
 _SETS = (b"\x8f", b"\x91")
 """Opcodes for sets."""
 

@@ -31,11 +31,9 @@ from ..code import cell_value, operands_of
 from ..kinds import CACHED, are_scalars, is_ref, package_of, reduction_of
 from ..names import SCALARS, is_named, is_task, unwrap
 from . import libraries, structure
-from .hashing import hash_of, whole
+from .hashing import WITHOUT_REFERENCES, hash_of, whole
 from .traversal import Traversal
 
-_WITHOUT_REFERENCES = 2
-"""The version of ``marshal`` in which the identity of objects does not show."""
 _KNOWN = sys.stdlib_module_names | libraries.TABLE.keys()
 """Packages whose inner modules and functions for unpickling change between versions."""
 
@@ -56,9 +54,9 @@ class Digester(Traversal):
     def _of_leaf(self, value: Any) -> bytes | None:
         kind = type(value)
         if kind in SCALARS or (kind in (list, tuple) and are_scalars(value)):
-            return hash_of("flat", [marshal.dumps(value, _WITHOUT_REFERENCES)])
+            return hash_of("flat", [marshal.dumps(value, WITHOUT_REFERENCES)])
         if kind is dict and set(map(type, value)) <= {str} and are_scalars(value.values()):
-            return hash_of("record", [marshal.dumps(sorted(value.items()), _WITHOUT_REFERENCES)])
+            return hash_of("record", [marshal.dumps(sorted(value.items()), WITHOUT_REFERENCES)])
         return None
 
     def _of_cycle(self, levels: int) -> bytes:

@@ -15,7 +15,7 @@ from typing import Any
 
 from ..code import cell_value
 from ..kinds import CACHED, reduction_of
-from ..names import is_task, named
+from ..names import LAZY_ANNOTATIONS, is_task, named
 from .hashing import hash_of, utf8, whole
 from .traversal import Traversal
 
@@ -94,7 +94,7 @@ class Digester(Traversal):
     def _of_code(self, code: CodeType) -> bytes:
         names = [code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars]
         counts = [code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags]
-        shape = repr((names, counts)).encode("utf-8", "surrogatepass")
+        shape = utf8(repr((names, counts)))
         return hash_of("code", [shape, code.co_code, *map(self.of, code.co_consts)])
 
     def _of_function(self, fn: FunctionType) -> bytes:
@@ -139,7 +139,7 @@ class Digester(Traversal):
 
 
 def _is_cache(name: str, value: Any) -> bool:
-    if name == "__annotate_func__":
+    if name in LAZY_ANNOTATIONS:
         return True
     if not name.startswith("__") or name == "__slots__":
         return False

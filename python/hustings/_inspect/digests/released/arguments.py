@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import functools
 import inspect
 import io
 from collections.abc import MappingView
@@ -39,19 +38,6 @@ from .by_value import ValueDigester
 class Digester(ValueDigester):
     """Leaves out what differs between two runs of equal calls, also across a deploy."""
 
-    def of(self, value: Any) -> bytes:
-        """Return the digest of a part."""
-        before, found = self._resources, super().of(value)
-        if self._resources > before:
-            self._holders.add(id(value))
-        elif id(value) in self._holders:  # its digest was remembered
-            self._resources += 1
-        return found
-
-    @functools.cached_property
-    def _holders(self) -> set[int]:
-        return set()
-
     def _of_compound(self, value: Any) -> bytes:
         kind = type(value)
         if getattr(kind, "_is_same_in_replays", None) is True:
@@ -71,12 +57,9 @@ class Digester(ValueDigester):
             return self.of(list(value))  # type: ignore[call-overload]
         if kind is MappingProxyType or kind is memoryview:
             return self.of(dict(value) if kind is MappingProxyType else bytes(value))
-        if kind is GeneratorType and not self._is_inside_object():
+        if kind is GeneratorType and len(self._open) <= 2:  # otherwise an object holds it
             raise TypeError("a generator cannot be compared; give a list")
         return super()._of_compound(value)
-
-    def _is_inside_object(self) -> bool:
-        return len(self._open) > 2
 
     def _too_deep(self, value: Any) -> bytes:
         raise RecursionError("it is nested too deeply")

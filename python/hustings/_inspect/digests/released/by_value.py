@@ -7,12 +7,9 @@ from typing import Any
 
 from ...kinds import are_scalars, is_ref
 from ...names import SCALARS
-from ..hashing import hash_of
+from ..hashing import WITHOUT_REFERENCES, hash_of
 from ..structure import Digester
 from .layout import array_parts
-
-_WITHOUT_REFERENCES = 2
-"""The version of ``marshal`` in which the identity of objects does not show."""
 
 
 class ValueDigester(Digester):
@@ -25,7 +22,7 @@ class ValueDigester(Digester):
             value = sorted(value.items())
         elif kind not in SCALARS and not (kind in (list, tuple) and are_scalars(value)):
             return super().of(value)
-        return hash_of(kind.__name__, [marshal.dumps(value, _WITHOUT_REFERENCES)])
+        return hash_of(kind.__name__, [marshal.dumps(value, WITHOUT_REFERENCES)])
 
     def _of_object(self, value: Any) -> bytes:
         if is_ref(value):
