@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import traceback
 from typing import Any, cast
 
 from .. import _core
@@ -73,12 +74,10 @@ def find_module_cluster() -> ModuleCluster | None:
     """The cluster for a module that a runner imports; ``None`` if no such import asks for one."""
     if not messages.is_runner():
         return None
-    frame = sys._getframe(1)
-    while frame.f_code.co_name != "<module>":
-        if frame.f_back is None:
-            return None
-        frame = frame.f_back
-    return None if frame.f_globals.get("__package__") == __package__ else ModuleCluster()
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if frame.f_code.co_name == "<module>":
+            return None if frame.f_globals.get("__package__") == __package__ else ModuleCluster()
+    return None
 
 
 def find_cluster() -> TaskCluster | None:
@@ -88,6 +87,3 @@ def find_cluster() -> TaskCluster | None:
 
 def _cluster_of_process() -> TaskCluster:
     return cast("TaskCluster", running.cluster_of_process(TaskCluster))
-
-
-__all__ = ["TaskCluster", "find_cluster", "find_module_cluster"]

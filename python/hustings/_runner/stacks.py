@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from time import sleep  # before gevent replaces it
+from traceback import walk_stack
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any
 
@@ -32,7 +33,7 @@ def read(thread: int, seq: int | None, is_sample: bool) -> list[tuple[str, list[
     if is_sample:
         _wait_for_random_moment()
     # Reading a source lets the task continue, so all lines are noted first.
-    threads = {ident: _callers(frame) for ident, frame in sys._current_frames().items()}
+    threads = {ident: [*walk_stack(x)][::-1] for ident, x in sys._current_frames().items()}
     names = {x.ident: x.name for x in threading.enumerate()}
     found = _of_attempt(thread, seq, threads.pop(thread, []))
     for ident, places in threads.items() if seq is not None else ():
@@ -86,14 +87,6 @@ def _of_attempt(thread: int, seq: int | None, of_thread: _Places) -> list[tuple[
 
 def _is_ours(frame: FrameType) -> bool:
     return str(frame.f_globals.get("__name__")).startswith(("hustings._", "asyncio."))
-
-
-def _callers(frame: FrameType | None) -> _Places:
-    places = []
-    while frame is not None:
-        places.append((frame, frame.f_lineno))
-        frame = frame.f_back
-    return places[::-1]
 
 
 def _awaited(waiter: Any) -> _Places:

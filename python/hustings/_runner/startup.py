@@ -36,7 +36,8 @@ def main() -> None:
         with contextlib.suppress(OSError):  # the script has ended
             sys.meta_path.insert(0, ScriptFollower(file, extend_path))
     if os.environ.pop("HUSTINGS_AHEAD", "") == "1":
-        prepare()
+        # What most functions need is imported while nobody waits for it.
+        importlib.import_module("hustings.tasks")
     messages.begin()
     gc.freeze()  # what is here stays, so no collection looks at it
     gc.enable()
@@ -86,8 +87,3 @@ def _flush_files() -> None:
     for file in [value for value in values if type(value) in kinds]:
         with contextlib.suppress(Exception):
             file.flush()
-
-
-def prepare() -> None:
-    """Imports what most functions need, while nobody waits for it."""
-    importlib.import_module("hustings.tasks")

@@ -42,10 +42,11 @@ def for_calls(
 
     ledger.note_initializer(initializer, initargs)
     # The children of a task are identified by their arguments, which must be the same in a replay.
-    executor = "" if cluster._is_nested else os.urandom(16).hex()
+    call = unwrap(initializer), tuple(initargs)
+    executor = (digest(call) if cluster._is_nested else os.urandom(16)).hex()
     if cluster._allow_pickle:
         ref = Ref(cluster, (initializer, tuple(initargs)))
-        return {ARGUMENT: [executor or _digest(initializer, initargs), Unopened(ref)]}
+        return {ARGUMENT: [executor, Unopened(ref)]}
     reference = reference_of(unwrap(initializer))
     if reference is None:
         raise ConfigError(
@@ -53,8 +54,4 @@ def for_calls(
             "nodes' --tasks"
         )
     arguments = _core.safe_dumps(list(initargs), "initargs", MAX_SAFE)
-    return {ARGUMENT: [executor or _digest(initializer, initargs), reference, arguments]}
-
-
-def _digest(initializer: Callable[..., object], initargs: Sequence[Any]) -> str:
-    return digest((unwrap(initializer), tuple(initargs))).hex()
+    return {ARGUMENT: [executor, reference, arguments]}

@@ -153,25 +153,20 @@ def _parts_of(owner: Any) -> _Parts:
 
 
 _of_refs: dict[int, tuple[weakref.ref[_core.Client], _core.SharedPart]] = {}
-"""The parts of each ``Ref`` and ``Uploaded``, by the id of their views. These never change."""
-
-
-def _forget_views(views: list[Any]) -> None:
-    for view in views:
-        del _of_refs[id(view)]
+"""The part of each ``Uploaded``, by the id of its view. These never change."""
 
 
 class Uploaded:
     """A part that pickles can have as a buffer, which is neither compared nor uploaded again."""
 
     def __init__(self, client: _core.Client, part: _core.SharedPart) -> None:
-        self.size, self._view = part.size, part.view()
-        _of_refs[id(self._view)] = weakref.ref(client), part
-        weakref.finalize(self, _forget_views, [self._view])
+        self.size, self.view = part.size, part.view()
+        _of_refs[id(self.view)] = weakref.ref(client), part
+        weakref.finalize(self, _of_refs.pop, id(self.view))
 
     def buffer(self) -> pickle.PickleBuffer:
         """Return its content."""
-        return pickle.PickleBuffer(self._view)
+        return pickle.PickleBuffer(self.view)
 
 
 class Ref(Generic[T]):
@@ -199,19 +194,15 @@ class Ref(Generic[T]):
         is_large = len(body) >= LEAST_BYTES
         if is_large:
             buffers.insert(0, pickle.PickleBuffer(body))
-        parts = [_share(cluster._client, buffer) for buffer in buffers]
+        self._parts = [Uploaded(cluster._client, _share(cluster._client, x)) for x in buffers]
         self._body = b"" if is_large else bytes(body)
-        self._size = len(self._body) + sum(part.size for part in parts)
-        self._views = [part.view() for part in parts]
-        for view, part in zip(self._views, parts, strict=True):
-            _of_refs[id(view)] = weakref.ref(cluster._client), part
-        weakref.finalize(self, _forget_views, self._views)
+        self._size = len(self._body) + sum(part.size for part in self._parts)
 
     def _load(self) -> Any:
-        return rebuild(self._body, list(self._views))
+        return rebuild(self._body, [part.view for part in self._parts])
 
     def __reduce__(self) -> tuple[Any, ...]:
-        buffers: list[Any] = [pickle.PickleBuffer(view) for view in self._views]
+        buffers: list[Any] = [part.buffer() for part in self._parts]
         # Only pickles that mention the script are searched for `needs`. A spare buffer is ignored.
         return rebuild, (self._body, [*buffers, b"__main__"] if self.needs else buffers)
 
@@ -247,7 +238,5 @@ def rebuild(body: bytes, buffers: list[Any]) -> Any:
     (value,), _ = load(body, buffers)
     return value
 
-
-__all__ = ["Ref"]
 
 pin_module(__name__, "hustings.parts")

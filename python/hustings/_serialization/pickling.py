@@ -11,7 +11,8 @@ import sys
 import weakref
 import zlib
 from collections import ChainMap
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, ModuleType
 from typing import Any, ClassVar
 
@@ -224,7 +225,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
             arguments[3]["__qualname__"] = cls.__qualname__
             if slots:
                 arguments[3]["__slots__"] = slots
-        if issubclass(cls, enum.Enum):
+        else:
             members = {member.name: _own_attributes(member) for member in cls}
             if any(members.values()):
                 state[0][unpickling.MEMBERS] = members
@@ -238,7 +239,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         names, values = self._globals_of(fn)
         state = {
             "globals": values,
-            "modules": _submodules(fn, values),
+            "modules": _submodules(fn),
             "dict": dict(vars(fn)),
             "__qualname__": fn.__qualname__,
             "__module__": fn.__module__,
@@ -473,13 +474,16 @@ _definitions: weakref.WeakKeyDictionary[Any, bytes] = weakref.WeakKeyDictionary(
 
 def _define(obj: Any) -> bytes:
     """Returns the compressed definition of a function or class; empty if it is too large."""
-    with Bounded() as file:
-        file.start(DEFINITION_BYTES)
-        try:
-            _DefinitionPickler(file).dump(obj)
-        except Exception:
-            return b""
-        return zlib.compress(file.getvalue())
+    body = _try_dumps(obj, _DefinitionPickler, DEFINITION_BYTES)
+    return body and zlib.compress(body)
+
+
+def _try_dumps(value: Any, kind: type[Pickler], limit: int) -> bytes:
+    """Returns the pickle of a value; empty if there is none of at most ``limit`` bytes."""
+    with Bounded(limit) as file, suppress(Exception):
+        kind(file).dump(value)
+        return file.getvalue()
+    return b""
 
 
 class TooLargeError(ValueError):
@@ -489,28 +493,19 @@ class TooLargeError(ValueError):
 class Bounded(io.BytesIO):
     """A buffer that refuses pickles over a limit."""
 
-    _limit = _end = sys.maxsize
-
-    def start(self, limit: int) -> None:
-        """Sets the limit, in bytes, for what follows."""
-        self._limit, self._end = limit, self.tell() + limit
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
 
     def write(self, data: Any) -> int:
         """Pickle calls it for each frame, and for large buffers."""
-        if self.tell() + memoryview(data).nbytes > self._end:
+        if self.tell() + memoryview(data).nbytes > self._limit:
             raise TooLargeError(f"it is larger than {self._limit} bytes")
         return super().write(data)
 
 
 def is_small(value: Any) -> bool:
     """Returns True if an attribute of an exception can be pickled and is not too large."""
-    with Bounded() as file:
-        file.start(ATTRIBUTE_BYTES)
-        try:
-            ResultPickler(file).dump(value)
-        except Exception:
-            return False
-    return True
+    return bool(_try_dumps(value, ResultPickler, ATTRIBUTE_BYTES))
 
 
 def global_names(code: CodeType) -> tuple[str, ...]:
@@ -518,7 +513,7 @@ def global_names(code: CodeType) -> tuple[str, ...]:
     return tuple(scan(code).globals)
 
 
-def _submodules(fn: FunctionType, values: Iterable[str]) -> list[str]:
+def _submodules(fn: FunctionType) -> list[str]:
     """Returns modules that a function reaches through a package, as in ``os.path``."""
     used = used_globals(fn.__code__, fn.__globals__)
     packages = [x for x in map(fn.__globals__.get, used) if isinstance(x, ModuleType)]
@@ -538,9 +533,7 @@ def _submodules(fn: FunctionType, values: Iterable[str]) -> list[str]:
 
 def dumps_result(value: Any, share: Any = None) -> bytes:
     """Pickles a result or an exception. ``share``: as the ``buffer_callback`` of pickle."""
-    with io.BytesIO() as file:
-        ResultPickler(file, share).dump(value)
-        return file.getvalue()
+    return dumps(value, share, ResultPickler)[0]
 
 
 def dumps(

@@ -11,7 +11,7 @@ import bisect
 import itertools
 import uuid
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .matching import Place
@@ -160,17 +160,21 @@ def _are_cancellations(handled: BaseException | None, failure: _Failure) -> bool
     return all(isinstance(error, asyncio.CancelledError) for error in (handled, failure.error))
 
 
-def chain(error: BaseException | None) -> dict[int, BaseException]:
-    """Return an exception and all that are chained to it or grouped in it, by their ``id``."""
+def chain(error: BaseException | None, ends: Container[int] = ()) -> dict[int, BaseException]:
+    """Return an exception and all that are chained to it or grouped in it, by their ``id``.
+
+    Those with an ``id`` in ``ends`` are not followed further.
+    """
     found: dict[int, BaseException] = {}
     ahead = [error]
     while ahead:
         error = ahead.pop()
         if isinstance(error, BaseException) and id(error) not in found:
             found[id(error)] = error
-            grouped = getattr(error, "exceptions", ())
-            ahead += [error.__cause__, error.__context__]
-            ahead += grouped if isinstance(grouped, tuple) else ()
+            if id(error) not in ends:
+                grouped = getattr(error, "exceptions", ())
+                ahead += [error.__cause__, error.__context__]
+                ahead += grouped if isinstance(grouped, tuple) else ()
     return found
 
 

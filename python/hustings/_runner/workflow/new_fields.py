@@ -7,9 +7,8 @@ from collections.abc import Iterable
 from types import MemberDescriptorType
 from typing import Any
 
+from ..._inspect.names import SCALARS
 from ..._serialization import typed
-
-_SCALARS = frozenset({str, bytes, int, float, bool, type(None)})
 
 
 def fill(value: Any) -> set[str]:
@@ -23,14 +22,14 @@ def fill(value: Any) -> set[str]:
     while pending:
         if id(part := pending.pop()) not in seen:
             seen.add(id(part))
-            pending.extend(x for x in _filled_parts(part, missing) if type(x) not in _SCALARS)
+            pending.extend(x for x in _filled_parts(part, missing) if type(x) not in SCALARS)
     return missing
 
 
 def fits(codec: str, value: Any, expected: typed.Expected | None) -> bool:
     """Return True if a new result fits this code, so that a later misfit comes from a deploy."""
     try:
-        is_walked = codec == "pickle" and type(value) not in _SCALARS
+        is_walked = codec == "pickle" and type(value) not in SCALARS
         return typed.fits(value, expected) and not (is_walked and fill(value))
     except Exception:
         return False

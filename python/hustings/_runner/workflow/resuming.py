@@ -6,8 +6,9 @@ that call, the call may have undone something, and only force resumes the workfl
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container
 
+from ..journal.failures import chain
 from .log import Change
 from .places import Branch, Place
 
@@ -39,7 +40,7 @@ class Failures:
             if x.key in recorded and x.call.kind != "now"
         ]
         last = made[-1][0] if made else 0
-        causes = set(self._causes(error))
+        causes = self._causes(error)
         seen_at = [self._errors[x][1] for x in causes if x in self._errors]
         seen_at += [] if self.calls_at_end is None else [self.calls_at_end]
         if min(seen_at, default=last) < last or any(id(x.handled) in causes for _, x in made):
@@ -81,17 +82,7 @@ class Failures:
         """Return True if a call has raised this exception, or one of its causes."""
         return not self._errors.keys().isdisjoint(self._causes(error))
 
-    def _causes(self, error: BaseException) -> Iterator[int]:
-        """Yield the ``id`` of an exception and of its causes. That of a call has none: a failed
+    def _causes(self, error: BaseException) -> set[int]:
+        """Return the ``id`` of an exception and of its causes. That of a call has none: a failed
         compensation is repeated, whatever it was for."""
-        ahead: list[object] = [error]
-        seen = set()
-        while ahead:
-            found = ahead.pop()
-            if isinstance(found, BaseException) and id(found) not in seen:
-                seen.add(id(found))
-                yield id(found)
-                if id(found) not in self._errors:
-                    members = getattr(found, "exceptions", ())
-                    ahead += [found.__cause__, found.__context__]
-                    ahead += members if isinstance(members, tuple) else ()
+        return set(chain(error, self._errors))

@@ -32,8 +32,4 @@ def globals_behind(values: Iterable[Any]) -> set[str]:
         elif kind is FunctionType and value.__globals__ is names:
             found.update(used_globals(value.__code__, value.__globals__))
         waiting.extend(gc.get_referents(value))
-    return {name for name in found if name in names and not _is_module(names[name])}
-
-
-def _is_module(value: Any) -> bool:
-    return issubclass(type(value), ModuleType)
+    return {x for x in found if x in names and not issubclass(type(names[x]), ModuleType)}

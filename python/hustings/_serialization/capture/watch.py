@@ -48,12 +48,6 @@ def begin_loop() -> None:
     _loop.compared_s = 0.0
 
 
-def _fingerprints_of(value: Any) -> Fingerprints:
-    found = Fingerprints()
-    pickle.dump(value, found, 5)
-    return found
-
-
 @dataclass
 class _Large:
     """Data that takes a while to compare."""
@@ -66,12 +60,12 @@ class _Large:
 
     def is_same(self) -> bool:
         """Returns True if the value is as it was."""
+        now = None
         if self.fingerprints is not None:
-            now = _fingerprints_of(self.value)
+            now = Fingerprints()
+            pickle.dump(self.value, now, 5)
             if now == self.fingerprints:
                 return True
-        else:
-            now = None
         # Equal values may have different pickles.
         if changes.content_of(self.value).digest != self.digest:
             return False
