@@ -18,10 +18,9 @@ from typing import Any
 
 from .._base.json_text import parse_json
 from ..errors import ConfigError
+from .fields import Row
 from .layout import Layout
 from .tables import ROW_TYPES
-
-Row = dict[str, Any]
 
 SAVED_TYPES = {**ROW_TYPES, "cause": str, "name": str, "groups": str, "layout": str}
 _TEXTS = [column for column, kind in SAVED_TYPES.items() if kind not in (int, float)]

@@ -12,10 +12,11 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from .._base.stored_names import restore_class_names
 from .faults import Fault, fault_word
+from .fields import Row
 
 
 @dataclass(frozen=True)
@@ -156,8 +157,6 @@ def milliseconds(seconds: float) -> str:
 # do not: clocks differ.
 
 
-Row = dict[str, Any]
-
 STILL_LEADS_US = 1_000_000
 """A leader that writes its table this long after a handover began was not relieved by it."""
 
@@ -250,11 +249,7 @@ class _Reign:
     def handover(self) -> Row | None:
         """The last one, unless the leader led on long after it."""
         started = self.handovers()
-        tables = self.terms[0].scored
-        led_on = bool(started and tables) and (
-            tables[-1]["at_us"] > started[-1]["at_us"] + STILL_LEADS_US
-        )
-        return started[-1] if started and not led_on else None
+        return started[-1] if started and not self.led_on(started[-1]["at_us"], None) else None
 
     def suspicions(self) -> tuple[dict[str, Row], int]:
         """Who suspects the leader since which row, and how many suspicions proved wrong."""

@@ -25,7 +25,7 @@ from .elections import (
     LeadershipPeriod,
 )
 from .faults import Fault, read_downtimes, read_faults
-from .fields import with_fields
+from .fields import Row, with_fields
 from .files import read_table, write_table
 from .foundings import split_by_cluster
 from .gaps import Gap, find_gaps
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 
     from ..replay import Replay
 
-Row = dict[str, Any]
 
 KINDS = (
     "node_started",

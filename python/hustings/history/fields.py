@@ -7,8 +7,10 @@ from typing import Any
 
 from .._core import event_fields
 
+Row = dict[str, Any]
 
-def with_fields(row: Mapping[str, Any]) -> dict[str, Any]:
+
+def with_fields(row: Mapping[str, Any]) -> Row:
     """Return a copy of ``row`` that has ``cause``, ``name`` and ``groups``."""
     if "cause" in row:
         return dict(row)

@@ -13,7 +13,8 @@ from pathlib import Path
 from .._base.json_text import TooDeepError, parse_json
 from .._base.text_file import decode_verbatim
 from ..errors import ConfigError
-from .cells import SAVED_TYPES, Row, for_csv
+from .cells import SAVED_TYPES, for_csv
+from .fields import Row
 from .tables import arrow_table, optional_module
 
 SUFFIXES = (".csv", ".jsonl", ".ndjson", ".json", ".parquet")

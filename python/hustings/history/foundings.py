@@ -5,9 +5,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from typing import Any
 
-Row = dict[str, Any]
+from .fields import Row
 
 
 def split_by_cluster(rows: Sequence[Row]) -> list[Sequence[Row]]:

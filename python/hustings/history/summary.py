@@ -125,7 +125,7 @@ def summarise(
         crashes=sum(not fault.is_injected for fault in faults),
         false_suspicions=wrong,
         best_won=(sum(known), len(known)),
-        failover_s=_spread([e.duration_s for e in failovers if e.duration_s is not None]),
+        failover_s=_spread(_known(failovers)),
         steadiness=measure_steadiness(history, rows[-1]["at_us"] if rows else 0),
         is_electing=is_electing(rows, history),
     )

@@ -8,10 +8,9 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any
 
+from ..history.fields import Row
 from . import logs
 from .logs import LogTail
-
-Row = dict[str, Any]
 
 TYPICAL_US = 400
 """How long a message seems to travel where nothing says it: it was lost, or held before a frozen

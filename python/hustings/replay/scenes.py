@@ -14,10 +14,10 @@ from typing import Any
 from ..errors import ConfigError
 from ..history.elections import Election
 from ..history.faults import Fault
-from ..history.fields import with_fields
+from ..history.fields import Row, with_fields
 from ..history.ordering import natural_order
 from .logs import LogTail
-from .messages import OF_TASKS, TYPICAL_US, Message, Recording, Row, find_missing, infer
+from .messages import OF_TASKS, TYPICAL_US, Message, Recording, find_missing, infer
 from .sides import Side, in_force, sides_at
 from .source import Source
 from .steps import Part, Step, Teller, ms, say
@@ -173,12 +173,12 @@ def _span_of(log: Source, election: Election, next_us: int) -> Span:
         if at <= until + FOLLOWED_WITHIN_US:
             until = at
         elif row["node_name"] == election.previous:
-            back = _return_of(log, election, until + AFTER_US, at)
+            back = _return_of(log, until + AFTER_US, at)
             break
     return Span(_shown_since_us(log, election), until + AFTER_US, _lost_us(election), back)
 
 
-def _return_of(log: Source, election: Election, since_us: int, at_us: int) -> tuple[int, int]:
+def _return_of(log: Source, since_us: int, at_us: int) -> tuple[int, int]:
     """From when until when the lost leader comes back, which follows the new one at ``at_us``."""
     ended = ("healed", "resumed", "restarted")
     faults = log.filter("fault", since_us=max(since_us, at_us - LONGEST_US), until_us=at_us)

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ..history.elections import Election
 from ..history.faults import Fault
-from .messages import Row
+from ..history.fields import Row
 
 
 class Source(Protocol):

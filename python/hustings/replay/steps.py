@@ -9,6 +9,7 @@ from typing import Any
 
 from ..history.elections import Election
 from ..history.faults import LINK_FAULTS, Fault, fault_word
+from ..history.fields import Row
 from ..history.ordering import natural_order
 from .logs import find_appended, find_overwritten
 from .messages import Recording
@@ -16,7 +17,6 @@ from .sides import in_force, sides_at
 from .unwon import Unwon
 from .voters import Voters
 
-Row = dict[str, Any]
 Part = str | list[str]
 """Words, or the name of a node in a list of its own: names are users' text."""
 

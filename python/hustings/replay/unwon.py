@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from ..history.elections import LAPSE_US, Election
 from ..history.faults import Fault
-from .messages import Row
+from ..history.fields import Row
 from .sides import in_force
 
 TOGETHER_US = 1_500_000

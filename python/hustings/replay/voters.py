@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from ..history.faults import fault_word
+from ..history.fields import Row
 
-Row = dict[str, Any]
 Voter = dict[str, Any]
 Change = tuple[str, str, Any]
 """Name, what of it, and what that is from now on."""

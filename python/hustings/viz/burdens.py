@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from ..history.ordering import natural_order
 from . import fitting, style
 from .gaps import mark_gaps
-from .story import Story, log_of, story_of_faults
+from .story import Story, nonempty_log_of, story_of_faults
 from .troubles import Troubles
 
 if TYPE_CHECKING:
@@ -37,9 +37,7 @@ def load(obj: Any, ax: Axes | None = None) -> Axes:
     Raises:
         ValueError: there are no events, or too many nodes.
     """
-    log = log_of(obj)
-    if not len(log):
-        raise ValueError("there are no events yet: nothing to draw")
+    log = nonempty_log_of(obj)
     # A simulated cluster comes together before its work begins.
     start = max(log[0]["at_us"], int(log._layout.began_s * 1e6))
     end = max((log[-1]["at_us"] - start) / 1e6, 1e-3)

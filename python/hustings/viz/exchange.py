@@ -6,10 +6,11 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ..history.events import EventLog
 from ..history.faults import LINK_FAULTS, Fault
+from ..history.fields import Row
 from ..history.ordering import natural_order
 from ..replay.messages import TYPICAL_US, infer
 from ..replay.sides import in_force
@@ -17,8 +18,6 @@ from ..replay.voters import Voters
 from ..simulation.recorded import Message, message_table
 from . import style
 from .windows import Window, batches
-
-Row = dict[str, Any]
 
 MAX_LANES = 15
 MAX_MESSAGES = 1_000

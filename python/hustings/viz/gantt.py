@@ -194,21 +194,8 @@ class Attempt:
     """The task had begun before, elsewhere or here."""
 
 
-def read_attempts(obj: Any) -> list[Attempt]:
-    """The attempts in a simulated run, or in rows of a history of tasks, in order of their begin.
-
-    Args:
-        obj: what has ``task_rows``, or such rows: mappings with ``at_us``, ``kind``, ``task``, and
-            ``node`` and ``token`` where ``kind`` is ``"started"`` or ``"ended"``.
-
-    Raises:
-        TypeError: it is neither.
-        ValueError: nothing began.
-    """
-    return _attempts_in(_rows_of(obj), _log(obj))
-
-
 def _attempts_in(rows: Sequence[Mapping[str, Any]], log: EventLog) -> list[Attempt]:
+    """Return the attempts in the rows of a history of tasks, in order of their begin."""
     if not rows:
         raise ValueError("no task began: nothing to draw")
     first = min(int(row["at_us"]) for row in rows)

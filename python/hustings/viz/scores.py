@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from itertools import groupby, pairwise
 from typing import TYPE_CHECKING, Any
@@ -114,14 +114,9 @@ def _mark_losses(ax: Axes, time: style.TimeAxis, story: Story) -> list[Any]:
 def _draw_reign(ax: Axes, time: style.TimeAxis, lane: Lane, end: float) -> None:
     """The leader's line again, thick, as long as it led."""
     columns = _columns(lane.scores, end)
-    place = 0
+    times = [column[0] for column in columns]
     for since, until, _ in lane.led:
-        while place < len(columns) and columns[place][0] <= since:
-            place += 1
-        begin = max(0, place - 1)
-        while place < len(columns) and columns[place][0] <= until:
-            place += 1
-        held = columns[begin:place]
+        held = columns[max(0, bisect_right(times, since) - 1) : bisect_right(times, until)]
         if held:
             ax.step(
                 [time.x(at) for at in (max(since, held[0][0]), *(c[0] for c in held[1:]), until)],
@@ -199,7 +194,7 @@ def _longest_held(held: list[tuple[float, str]], end: float) -> list[tuple[float
 
 def _draw_moves(ax: Axes, time: style.TimeAxis, story: Story, top: float) -> None:
     """A line for each change of leader: solid for a handover, dotted where one was lost."""
-    moves = [e for e in story.elections if e.previous is not None]
+    moves = [e for e in story.log.elections() if e.previous is not None]
     room = fitting.points_wide(ax) / max(len(moves), 1)
     placed = -0.01 * story.end
     for election in moves:

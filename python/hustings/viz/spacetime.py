@@ -15,7 +15,7 @@ from ..simulation.recorded import CALLS, Message
 from . import style, windows
 from .exchange import STEAL, Exchange, collect, inferred_messages, us, with_silences
 from .rows import Label, Moment, Rows
-from .story import log_of
+from .story import nonempty_log_of
 from .windows import Window
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ def messages(
         ValueError: There is nothing to draw, or more than 1000 messages or 15 nodes.
     """
     obj = obj.run if isinstance(obj, Replay) and obj.run is not None else obj
-    log, run = _log_of(obj), obj if isinstance(obj, Run) else None
+    log, run = nonempty_log_of(obj), obj if isinstance(obj, Run) else None
     drawn = {*_check_calls(calls), *(["Append"] if append else [])}
     drawn |= {STEAL} if "AssignTask" in drawn else set()
     is_timed = since_s is not None or until_s is not None
@@ -121,13 +121,6 @@ def messages(
     if ax is None:
         style.pyplot().gcf().set_figwidth(max(WIDTH, 0.8 * len(exchange.names)))
     return axes
-
-
-def _log_of(obj: Any) -> EventLog:
-    log = log_of(obj)
-    if not len(log):
-        raise ValueError("there are no events yet: nothing to draw")
-    return log
 
 
 def _check_calls(calls: Iterable[str]) -> list[str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..history.elections import Election, Handover
+from ..history.elections import Election
 from ..history.events import EventLog
 from ..history.faults import Fault
 from ..history.ordering import natural_order
@@ -47,8 +47,6 @@ class Story:
     lanes: dict[str, Lane]
     nodes: int
     """All nodes; those without a lane had no part in what is drawn."""
-    elections: list[Election]
-    handovers: list[Handover]
     faults: list[Fault]
 
     def at(self, us: float) -> float:
@@ -96,11 +94,16 @@ def as_group(obj: Any) -> Any:
     return NodeGroup(obj) if is_list else obj
 
 
+def nonempty_log_of(obj: Any) -> EventLog:
+    """Like ``log_of``. Raises ``ValueError`` if there are no events."""
+    if not (log := log_of(obj)):
+        raise ValueError("there are no events yet: nothing to draw")
+    return log
+
+
 def tell_story(obj: Any) -> Story:
     """Raises ``ValueError`` where there is nothing to draw, or too much."""
-    log = log_of(obj)
-    if not len(log):
-        raise ValueError("there are no events yet: nothing to draw")
+    log = nonempty_log_of(obj)
     # A leader may have died before anybody read what it wrote.
     known = {*log.nodes, *(reign.leader for reign in log.reigns())}
     known |= {fault.node for fault in log.faults() if not fault.is_injected}
@@ -117,8 +120,6 @@ def tell_story(obj: Any) -> Story:
         end=max((end_us - start) / 1e6, 1e-3),
         lanes=lanes,
         nodes=len(known),
-        elections=log.elections(),
-        handovers=log.handovers(),
         faults=log.faults(),
     )
     _collect_marks(story)
@@ -136,7 +137,7 @@ def tell_story(obj: Any) -> Story:
 def story_of_faults(log: EventLog, names: Sequence[str], start_us: int, end: float) -> Story:
     """Return a story that has only lanes, from the top down, and the faults within its time."""
     lanes = {name: Lane(name, len(names) - 1 - i) for i, name in enumerate(names)}
-    story = Story(log, start_us, end, lanes, len(names), [], [], [])
+    story = Story(log, start_us, end, lanes, len(names), [])
     story.faults = [x for x in log.faults() if story.span(x)[0] <= story.span(x)[1] + 1e-6]
     return story
 
@@ -181,7 +182,7 @@ def _collect_reigns(story: Story) -> None:
 def change_to_enlarge(story: Story) -> Election | None:
     """The change of leader worth a closer look: the last failover after a kill, else the last
     failover, else the last handover."""
-    found = [e for e in story.elections if e.duration_s is not None]
+    found = [e for e in story.log.elections() if e.duration_s is not None]
     killed = {fault.node for fault in story.faults_of("killed", "crashed")}
     failovers = [e for e in found if e.cause == "failover"]
     after_kill = [e for e in failovers if e.previous in killed]

@@ -62,15 +62,10 @@ HATCHES = ("", "///", "...", "\\\\\\", "xxx", "---", "|||")
 the colours, so that combinations repeat late."""
 
 
-def colour(number: int) -> str:
-    """The colour of the n-th curve."""
-    return COLOURS[number % len(COLOURS)]
-
-
 def curve(number: int) -> Look:
     """The colour, dashes and marker of the n-th curve."""
     dashes, marker = DASHES[number % len(DASHES)], MARKERS[number % len(MARKERS)]
-    return {"color": colour(number), "linestyle": dashes, "marker": marker}
+    return {"color": COLOURS[number % len(COLOURS)], "linestyle": dashes, "marker": marker}
 
 
 def area(name: str, number: int) -> Look:
@@ -120,9 +115,8 @@ def pyplot() -> Any:
 
 def new_axes(height: float, width: float = WIDTH) -> Axes:
     """Axes of a figure of their own."""
-    _, ax = pyplot().subplots(figsize=(width, height), layout="constrained")
-    drawn: Axes = ax
-    return drawn
+    ax: Axes = pyplot().subplots(figsize=(width, height), layout="constrained")[1]
+    return ax
 
 
 def plain(ax: Axes, grid: str = "x") -> None:

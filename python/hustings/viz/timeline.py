@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Any
 
 from . import fitting, style
@@ -72,6 +73,7 @@ class Timeline:
 
     def __init__(self, story: Story, ax: Axes) -> None:
         self.story = story
+        self.elections = story.log.elections()
         self.ax = ax
         self.time = style.TimeAxis(story.end)
         self.x = self.time.x
@@ -100,7 +102,7 @@ class Timeline:
             handles.append(style.patch(label, color="#555555", alpha=0.2))
         shown, nodes = len(self.story.lanes), self.story.nodes
         counts = [style.count(nodes, "node") if shown == nodes else f"{shown} of {nodes} nodes"]
-        counts.append(style.count(len(self.story.elections), "election"))
+        counts.append(style.count(len(self.elections), "election"))
         if not any(lane.led for lane in self.story.lanes.values()):
             style.say_why_empty(self.ax, "nobody led in this time")
         style.title(self.ax, f"Who led when: {', '.join(counts)}")
@@ -179,8 +181,8 @@ class Timeline:
 
     def _marks(self) -> list[Any]:
         """Draw the steps of elections on their lanes; near ones are one larger mark."""
-        dense = len(self.story.elections) * ROOM > self.points
-        crowded = len(self.story.elections) * ROOM > 6 * self.points
+        dense = len(self.elections) * ROOM > self.points
+        crowded = len(self.elections) * ROOM > 6 * self.points
         size = min(7.0, max(4.0, 0.4 * self.lane_points)) * (0.75 if dense else 1.0)
         gap = self.seconds(1.3 * size)
         handles = []
@@ -213,8 +215,8 @@ class Timeline:
     def _changes(self) -> list[Any]:
         """An arrow for each handover, a thin line for each failover."""
         handles: list[Any] = []
-        lanes = self.story.lanes
-        begun = [h for h in self.story.handovers if h.from_node in lanes and h.to_node in lanes]
+        lanes, handovers = self.story.lanes, self.story.log.handovers()
+        begun = [h for h in handovers if h.from_node in lanes and h.to_node in lanes]
         done = [h for h in begun if h.outcome == "done"]
         vain = [h for h in begun if h.outcome != "done"]
         for some, line, label in ((done, "-", "hands over"), (vain, ":", "hands over in vain")):
@@ -225,7 +227,7 @@ class Timeline:
             if some:
                 look: style.Look = {"color": style.INK, "linewidth": 1.2, "linestyle": line}
                 handles.append(style.line(label, marker=">", markersize=5, **look))
-        failovers = [e for e in self.story.elections if e.cause == "failover"]
+        failovers = [e for e in self.elections if e.cause == "failover"]
         for election in failovers if len(failovers) <= BATONS else ():
             old, new = lanes.get(election.previous or ""), lanes.get(election.leader)
             if old is not None and new is not None and old is not new:
@@ -252,11 +254,5 @@ class Timeline:
 
 def _in_vain(campaigns: list[float], lane: Lane) -> list[float]:
     """The campaigns that no reign followed at once: a won one is where a bar begins."""
-    begins = sorted(since for since, _, _ in lane.led)
-    vain, place = [], 0
-    for at in campaigns:
-        while place < len(begins) and begins[place] < at:
-            place += 1
-        if place == len(begins) or begins[place] - at > 0.5:
-            vain.append(at)
-    return vain
+    begins = [*sorted(since for since, _, _ in lane.led), math.inf]
+    return [at for at in campaigns if begins[bisect_left(begins, at)] - at > 0.5]

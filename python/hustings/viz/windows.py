@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import takewhile
-from typing import Any
 
 from .._base.numbers import whole
 from ..errors import ConfigError
 from ..history.events import EventLog, Steal
+from ..history.fields import Row
 from ..replay.scenes import FOLLOWED_WITHIN_US, choose, spans_of
 from ..replay.unwon import Unwon
 from ..simulation.recorded import Message
 from . import style
-
-Row = dict[str, Any]
 
 HORIZON_US = 2_000_000
 """Rows so far from a term's decision belong to another search, unless the timers are slower."""

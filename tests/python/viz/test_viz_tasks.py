@@ -12,7 +12,7 @@ import hustings as hs
 from fault_tasks import wait_here
 from harness import eventually
 from hustings.history.attempts import task_rows
-from hustings.viz.gantt import read_attempts
+from hustings.viz import gantt
 from legibility import check_legible
 
 
@@ -63,6 +63,7 @@ def test_steals_are_arrows_from_victim_to_thief() -> None:
     assert len(ax.patches) == len(pairs)
 
 
+@pytest.mark.slow
 def test_a_live_cluster_has_a_map_too(cluster: hs.Cluster) -> None:
     assert title(hs.viz.map(cluster)) == "Where nodes stand: 3 nodes"
     assert "steals between" in title(hs.viz.steals(cluster))
@@ -86,6 +87,10 @@ def test_what_cannot_be_drawn_is_refused(
         draw(obj)
 
 
+def read_attempts(obj):
+    return gantt._attempts_in(gantt._rows_of(obj), obj.events)
+
+
 @pytest.mark.slow
 def test_the_tasks_of_a_live_cluster_are_drawn_on_the_nodes_that_ran_them() -> None:
     places = {"n1": (0, 0), "n2": (1, 0), "n3": (0, 1)}
@@ -107,6 +112,7 @@ def test_an_attempt_ends_when_its_node_is_killed() -> None:
     assert max(attempt.until_s for attempt in lost) <= 1
 
 
+@pytest.mark.slow
 def test_tasks_that_only_waited_on_a_killed_node_are_not_drawn(gate: Any) -> None:
     config = hs.Config.ci(placement="random", steal=hs.StealPolicy(per_task=0))
     with hs.Cluster.local(2, voters=1, slots=1, config=config) as cluster:
