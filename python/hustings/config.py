@@ -251,23 +251,19 @@ class Config(_Section):
             if name in from_environment:
                 raise ConfigError(f"environment variable {_variable(name)}: {error}") from None
             raise ConfigError(f"{os.environ[_PREFIX + 'CONFIG']}: {error}") from None
-        object.__setattr__(self, "profile", str(profile or "lan"))
-        object.__setattr__(self, "_resolved", dict(resolved))
-        for name in _TEXTS:
-            object.__setattr__(self, name, str(resolved[name]))
-        object.__setattr__(self, "assign_reach", float(resolved["assign_reach"]))
-        for name in _SWITCHES:
-            object.__setattr__(self, name, bool(resolved[name]))
-        distances = distances_from_text(str(resolved["distances"]))
-        object.__setattr__(self, "distances", distances)
-        for name, cls in _SECTIONS.items():
-            object.__setattr__(self, name, _section(cls, name, resolved))
+        own = vars(self)  # the class is frozen
+        own.update(profile=str(profile or "lan"), _resolved=dict(resolved))
+        own.update({name: str(resolved[name]) for name in _TEXTS})
+        own["assign_reach"] = float(resolved["assign_reach"])
+        own.update({name: bool(resolved[name]) for name in _SWITCHES})
+        own["distances"] = distances_from_text(str(resolved["distances"]))
+        own.update({name: _section(cls, name, resolved) for name, cls in _SECTIONS.items()})
         defaults = _core.resolve_config(str(self.profile), {})
         changed = {name for name, value in resolved.items() if value != defaults[name]}
         ineffective.warn(changed, *ineffective.switched_off(resolved))
         # The environment and the file are for the whole process, so they need not fit each use.
         faults = {"faults"} if self.faults else set()
-        object.__setattr__(self, "_arguments", changed & given.keys() | faults)
+        own["_arguments"] = changed & given.keys() | faults
 
     def _warn_unused(self, *rules: ineffective.Rule, has_score_fn: bool = False) -> None:
         """Warn of the arguments that have no effect where this configuration is used."""
@@ -572,11 +568,10 @@ def distances_to_text(value: object) -> str:
 def distances_from_json(text: str) -> str:
     """The text for the core out of ``[["a", "b", 3], ...]``, as the environment has it."""
     try:
-        return distances_to_text(parse_json(text))
+        rows = parse_json(text)
     except ValueError as error:
-        if isinstance(error, ConfigError):
-            raise
         raise ConfigError(f'distances: {error}; give [["a", "b", 3], ...]') from None
+    return distances_to_text(rows)
 
 
 def distances_from_text(text: str) -> dict[tuple[str, str], float]:

@@ -337,10 +337,6 @@ class TaskTimeoutError(TaskError, TimeoutError):
     started within its ``queue_timeout``; or it had no outcome by its ``deadline``."""
 
 
-MAX_RETRY_S = MAX_S
-"""The longest a task may ask to wait."""
-
-
 class Retry(TaskError):
     """Raised by a task that shall be tried again: ``raise hs.Retry(in_=60)``.
 
@@ -358,10 +354,9 @@ class Retry(TaskError):
             raise TypeError(f"reason={reason!r}: give text; the time goes by name, in_={reason!r}")
         if in_ is not None:
             in_ = as_seconds("in_", in_)
-            if not 0 <= in_ <= MAX_RETRY_S:
+            if not 0 <= in_ <= MAX_S:
                 raise ValueError(
-                    f"{show('in_', in_)}: give seconds, at least 0 and at most {MAX_RETRY_S:.0f}, "
-                    "or None"
+                    f"{show('in_', in_)}: give seconds, at least 0 and at most {MAX_S:.0f}, or None"
                 )
         super().__init__(reason)
         self.in_ = in_

@@ -30,8 +30,6 @@ MAX_VARIANTS = 16
 """Sets of options that are remembered for a task."""
 _OF_ONE_CALL = frozenset({"task_id", "traceparent"})
 """Options that differ with every call."""
-MAX_TIMEOUT_S = MAX_S
-"""The longest of all times of a task."""
 MAX_CONCURRENCY = 100_000
 """The most calls that share a slot."""
 MAX_RETRIES = 1_000_000

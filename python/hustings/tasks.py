@@ -28,7 +28,7 @@ from typing import (
     overload,
 )
 
-from ._base.durations import Duration
+from ._base.durations import MAX_S, Duration
 from ._base.imports import asyncio
 from ._base.warning import warn
 from ._client.current import current_cluster, has_local_cluster
@@ -45,7 +45,7 @@ from ._inspect.names import (
 )
 from ._serialization import typed
 from .errors import ConfigError
-from .options import MAX_TIMEOUT_S, RETRY_RULES, TaskOptions, Variants, check_key, check_names
+from .options import RETRY_RULES, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
     from ._client.binding import Bound
@@ -413,7 +413,7 @@ def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
         if checked.workflow and isinstance(wrapped, FunctionType):
             setattr(wrapped, WORKFLOW_MARK, checked.to_json())
         if pace is not None and made.__module__ == "__main__" and has_local_cluster():
-            warn_never_runs(made.name, stacklevel=3)
+            warn_never_runs(made.name)
         return made
 
     return make if fn is None else make(fn)
@@ -475,9 +475,7 @@ def chunked(inner: Task[..., R], chunksize: int) -> Task[..., list[R]]:
             "many calls start in a second. Leave out chunksize="
         )
     made, timeout = chunk_task(ChunkCall(inner), inner), inner._options.timeout
-    return (
-        made if timeout is None else made.options(timeout=min(timeout * chunksize, MAX_TIMEOUT_S))
-    )
+    return made if timeout is None else made.options(timeout=min(timeout * chunksize, MAX_S))
 
 
 def chunk_task(run: Callable[..., Any], inner: Task[..., Any]) -> Task[..., Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
@@ -73,12 +72,7 @@ class RandomFailures:
 
 
 def _seconds(name: str, value: object) -> float:
-    if (
-        isinstance(value, bool)
-        or not isinstance(value, (int, float))
-        or not math.isfinite(value)
-        or not MIN_S <= value <= MAX_S
-    ):
+    if isinstance(value, bool) or not (isinstance(value, (int, float)) and MIN_S <= value <= MAX_S):
         raise ConfigError(f"{name}={value!r}: give seconds from {MIN_S:g} to {MAX_S:g}")
     return float(value)
 
@@ -95,7 +89,5 @@ def _kinds(value: object) -> tuple[str, ...]:
         raise ConfigError(f"kinds=(): give at least one of {', '.join(KINDS)}")
     return tuple(dict.fromkeys(kinds))
 
-
-__all__ = ["DISK_KINDS", "KINDS", "SIMULATED_KINDS", "RandomFailures"]
 
 pin_module(__name__, "hustings._local.failures")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 import uuid
-import warnings
 from functools import cached_property
 from typing import Any
 
 from .. import _core
-from ..errors import ConfigError, HustingsWarning, TaskNotFoundError, did_you_mean
+from .._base.warning import warn
+from ..errors import ConfigError, TaskNotFoundError, did_you_mean
 from ..history.tasks import TaskEvent, build_history
 from ..options import task_id_bytes
 
@@ -41,8 +41,7 @@ class KeptTasks:
         if state is not None and state not in _STATES:
             raise ConfigError(f"state={state!r}: no such state{did_you_mean(state, _STATES)}")
         if (kept := len(self._by_id)) < self._listed.total:
-            text = f"only the latest {kept} of {self._listed.total} tasks are kept"
-            warnings.warn(text, HustingsWarning, stacklevel=3)
+            warn(f"only the latest {kept} of {self._listed.total} tasks are kept")
         return [
             dict(task)
             for task, _ in self._by_id.values()

@@ -266,11 +266,10 @@ def check_map(chunksize: object, buffersize: object, options: TaskOptions) -> No
     for name in ("task_id", "key"):
         if getattr(options, name) is not None:
             raise ConfigError(f"map: {name}= belongs to one call, and would make all calls one")
-    for name, value, low in (("chunksize", chunksize, 1), ("buffersize", buffersize, 1)):
-        if value is None and name == "buffersize":
-            continue
+    sizes = {"chunksize": chunksize} | ({} if buffersize is None else {"buffersize": buffersize})
+    for name, value in sizes.items():
         if isinstance(value, bool) or not isinstance(value, int):
-            raise TypeError(f"{name}={value!r}: give a whole number, at least {low}")
-        if value < low or (name == "chunksize" and value > MAX_CHUNK):
-            bound = f"from {low} to {MAX_CHUNK}" if name == "chunksize" else f"at least {low}"
+            raise TypeError(f"{name}={value!r}: give a whole number, at least 1")
+        if value < 1 or (name == "chunksize" and value > MAX_CHUNK):
+            bound = f"from 1 to {MAX_CHUNK}" if name == "chunksize" else "at least 1"
             raise ValueError(f"{name}={value!r}: give a whole number {bound}")

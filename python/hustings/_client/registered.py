@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import warnings
 import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from ..errors import HustingsWarning
+from .._base.warning import warn
 
 if TYPE_CHECKING:
     from .._serialization.capture.script import FunctionSnapshot
@@ -28,12 +27,10 @@ class Registration:
         """Warn once if the nodes run something other than what the script has now."""
         if not self._has_warned and not self._copy.is_current():
             self._has_warned = True
-            warnings.warn(
+            warn(
                 f"{self.name!r} runs with its globals as they were when it was registered, and the "
                 "script has changed or defined one since; register it again, or pass the value as "
-                "an argument",
-                HustingsWarning,
-                stacklevel=2,
+                "an argument"
             )
 
 

@@ -8,7 +8,6 @@ import importlib
 import os
 import sys
 import threading
-import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from pathlib import Path
@@ -16,11 +15,12 @@ from types import ModuleType
 from typing import Any
 
 from .. import _core
+from .._base.warning import warn
 from .._inspect import project
 from .._inspect.modules import place_of
 from .._inspect.names import find
 from .._serialization.codec import encode_call
-from ..errors import ConfigError, HustingsWarning, NoQuorumError
+from ..errors import ConfigError, NoQuorumError
 from ..tasks import Task
 from .schedules import warn_never_runs
 
@@ -54,11 +54,9 @@ def import_tasks(modules: Sequence[str]) -> dict[str, str]:
         for task, reference in _tasks_behind(name):
             known = found.setdefault(task, reference)
             if known != reference:
-                warnings.warn(
+                warn(
                     f"--tasks {name}: the name {task!r} means {known} and {reference}; the last "
-                    "one is run: give one of them another name",
-                    HustingsWarning,
-                    stacklevel=2,
+                    "one is run: give one of them another name"
                 )
                 found[task] = reference
     return found
@@ -96,7 +94,7 @@ def warn_of_undeclared(modules: Sequence[str]) -> None:
         return
     for value in list(vars(main).values()):
         if _is_a(value, Task) and value.pace is not None and value.__module__ == "__main__":
-            warn_never_runs(value.name, stacklevel=4)
+            warn_never_runs(value.name)
 
 
 def register(
@@ -222,6 +220,3 @@ def _tasks_in(module: ModuleType) -> Iterator[tuple[str, str]]:
 def _is_a(value: object, kind: type) -> bool:
     # isinstance() asks the value, which wakes lazy objects such as settings and connections.
     return issubclass(type(value), kind)
-
-
-__all__ = ["check_modules", "declare_schedules", "import_tasks", "register"]

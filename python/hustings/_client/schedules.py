@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import uuid
-import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 
 from .._base.durations import MAX_S, Duration, as_seconds, show
-from ..errors import ConfigError, HustingsWarning, did_you_mean
+from .._base.warning import warn
+from ..errors import ConfigError, did_you_mean
 
 if TYPE_CHECKING:
     from .. import _core
@@ -25,15 +25,12 @@ WORDS = ("every", "cron", "tz", "catch_up", "overlap")
 _FAR_MS = 253_402_300_000_000
 """The year 9999, in milliseconds since 1970: a time that never comes."""
 
-Every = Duration
-"""``"15m"``, ``"1h30m"``, seconds or a ``timedelta``."""
-
 
 @dataclass(frozen=True)
 class Pace:
     """The timing of a schedule. Raises ``ConfigError``; the node parses cron patterns."""
 
-    every: Every | None = None
+    every: Duration | None = None
     cron: str | None = None
     tz: str | None = None
     catch_up: str = "once"
@@ -77,18 +74,16 @@ def take_pace(options: dict[str, Any]) -> Pace | None:
     return Pace(**given) if given else None
 
 
-def warn_never_runs(name: str, stacklevel: int) -> None:
+def warn_never_runs(name: str) -> None:
     """Warn of a periodic task of a script, which no node of its local cluster imports."""
-    warnings.warn(
+    warn(
         f"task {name!r} has every= or cron=, which only counts in a module that the nodes import: "
         "move it to one and give Node or Cluster.local(tasks=[...]), or call "
-        "cluster.schedule(...) instead",
-        HustingsWarning,
-        stacklevel=stacklevel,
+        "cluster.schedule(...) instead"
     )
 
 
-def _seconds(every: Every) -> float:
+def _seconds(every: Duration) -> float:
     try:
         seconds = as_seconds("every", every)
     except TypeError as error:
@@ -187,6 +182,3 @@ def find_schedule(schedules: list[Schedule], name: str) -> Schedule:
             return schedule
     hint = did_you_mean(name, [schedule.name for schedule in schedules])
     raise ConfigError(f"no schedule {name!r}{hint}")
-
-
-__all__ = ["Pace", "Schedule"]

@@ -41,12 +41,8 @@ class StdFuture(concurrent.futures.Future[R]):
             _core.call_paused(functools.partial(self._wait_here, timeout))
 
     def _wait_here(self, timeout: float | None) -> None:
-        try:
-            with self._condition:
-                self._condition.wait_for(self.done, timeout)
-        except KeyboardInterrupt as interrupt:
-            interrupts.explain(interrupt)
-            raise
+        with interrupts.explained(), self._condition:
+            self._condition.wait_for(self.done, timeout)
 
     def add_done_callback(self, fn: Callable[[concurrent.futures.Future[R]], object]) -> None:
         """Calls ``fn(future)`` when it is done.

@@ -7,7 +7,6 @@ import functools
 import itertools
 import time
 import uuid
-import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sized
 from types import FunctionType
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.tracing import current
+from .._base.warning import warn
 from .._inspect.digests.hashing import hash_of, utf8
 from .._serialization.calls import Series, are_passive, digest_of
 from .._serialization.codec import encode_value
@@ -23,7 +23,6 @@ from .._serialization.parts import Ref
 from ..errors import (
     ConfigError,
     HustingsError,
-    HustingsWarning,
     TaskNotFoundError,
 )
 from ..future import gather
@@ -40,7 +39,7 @@ from .map_results import Results, check_map, chunks
 from .naming import default_name
 from .option_types import CallOptions, MapOptions, Unpack
 from .prepared import MAX_CACHED as MAX_CACHED, Prepared
-from .schedules import Every, Pace, Schedule, build_schedule, find_schedule
+from .schedules import Pace, Schedule, build_schedule, find_schedule
 from .stream import Stream, check_stream
 from .waiting import Deadline
 
@@ -282,19 +281,15 @@ class BaseCluster:
         # All chunks get the globals of the first, whatever the script does while they are sent.
         series, trace = Series((), how["buffersize"]), current() or ""
 
-        def submit(chunk: tuple[Any, ...]) -> _core.Future[Any]:
+        def submit(called: Task[..., Any], shared: Series | None, call: Any) -> _core.Future[Any]:
             self._has_submitted = True
-            send, payload = self._bind(task).pack(task, chunk, {}, series)
+            send, payload = self._bind(called).pack(called, call, {}, shared)
             return send(payload, traceparent=trace)
 
-        def submit_single(call: tuple[Any, ...]) -> _core.Future[Any]:
-            self._has_submitted = True
-            send, payload = self._bind(inner).pack(inner, call, {})
-            return send(payload, traceparent=trace)
-
+        submit_single = functools.partial(submit, inner, None)
         interrupt = functools.partial(self._cancel_many, kill=self._is_local)
         results: AutoResults[Any] = AutoResults(
-            submit,
+            functools.partial(submit, task, series),
             (),
             cancel=self._cancel_many,
             chunked=True,
@@ -348,7 +343,7 @@ class BaseCluster:
         fn: Callable[..., Any] | str,
         /,
         *args: Any,
-        every: Every | None = None,
+        every: Duration | None = None,
         cron: str | None = None,
         tz: str | None = None,
         catch_up: str = "once",
@@ -396,11 +391,9 @@ class BaseCluster:
                 has_arguments if known["declared"] else known["call_digest"] not in (b"", digest)
             )
             if known["name"] == name and is_other:
-                warnings.warn(
+                warn(
                     f"schedule {name!r} exists with other arguments, and is replaced; to keep "
-                    "both, give each a name=",
-                    HustingsWarning,
-                    stacklevel=3,
+                    "both, give each a name="
                 )
 
     def schedules(self) -> list[Schedule]:

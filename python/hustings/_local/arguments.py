@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 import os
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from typing import TYPE_CHECKING, ClassVar, TypeAlias, TypeVar
 
 from .. import _core
 from .._base.numbers import plain, whole
-from ..errors import ConfigError, HustingsWarning
+from .._base.warning import warn
+from ..errors import ConfigError
 from .node_spec import NodeSpec
 
 Position: TypeAlias = "tuple[float, float] | tuple[float] | float"
@@ -90,7 +90,6 @@ def check_data_dir(value: object) -> str | None:
 
 def check_slots(value: object, least: int = 1) -> int:
     """Slots are a whole number from ``least`` to ``MAX_SLOTS``."""
-    value = plain(value)
     return whole("slots", value, least, MAX_SLOTS)
 
 
@@ -111,11 +110,9 @@ def check_voters(voters: object, most: int) -> int:
             f"voters={voters!r}: give a whole number from 1 to {most}; 3 or 5 is usual"
         )
     if voters % 2 == 0:
-        warnings.warn(
+        warn(
             f"voters={voters} is even: it survives no more failures than {voters - 1} and needs "
-            "more votes",
-            HustingsWarning,
-            stacklevel=4,
+            "more votes"
         )
     return voters
 
@@ -170,5 +167,4 @@ def _check_assignment(name: str) -> None:
             f"{name} cannot be assigned: a node's settings are fixed when it is made. {remedy}"
         )
     if near := difflib.get_close_matches(name, sorted(known), 1, _RESEMBLANCE):
-        text = f"{name} has no effect on a node, and its setting {near[0]} cannot be assigned"
-        warnings.warn(text, HustingsWarning, stacklevel=3)
+        warn(f"{name} has no effect on a node, and its setting {near[0]} cannot be assigned")

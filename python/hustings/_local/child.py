@@ -19,7 +19,7 @@ from .._base import logs, relay
 from .._platform import processes
 from ..errors import HustingsError, StoppedError
 from .node_spec import NodeSpec
-from .runners import node_argv, package_env, python_path
+from .runners import package_env, python_path, runner_argv
 from .scoring import ScoreFn
 
 START_TIMEOUT_S = 60.0
@@ -50,7 +50,7 @@ class ChildNode:
         read, write = os.pipe()
         try:
             self._process = subprocess.Popen(
-                node_argv(write),
+                [*runner_argv("hustings._local.node_main"), str(write)],
                 stdin=subprocess.PIPE,
                 pass_fds=(write,),
                 env={**os.environ, **package_env()},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -85,13 +86,8 @@ class LinkFaults:
             if name in seen:
                 raise ConfigError(f"partition: {name!r} is in two groups; each node has one side")
             seen.add(name)
-        pairs = [
-            (a, b)
-            for i, ours in enumerate(names)
-            for theirs in names[:i] + names[i + 1 :]
-            for a in ours
-            for b in theirs
-        ]
+        sides = itertools.permutations(names, 2)
+        pairs = [(a, b) for ours, theirs in sides for a in ours for b in theirs]
         note = "partitioned: " + " | ".join(" ".join(group) for group in names)
         self._change(pairs, note, cut=True)
 
@@ -253,18 +249,12 @@ class LinkFaults:
     def _name(self, node: AnyNode) -> str:
         return resolve(node, self._nodes()).name
 
-    def _pair(self, source: AnyNode, target: AnyNode) -> tuple[str, str]:
-        pair = (self._name(source), self._name(target))
-        if pair[0] == pair[1]:
-            raise ConfigError(f"{pair[0]} -> {pair[1]}: a node's words to itself cannot be broken")
-        return pair
-
     def _pairs(self, source: AnyNode | None, target: AnyNode | None) -> list[tuple[str, str]]:
-        if source is not None and target is not None:
-            return [self._pair(source, target)]
-        names = list(self._ids())
-        sources = names if source is None else [self._name(source)]
-        targets = names if target is None else [self._name(target)]
+        sources = list(self._ids()) if source is None else [self._name(source)]
+        targets = list(self._ids()) if target is None else [self._name(target)]
+        if source is not None and target is not None and sources == targets:
+            name = sources[0]
+            raise ConfigError(f"{name} -> {name}: a node's words to itself cannot be broken")
         return [(a, b) for a in sources for b in targets if a != b]
 
     def _ids(self) -> dict[str, tuple[str, str]]:

@@ -19,6 +19,7 @@ import threading
 from typing import Any
 
 from .._platform.processes import die_with_stdin
+from .._platform.signals import SignalWaiter, exit_after
 
 LINE_LIMIT = 64 << 20
 """The longest line read from the parent; a synthetic load trace is the largest part of it."""
@@ -33,7 +34,6 @@ def main() -> int:
     sys.path[:] = [str(p) for p in options.pop("sys_path", sys.path)]
     from .. import _core
     from .._base import logs
-    from .._platform.signals import SignalWaiter
     from ..errors import HustingsError
     from .node_spec import NodeSpec, create_native, start_scoring
 
@@ -58,14 +58,16 @@ def main() -> int:
         node.abort()
         return 3
     logs.listeners.append(_pass_on_failures)
-    _hold_tether(node)
+    # This process ends when stdin is closed: by the kernel where it can, by a thread anywhere.
+    threading.Thread(target=_watch_stdin, args=(node,), name="hustings-tether", daemon=True).start()
+    die_with_stdin()
     signal.signal(signal.SIGUSR1, lambda *_: _end_with_runners(node))
     node.enter(**entry)
     node.notify_failure(waiter.descriptor)
     if waiter.wait() == 0:  # the node ended by itself
         print(f"hustings: node {spec.name}: {node.failure}", file=sys.stderr, flush=True)
         return 1
-    waiter.on_next(lambda: _end_at_once(node))
+    waiter.on_next(lambda: exit_after(node.abort))
     whole = node.stop()
     waiter.finish()
     return 0 if whole else 3
@@ -96,16 +98,10 @@ def _answer(value: object) -> None:
         out.write(json.dumps(value) + "\n")
 
 
-def _hold_tether(node: Any) -> None:
-    """Ends this process when stdin is closed: by the kernel where it can, by a thread anywhere."""
-    threading.Thread(target=_watch_stdin, args=(node,), name="hustings-tether", daemon=True).start()
-    die_with_stdin()
-
-
 def _watch_stdin(node: Any) -> None:
     while os.read(0, 4096):
         pass
-    _end_at_once(node)
+    exit_after(node.abort)
 
 
 def _end_with_runners(node: Any) -> None:
@@ -115,14 +111,7 @@ def _end_with_runners(node: Any) -> None:
         if (per_runner := sys.modules.get("hustings._runner.per_runner")) is not None:
             per_runner.of_process.close()
     finally:
-        _end_at_once(node)
-
-
-def _end_at_once(node: Any) -> None:
-    try:
-        node.abort()
-    finally:
-        os._exit(3)
+        exit_after(node.abort)
 
 
 if __name__ == "__main__":

@@ -35,16 +35,11 @@ _THREADS = (
 unless they find a variable of their own, which is left to the user."""
 
 
-def runner_argv() -> list[str]:
-    """Return a runner's command line: this interpreter, without the working directory on
-    ``sys.path``."""
+def runner_argv(module: str = "hustings._runner") -> list[str]:
+    """Return the command line of a runner, or of another module: this interpreter, without the
+    working directory on ``sys.path``."""
     safe = ["-P"] if sys.version_info >= (3, 11) else []
-    return [sys.executable, *safe, "-m", "hustings._runner"]
-
-
-def node_argv(descriptor: int) -> list[str]:
-    """Return the command line of a node in an isolated local cluster."""
-    return [*runner_argv()[:-1], "hustings._local.node_main", str(descriptor)]
+    return [sys.executable, *safe, "-m", module]
 
 
 def python_path() -> list[str]:

@@ -9,7 +9,7 @@ import sys
 import threading
 from collections.abc import Callable
 from types import FrameType, ModuleType
-from typing import Any
+from typing import Any, NoReturn
 
 from .._core import SignalTimer
 
@@ -37,6 +37,14 @@ def _original(name: str) -> Callable[..., Any]:
 # A runner replaces these functions, to note what tasks change by them.
 set_handler, set_mask = _original("signal"), _original("pthread_sigmask")
 set_timer, set_alarm = _original("setitimer"), _original("alarm")
+
+
+def exit_after(action: Callable[[], object]) -> NoReturn:
+    """End the process as it is after ``action``, also if that raises."""
+    try:
+        action()
+    finally:
+        os._exit(CUT_SHORT)
 
 
 def leave_to_children(handler: Callable[[int, FrameType | None], object]) -> None:

@@ -12,7 +12,6 @@ import os
 import threading
 import time
 import uuid
-import warnings
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -22,6 +21,7 @@ from .. import _core
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._base.texts import check_texts
+from .._base.warning import warn
 from .._client import current, interrupts, parent, retries, selection
 from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, warn_of_undeclared
@@ -49,7 +49,6 @@ from ..config import Config, with_store
 from ..errors import (
     ConfigError,
     HustingsError,
-    HustingsWarning,
     LaunchError,
     StoppedError,
     WaitTimeoutError,
@@ -95,7 +94,50 @@ _HANDOVER_S = 61.0
 """A minute for the callbacks of a leadership, and a second for the handover itself."""
 
 
-class Cluster(BaseCluster, FaultMethods[LocalNode]):
+class ClusterMethods(BaseCluster):
+    """The methods that ``Cluster`` and ``InlineCluster`` share besides those for submission."""
+
+    def executor(
+        self,
+        *,
+        max_workers: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        **options: Unpack[CallOptions],
+    ) -> Executor:
+        """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
+
+        Args:
+            max_workers: Most of its tasks that the cluster has at once; the others wait on this
+                side. ``None``: no bound but the cluster's.
+            initializer: Called in a runner before its first call of this executor. Where pickle is
+                not allowed, it must be a task of the nodes' ``--tasks``.
+            initargs: Its arguments, of any size.
+            **options: Options of all its tasks, as in ``options``.
+        """
+        from ..executor import Executor
+
+        return Executor(
+            max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
+        )
+
+    def flush(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
+        """Blocks until everything submitted so far is accepted, which is when a majority holds it.
+
+        Raises:
+            UnacceptedError: Tasks are still unaccepted after ``timeout`` seconds, or were refused
+                and the script has not read their futures; see its ``task_ids``.
+        """
+        self._check_open()
+        self._client.flush(_seconds(timeout))
+
+    async def flush_async(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
+        """:meth:`flush` for a coroutine."""
+        self._check_open()
+        await self._client.flush_async(_seconds(timeout))
+
+
+class Cluster(ClusterMethods, FaultMethods[LocalNode]):
     """A running cluster. Make one with :meth:`local`, :meth:`ssh`, :meth:`slurm` or
     :meth:`connect`."""
 
@@ -311,11 +353,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         addresses = parse_addresses(addresses)
         timeout, close_timeout = _seconds(timeout), _seconds(close_timeout, "close_timeout")
         if current.is_in_test():
-            warnings.warn(
+            warn(
                 f"connect() inside of inline() reaches the real cluster at {', '.join(addresses)}; "
-                "for the inline one, use task.submit() or hs.current_cluster()",
-                HustingsWarning,
-                stacklevel=2,
+                "for the inline one, use task.submit() or hs.current_cluster()"
             )
         if files and not allow_pickle:
             raise ConfigError("files: nodes take them only with pickle; give allow_pickle=True")
@@ -633,30 +673,6 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         """:meth:`connect` for a coroutine."""
         return await asyncio.to_thread(cls.connect, *addresses, **options)
 
-    def executor(
-        self,
-        *,
-        max_workers: int | None = None,
-        initializer: Callable[..., object] | None = None,
-        initargs: Sequence[Any] = (),
-        **options: Unpack[CallOptions],
-    ) -> Executor:
-        """A ``concurrent.futures.Executor`` on this cluster, for code that expects one.
-
-        Args:
-            max_workers: Most of its tasks that the cluster has at once; the others wait on this
-                side. ``None``: no bound but the cluster's.
-            initializer: Called in a runner before its first call of this executor. Where pickle is
-                not allowed, it must be a task of the nodes' ``--tasks``.
-            initargs: Its arguments, of any size.
-            **options: Options of all its tasks, as in ``options``.
-        """
-        from ..executor import Executor
-
-        return Executor(
-            max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
-        )
-
     # --- inspection
 
     @property
@@ -746,11 +762,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
             return self._client.tasks(state, limit, timeout, only)
         rows = self._client.tasks(state, _LISTED + 1, timeout, only)
         if len(rows) > _LISTED:
-            warnings.warn(
-                f"tasks(): there are more than the {_LISTED} that are listed; give limit=",
-                HustingsWarning,
-                stacklevel=2,
-            )
+            warn(f"tasks(): there are more than the {_LISTED} that are listed; give limit=")
         return rows[:_LISTED]
 
     async def tasks_async(self, *args: Any, **options: Any) -> list[dict[str, Any]]:
@@ -990,7 +1002,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
                 self._client.drain_node(found.address, grace)
         self._client.remove_member(identity, timeout=timeout)
         if odd:
-            warnings.warn(odd, HustingsWarning, stacklevel=2)
+            warn(odd)
         self._deployment.forget(found)
 
     def _answers(self, identity: str) -> bool:
@@ -1107,10 +1119,9 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
         if refused and tasks:
             raise HustingsError("; ".join(refused[:10]))
         if refused:
-            text = f"retry(): {len(refused)} tasks cannot be run again, such as {refused[0]}"
-            warnings.warn(text, HustingsWarning, stacklevel=2)
+            warn(f"retry(): {len(refused)} tasks cannot be run again, such as {refused[0]}")
         if evicted:
-            warnings.warn(f"retry(): {describe_evicted(evicted)}", HustingsWarning, stacklevel=2)
+            warn(f"retry(): {describe_evicted(evicted)}")
         new_ids = dict.fromkeys(x.new for x in told if x.new)
         return [self._client.future(task_id_bytes(new)) for new in new_ids]
 
@@ -1133,22 +1144,7 @@ class Cluster(BaseCluster, FaultMethods[LocalNode]):
     def _address_of(self, node: AnyNode) -> str:
         return str((node if hasattr(node, "address") else self._resolve(node)).address)
 
-    # --- flushing and closing
-
-    def flush(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
-        """Blocks until everything submitted so far is accepted, which is when a majority holds it.
-
-        Raises:
-            UnacceptedError: Tasks are still unaccepted after ``timeout`` seconds, or were refused
-                and the script has not read their futures; see its ``task_ids``.
-        """
-        self._check_open()
-        self._client.flush(_seconds(timeout))
-
-    async def flush_async(self, timeout: Duration = CLOSE_TIMEOUT_S) -> None:
-        """:meth:`flush` for a coroutine."""
-        self._check_open()
-        await self._client.flush_async(_seconds(timeout))
+    # --- closing
 
     def close(self, timeout: Duration | None = None) -> None:
         """Disconnects, once everything submitted is accepted; the tasks go on. A local cluster

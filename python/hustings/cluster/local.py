@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import time
-import warnings
 
+from .._base.warning import warn
 from .._local import external_store
 from .._local.arguments import MAX_VOTERS
 from .._local.injector import fault_row
@@ -15,7 +15,7 @@ from .._local.plan import MAX_NODES, LocalPlan, allocate
 from .._local.startup import POLL_S, start_nodes, stop_nodes
 from .._local.stored_voters import mark_removed, with_stored_voters
 from .._local.supervisor import STATUS_TIMEOUT_S, Supervisor
-from ..errors import ConfigError, HustingsError, HustingsWarning, StoppedError, WaitTimeoutError
+from ..errors import ConfigError, HustingsError, StoppedError, WaitTimeoutError
 from ..history.members import Member
 from .deployment import Deployment
 
@@ -101,11 +101,7 @@ class LocalDeployment(Deployment):
                 "it as a worker, or remove a voter first"
             )
         if voters % 2:
-            warnings.warn(
-                f"{voters + 1} voters are even: they survive no more failures than {voters} do",
-                HustingsWarning,
-                stacklevel=4,
-            )
+            warn(f"{voters + 1} voters are even: they survive no more failures than {voters} do")
 
     def wait_member(self, node: LocalNode, timeout: float) -> None:
         """Wait until a new node is a member, and a new voter until it votes."""

@@ -80,10 +80,10 @@ class Shutdown:
         """The cluster lives on after the collector has cleared its weak references."""
         self._owner = weakref.ref(cluster)
 
-    def report_refusals(self) -> None:
-        """Print the refused tasks of a dropped connection whose futures nobody has read."""
+    def report_refusals(self, *, last: bool = False) -> None:
+        """Print the refused tasks whose futures nobody has read, where nothing can be raised."""
         try:
-            self._client.flush(0.0)
+            self._client.flush(0.0, last=last)
         except UnacceptedError as rest:
             _say_all(rest)
 
@@ -190,10 +190,7 @@ class Shutdown:
             self._client.flush(timeout, last=True)
         except KeyboardInterrupt:
             # The user must still learn which tasks were not accepted.
-            try:
-                self._client.flush(0.0, last=True)
-            except UnacceptedError as rest:
-                _say_all(rest)
+            self.report_refusals(last=True)
             raise
 
     def leave(self, error: BaseException | None) -> None:

@@ -20,6 +20,7 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.utils import timezone as django_time
 
+from .._base.durations import MAX_S
 from .._client import current
 from .._client.binding import NamedCall
 from .._client.schedules import take_pace
@@ -39,7 +40,6 @@ from ..errors import (
     TaskNotFoundError,
     TaskTimeoutError,
 )
-from ..options import MAX_TIMEOUT_S
 from ..testing import InlineCluster
 
 try:
@@ -143,8 +143,8 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
     def validate_task(self, task: Any) -> None:
         """Raises ``InvalidTask`` for what the cluster cannot run."""
         super().validate_task(task)
-        if task.run_after is not None and seconds_until(task.run_after) > MAX_TIMEOUT_S:
-            raise InvalidTask(f"run_after: give at most {MAX_TIMEOUT_S / 86_400:.0f} days from now")
+        if task.run_after is not None and seconds_until(task.run_after) > MAX_S:
+            raise InvalidTask(f"run_after: give at most {MAX_S / 86_400:.0f} days from now")
 
     def options_of(self, task: Any) -> dict[str, Any]:
         """The options of a task as ``hustings.task`` takes them: those of the settings, of
@@ -186,7 +186,7 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
         take_pace(how)
         if task.run_after is not None:
             # The cluster cuts both the delay and its clock to whole milliseconds.
-            how["delay"] = min(max(0.0, seconds_until(task.run_after) + 0.002), MAX_TIMEOUT_S)
+            how["delay"] = min(max(0.0, seconds_until(task.run_after) + 0.002), MAX_S)
         if task_id is not None:
             how["task_id"] = task_id
         cluster = self._cluster()

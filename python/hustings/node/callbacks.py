@@ -15,13 +15,13 @@ import weakref
 from typing import Any
 
 from .. import _core
+from .._base.imports import asyncio
 from .._client import current
 from .._inspect.signatures import signature_of
 from ..errors import HustingsError
 from ..future import Deadline
 from ..history.members import quorum_text
 from .leadership import SLICE_S, Callback, Leadership, wait_once
-from .loops import running_loop
 from .single import SingleNode
 
 LATE_S = 5.0
@@ -61,7 +61,7 @@ class _Registered:
     """A callback, and the event loop that registered it."""
 
     def __init__(self, fn: Callback) -> None:
-        self.fn, self.loop = fn, running_loop()
+        self.fn, self.loop = fn, asyncio._get_running_loop()
         self.is_async = inspect.iscoroutinefunction(fn)
         self.failures = 0
         self.delay_s = 0.0
@@ -149,7 +149,8 @@ class Callbacks:
     def _has_blocked_loop(self) -> bool:
         every = [*self._listed("on_elected"), *self._listed("on_deposed")]
         loops = (self._loops.of_script(x.loop) for x in every if x.is_async)
-        return any(x is running_loop() or not x.is_running() for x in loops if x is not None)
+        own = asyncio._get_running_loop()
+        return any(x is own or not x.is_running() for x in loops if x is not None)
 
     def _finish_at_exit(self) -> None:
         self._is_exiting = True

@@ -9,7 +9,6 @@ import signal
 import socket
 import threading
 import time
-import warnings
 import weakref
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,9 +21,9 @@ from .._base import logs
 from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._base.texts import check_texts
+from .._base.warning import warn
 from .._client import current
 from .._client.kept_tasks import KeptTasks
-from .._client.option_types import DecoratorOptions, Unpack
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, register
 from .._client.schedules import warn_never_runs
@@ -46,15 +45,14 @@ from .._local.scoring import ScoreFn, check_score_fn
 from .._local.seats import wait_seat
 from .._platform import log_streams, orphans, require_processes, signals
 from ..config import Config, with_store
-from ..errors import ConfigError, HustingsWarning, InvalidPeersError, StoppedError, WaitTimeoutError
-from ..future import Results
+from ..errors import ConfigError, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..history.members import Leader, Member, Snapshot, html_table, score_text
 from ..loads import LoadSource, source_of
 from ..options import check_labels, check_resources
-from ..tasks import Task, as_task, task
+from ..tasks import Task, as_task
 from .blocking import call_blocking
 from .callbacks import Callbacks
-from .group import NodeGroup, started_alone
+from .group import NodeGroup, TaskMethods, started_alone
 from .leadership import Callback, LeadershipRequest
 from .single import DOWN, ENDED, SingleNode
 
@@ -134,7 +132,7 @@ def _own_position(name: str, position: Position | Mapping[str, Position]) -> Pos
     return position[name]
 
 
-class Node(FixedSettings):
+class Node(TaskMethods, FixedSettings):
     """A node of a cluster in this process; its elections, network and task queue run natively.
 
     Founding voters are all given the same list: ``Node("a", listen="10.0.0.1:7400", voters=3,
@@ -349,21 +347,9 @@ class Node(FixedSettings):
         self._register(name, pickle.dumps(copy.whole(), 5), made)
         self._registrations[name] = Registration(made._function, name, copy)
 
-    def task(
-        self, fn: Callable[..., Any] | None = None, /, **options: Unpack[DecoratorOptions]
-    ) -> Any:
-        """``@node.task``: makes a function a task and registers it on this node."""
-
-        def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:
-            made: Task[..., Any] = task(**options)(wrapped)
-            self._register_task(made)
-            return made
-
-        return decorate if fn is None else decorate(fn)
-
     def _register_task(self, made: Task[..., Any]) -> None:
         if made.pace is not None:
-            warn_never_runs(made.name, stacklevel=4)
+            warn_never_runs(made.name)
         # Its decorator still runs, so the module does not hold the task yet: register by value or
         # by its place.
         module, qualname = made._function.__module__, made._function.__qualname__
@@ -383,19 +369,6 @@ class Node(FixedSettings):
         if self.state == "new":
             raise StoppedError(f"node {self.name!r} is new; start() it first")
         return self._group.cluster
-
-    def submit(
-        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
-    ) -> _core.Future[Any]:
-        """``Cluster.submit`` for a registered function or its name; for any function with
-        ``allow_pickle=True``."""
-        return self.cluster.submit(fn, *args, **kwargs)
-
-    def map(
-        self, fn: Callable[..., Any] | str, *iterables: Iterable[Any], **how: Any
-    ) -> Results[Any]:
-        """``Cluster.map``, for the same functions as :meth:`submit`."""
-        return self.cluster.map(fn, *iterables, **how)
 
     def on_elected(self, fn: C) -> C:
         """``@node.on_elected``: call ``fn(lead)`` when this node gains a :class:`Leadership`, or at
@@ -542,11 +515,9 @@ class Node(FixedSettings):
         is_new = self.state == "new"
         address = self.bind()
         if is_new and self._single.is_alone and not self._node.founded:
-            warnings.warn(
+            warn(
                 f"node {self.name!r} founds a cluster of its own at {address}; to found one "
-                "together give every founder the same voters= and join=, to enter one give join=",
-                HustingsWarning,
-                stacklevel=3,
+                "together give every founder the same voters= and join=, to enter one give join="
             )
         self.enter()
         self._is_started_alone = self._is_starting = True

@@ -10,7 +10,6 @@ import logging
 import threading
 import time
 import uuid
-import warnings
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _core
 from .._base.durations import Duration
 from .._base.texts import check_texts
+from .._base.warning import warn
 from .._client import current
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
@@ -27,7 +27,6 @@ from .._local.supervisor import FaultMethods, Supervisor
 from ..errors import (
     ConfigError,
     HustingsError,
-    HustingsWarning,
     StoppedError,
     UnacceptedError,
     WaitTimeoutError,
@@ -54,7 +53,44 @@ started_alone: list[weakref.ref[Node]] = []
 """The nodes of ``Node.start``, oldest first."""
 
 
-class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
+class TaskMethods:
+    """The methods of ``Node`` and ``NodeGroup`` that define and submit tasks."""
+
+    @property
+    def cluster(self) -> Cluster:
+        raise NotImplementedError
+
+    def _register_task(self, made: Task[..., Any]) -> None:
+        raise NotImplementedError
+
+    def task(
+        self, fn: Callable[..., Any] | None = None, /, **options: Unpack[DecoratorOptions]
+    ) -> Any:
+        """``@node.task`` or ``@nodes.task``: makes a function a task and registers it on this node,
+        or on all nodes of the group."""
+
+        def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:
+            made: Task[..., Any] = task(**options)(wrapped)
+            self._register_task(made)
+            return made
+
+        return decorate if fn is None else decorate(fn)
+
+    def submit(
+        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
+    ) -> _core.Future[Any]:
+        """``Cluster.submit`` for a registered function or its name; for any function if this node,
+        or all nodes of the group, have ``allow_pickle=True``."""
+        return self.cluster.submit(fn, *args, **kwargs)
+
+    def map(
+        self, fn: Callable[..., Any] | str, *iterables: Iterable[Any], **how: Any
+    ) -> Results[Any]:
+        """``Cluster.map``, for the same functions as :meth:`submit`."""
+        return self.cluster.map(fn, *iterables, **how)
+
+
+class NodeGroup(Sequence["Node"], TaskMethods, FaultMethods["Node"], FixedSettings):
     """The nodes of ``Node.start_all``, by index or by name. They run tasks, break and are plotted
     as those of ``Cluster.local`` are.
 
@@ -173,18 +209,9 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
         for node in self._nodes:
             node.register(name, fn)
 
-    def task(
-        self, fn: Callable[..., Any] | None = None, /, **options: Unpack[DecoratorOptions]
-    ) -> Any:
-        """``@nodes.task``: makes a function a task and registers it on all nodes."""
-
-        def decorate(wrapped: Callable[..., Any]) -> Task[..., Any]:
-            made: Task[..., Any] = task(**options)(wrapped)
-            for node in self._nodes:
-                node._register_task(made)
-            return made
-
-        return decorate if fn is None else decorate(fn)
+    def _register_task(self, made: Task[..., Any]) -> None:
+        for node in self._nodes:
+            node._register_task(made)
 
     @property
     def cluster(self) -> Cluster:
@@ -202,19 +229,6 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
     def _is_alive(self) -> bool:
         """A node that has failed at random comes back, and its connection waits for that."""
         return any(x.state in ("running", *DOWN) and x.failure is None for x in self._nodes)
-
-    def submit(
-        self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any
-    ) -> _core.Future[Any]:
-        """``Cluster.submit`` for a registered function or its name; for any function if all nodes
-        have ``allow_pickle=True``."""
-        return self.cluster.submit(fn, *args, **kwargs)
-
-    def map(
-        self, fn: Callable[..., Any] | str, *iterables: Iterable[Any], **how: Any
-    ) -> Results[Any]:
-        """``Cluster.map``, for the same functions as :meth:`submit`."""
-        return self.cluster.map(fn, *iterables, **how)
 
     # --- members and faults
 
@@ -340,11 +354,9 @@ class NodeGroup(Sequence["Node"], FaultMethods["Node"], FixedSettings):
                 group._is_superseded = True
                 running = (x for x in group._access.running() if x not in self._nodes)
                 if jobs := ", ".join(x.name for x in running if x._callbacks.has_jobs):
-                    warnings.warn(
+                    warn(
                         f"the earlier nodes {jobs} still run as a cluster of their own, so their "
-                        "on_elected runs too; stop() a group before you start it anew",
-                        HustingsWarning,
-                        stacklevel=3,
+                        "on_elected runs too; stop() a group before you start it anew"
                     )
         _warn_of_leftovers(names)
         _started[:] = [*(group for group in _started if group() is not None), weakref.ref(self)]
@@ -386,12 +398,10 @@ def _warn_of_leftovers(names: set[str]) -> None:
     if min(map(count_running, names)) > 2:
         gc.collect()
     if (earlier := min(map(count_running, names)) - 1) > 1:
-        warnings.warn(
+        warn(
             f"{earlier} earlier groups of the nodes {', '.join(sorted(names))} still run, since "
             "something refers to them, such as a cell's output; stop() a group before you start it "
-            "anew",
-            HustingsWarning,
-            stacklevel=4,
+            "anew"
         )
 
 

@@ -14,13 +14,6 @@ from .._base.imports import asyncio
 _CHECK_S = 0.2
 
 
-def running_loop() -> Any:
-    """Return the event loop of the calling code, or ``None``."""
-    with contextlib.suppress(RuntimeError):
-        return asyncio.get_running_loop()
-    return None
-
-
 class Loops:
     """A coroutine runs on the loop that registered it, else on that which started the node, else
     on one that lasts as long as the node. So its connections serve all leaderships."""

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from .. import _core
+from .._base.imports import asyncio
 from .._base.random_failures import RandomFailures
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
 from .._local.injector import FailureInjector, fault_row
@@ -20,7 +21,7 @@ from .._serialization.portable import refuse_import
 from ..errors import HustingsError, InvalidPeersError, StoppedError, WaitTimeoutError
 from ..history.members import Snapshot
 from .blocking import call_blocking
-from .loops import Loops, running_loop
+from .loops import Loops
 
 RELEASE_TIMEOUT_S = 5.0
 """How long a node of this process may take to release its port and its data directory."""
@@ -161,7 +162,7 @@ class SingleNode(LocalNode):
     def enter_cluster(self) -> None:
         """Found or join the cluster, and begin to fail at random."""
         founders = self._choose_founders()
-        self.loops.of_start = running_loop() or self.loops.of_start
+        self.loops.of_start = asyncio._get_running_loop() or self.loops.of_start
         with _lock:
             self._entered_with = founders
             has_replaced, self._has_replaced = self._has_replaced, False

@@ -16,7 +16,7 @@ from typing import Any
 from .. import _core
 from .._base import around
 from .._base.attempt import Attempt
-from .._base.durations import Duration, as_seconds
+from .._base.durations import MAX_S, Duration, as_seconds
 from .._client.registry import check_modules, import_tasks
 from .._client.selection import MAX_LISTED
 from .._client.submission import BaseCluster
@@ -36,7 +36,7 @@ from .._runner.workflow.step_timeout import call_within
 from .._serialization import typed
 from ..errors import ConfigError
 from . import journal_files
-from .inline_cluster import MAX_SKIP_S, InlineCluster
+from .inline_cluster import InlineCluster
 from .parameters import find_moved
 from .report import CheckReport, Effect
 
@@ -204,7 +204,7 @@ def check(
         journal_files.write(save, rest)
         rest = journal_files.read(save)
     skip = [skip] if isinstance(skip, str) else skip
-    state = _Check(tasks, allow_pickle, min(timeout, MAX_SKIP_S))
+    state = _Check(tasks, allow_pickle, min(timeout, MAX_S))
     if isinstance(source, BaseCluster) and not isinstance(source, InlineCluster):
         rows = source._client.failed({}, MAX_LISTED, False, REQUEST_TIMEOUT_S)[0]
         state.count_failed((x["function"] for x in rows if not x["retried_as"]), skip)

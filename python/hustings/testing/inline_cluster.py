@@ -8,19 +8,17 @@ import functools
 import math
 import threading
 import time
-import warnings
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, TypeVar, cast
 
 from .. import _core, cluster
 from .._base.attempt import Attempt
 from .._base.durations import MAX_S, Duration, as_seconds
+from .._base.warning import warn
 from .._client import current
 from .._client.callbacks import after_callbacks
-from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, import_tasks, imported_tasks
 from .._client.stream import Stream
-from .._client.submission import BaseCluster
 from .._inspect.names import find
 from .._inspect.project import parameters_of
 from .._runner import coroutine, loading
@@ -29,18 +27,13 @@ from .._runner.inline import InlineHost
 from .._runner.per_runner import Values
 from .._runner.running import here
 from .._runner.workflow.fakes import Fakes
-from ..cluster.facade import CLOSE_TIMEOUT_S
-from ..errors import ConfigError, HustingsWarning, StoppedError, UnacceptedError, WaitTimeoutError
+from ..cluster.facade import CLOSE_TIMEOUT_S, ClusterMethods
+from ..errors import ConfigError, StoppedError, UnacceptedError, WaitTimeoutError
 from ..future import Deadline
 from ..options import check_key
 from . import django_tests
 from .outer_loop import OuterLoop
 
-if TYPE_CHECKING:
-    from ..executor import Executor
-
-MAX_SKIP_S = MAX_S
-"""The longest step of an inline cluster's clock, in seconds."""
 _FOR_EVER_S = 400 * 86_400.0
 """The longest wait without a timeout. A task can wait up to a year."""
 _BUSY_S = 0.002
@@ -50,7 +43,7 @@ R = TypeVar("R")
 Begun = tuple[int, bytes, Attempt, str, "str | None", "bytes | None"]
 
 
-class InlineCluster(BaseCluster):
+class InlineCluster(ClusterMethods):
     """What :func:`inline` makes: the part of ``Cluster`` that takes work, and a clock."""
 
     def __init__(
@@ -103,8 +96,8 @@ class InlineCluster(BaseCluster):
 
     def _check_step(self, seconds: Duration) -> float:
         seconds = as_seconds("seconds", seconds)
-        if not 0 <= seconds <= MAX_SKIP_S:
-            raise ValueError(f"seconds={seconds!r}: give 0 to {MAX_SKIP_S:.0f}")
+        if not 0 <= seconds <= MAX_S:
+            raise ValueError(f"seconds={seconds!r}: give 0 to {MAX_S:.0f}")
         self._check_open()
         return float(seconds)
 
@@ -119,17 +112,6 @@ class InlineCluster(BaseCluster):
                 raise WaitTimeoutError(f"{unfinished} tasks are unfinished after {timeout} s")
             left -= self._pass(left)
 
-    def flush(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
-        """Everything submitted is accepted already. Raises ``UnacceptedError`` as ``Cluster.flush``
-        does, if some was refused and nobody has looked."""
-        self._check_open()
-        self._client.flush(timeout)
-
-    async def flush_async(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
-        """:meth:`flush` for a coroutine."""
-        self._check_open()
-        await self._client.flush_async(timeout)
-
     def close(self, timeout: Duration | None = None) -> None:
         """Ends it. Tasks that wait are forgotten. ``timeout`` has no effect: nothing is unsent."""
         self._open = False
@@ -143,21 +125,6 @@ class InlineCluster(BaseCluster):
     async def close_async(self, timeout: Duration | None = None) -> None:
         """:meth:`close` for a coroutine."""
         self.close(timeout)
-
-    def executor(
-        self,
-        *,
-        max_workers: int | None = None,
-        initializer: Callable[..., object] | None = None,
-        initargs: Sequence[Any] = (),
-        **options: Unpack[CallOptions],
-    ) -> Executor:
-        """Return a ``concurrent.futures.Executor`` on this cluster; see ``Cluster.executor``."""
-        from ..executor import Executor
-
-        return Executor(
-            max_workers, cluster=self, initializer=initializer, initargs=initargs, **options
-        )
 
     def stream(self, fn: Callable[..., Any] | str, /, *args: Any, **kwargs: Any) -> Stream[Any]:
         """Refused: what yields needs a process of its own."""
@@ -182,7 +149,7 @@ class InlineCluster(BaseCluster):
                     after_callbacks().wait(CLOSE_TIMEOUT_S)
                 self._client.flush(0.0)
         except UnacceptedError as refused:
-            warnings.warn(str(refused), HustingsWarning, stacklevel=2)
+            warn(str(refused))
         finally:
             self.close()
 

@@ -17,7 +17,7 @@ from clusters import local_cluster
 from harness import eventually
 from hustings.integrations.dashboard.controls import Controls
 from hustings.integrations.dashboard.feed import KeptRows
-from hustings.integrations.dashboard.server import MAX_BODY_BYTES, LivePage
+from hustings.integrations.dashboard.server import LivePage
 from processes import free_ports
 
 KEPT_ROWS, KEPT_TERM_ROWS = 2_000, 4_000
@@ -109,7 +109,7 @@ def test_a_deed_needs_the_secret_and_the_page_itself(broken: hs.Cluster, page: L
         press(page, deed, Sec_Fetch_Site="cross-site"),
     ]
     assert [status for status, _ in refused] == [403] * 6
-    assert press(page, {**deed, "more": "x" * MAX_BODY_BYTES})[0] == 413
+    assert press(page, {**deed, "more": "x" * hs._core.MAX_ACTION_BYTES})[0] == 413
     assert press(page, "[]")[0] == 400
     assert press(page, "{")[0] == 409
     for bad in ({"action": "burn", "node": "n1"}, {"action": "kill", "node": "n9"}, {}):
@@ -187,6 +187,7 @@ def test_many_steals_do_not_push_out_who_led() -> None:
     assert len(kept.after(None)[1]) == KEPT_TERM_ROWS + KEPT_ROWS
 
 
+@pytest.mark.slow
 def test_the_command_serves_a_class_until_it_is_stopped(tmp_path: Path) -> None:
     port = str(free_ports(1)[0])
     command = [sys.executable, "-m", "hustings", "class", "3", "--http", port, "--json"]

@@ -11,13 +11,13 @@ import secrets
 import threading
 
 from ... import _core
+from ..._base.numbers import whole
 from ...errors import ConfigError, HustingsError
 from .controls import Controls
 from .feed import Feed
 from .source import DashboardSource
 
 MAX_PORT = 65_535
-MAX_BODY_BYTES = _core.MAX_ACTION_BYTES
 READ_EVERY_S = 1.0
 """Interval at which events are fetched while there are no viewers."""
 
@@ -27,8 +27,7 @@ class LivePage:
     block."""
 
     def __init__(self, cluster: DashboardSource, port: int, *, buttons: bool) -> None:
-        if isinstance(port, bool) or not isinstance(port, int) or not 0 <= port <= MAX_PORT:
-            raise ConfigError(f"port={port!r}: give a whole number from 0 to {MAX_PORT}")
+        port = whole("port", port, 0, MAX_PORT)
         controls = Controls.of(cluster)
         if controls is None:
             raise ConfigError(

@@ -7,7 +7,6 @@ from typing import Any, Protocol
 from ... import _core
 from ..._local.nodes import LocalNode
 from ..._local.supervisor import Supervisor
-from ...history.members import Snapshot
 
 
 class DashboardSource(Protocol):
@@ -18,7 +17,6 @@ class DashboardSource(Protocol):
     _supervisor: Supervisor[LocalNode]
     _open: bool
 
-    def snapshot(self) -> Snapshot: ...
     def tasks(self, state: str | None, limit: int | None) -> list[dict[str, Any]]: ...
     def kill(self, node: LocalNode) -> LocalNode: ...
     def freeze(self, node: LocalNode) -> LocalNode: ...
