@@ -40,6 +40,15 @@ def load(path: Path) -> dict[str, Any]:
     return {}
 
 
+def write_private(path: Path, text: str) -> None:
+    """Replace a file in one step, by one that only this user can read."""
+    fresh = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with open(descriptor, "w", encoding="utf-8") as file:
+        file.write(text)
+    fresh.replace(path)
+
+
 def note_start(run: Path, script_folder: str, script_entries: list[str]) -> None:
     """Remember what the working folder has before the first task, apart from what tasks may well
     write into: what the script's folder has too, and what earlier tasks have written."""

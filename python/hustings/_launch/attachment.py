@@ -7,17 +7,15 @@ import os
 import reprlib
 import threading
 import time
-import warnings
 from pathlib import Path
 from typing import Any
 
 from .. import _core
-from .._base.warning import say
+from .._base.warning import say, warn
 from .._local import external_store
 from ..errors import (
     ConfigError,
     HustingsError,
-    HustingsWarning,
     LaunchError,
     NoClusterError,
     NoQuorumError,
@@ -116,11 +114,11 @@ class Attachment:
         self._closed.set()
         self._follower.join()
 
-    def shut_down(self, grace: float) -> dict[str, str]:
-        """Stop the cluster. Returns the nodes that may still run."""
+    def shut_down(self, grace: float) -> str:
+        """Stop the cluster. Returns a message if some nodes may still run."""
         self.stop_following()
         self.is_owner = self._is_stopped = True
-        return left_of(stop(self.launcher, grace))
+        return _describe_left(stop(self.launcher, grace))
 
     def close(self) -> None:
         """Detach; an owner also stops the cluster."""
@@ -128,7 +126,8 @@ class Attachment:
         if self._is_stopped:
             return
         if self.is_owner:
-            warn_of_left(self.shut_down(0.0))
+            if left := self.shut_down(0.0):
+                warn(left)
             return
         try:
             self.launcher.catch_up()
@@ -181,8 +180,9 @@ def launch(
             return made
         except BaseException as error:
             is_queued = isinstance(error, WaitTimeoutError) and launcher.has_queue
-            if is_owner or (is_new and not is_queued):
-                warn_of_left(left_of(stop(launcher, 0.0)))
+            must_stop = is_owner or (is_new and not is_queued)
+            if must_stop and (left := _describe_left(stop(launcher, 0.0))):
+                warn(left)
             launcher.detach()
             raise
     finally:
@@ -273,16 +273,10 @@ def left_of(ended: dict[str, str]) -> dict[str, str]:
     return {name: how for name, how in ended.items() if how not in (STOPPED, GONE)}
 
 
-def describe_left(left: dict[str, str]) -> str:
-    """Return a message about the result of :func:`left_of`."""
-    reasons = "; ".join(f"{name}: {how}" for name, how in left.items())
-    return f"some nodes may still run ({reasons}). Try again later with: hustings down"
-
-
-def warn_of_left(left: dict[str, str]) -> None:
-    """Warn if there are nodes that may still run."""
-    if left:
-        warnings.warn(describe_left(left), HustingsWarning, stacklevel=2)
+def _describe_left(ended: dict[str, str]) -> str:
+    """Return a message about the result of :func:`stop`; empty if no node is left."""
+    reasons = "; ".join(f"{name}: {how}" for name, how in left_of(ended).items())
+    return reasons and f"some nodes may still run ({reasons}). Try again later with: hustings down"
 
 
 def abandoned() -> list[RemoteLauncher]:

@@ -13,10 +13,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from .._base.written_files import PIECE_BYTES, load
+from .._base.written_files import PIECE_BYTES, load, write_private
 from .._inspect.names import in_one_line
 from .host_agent import HostError
-from .records import state_dir, write_private
+from .records import state_dir
 
 _AT_ONCE = 16
 _NAMED = 3

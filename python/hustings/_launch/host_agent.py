@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import Any
 
 from hustings._base.relay import RUN_FOLDER, Page, read
-from hustings._base.written_files import File, finish, list_files, read_piece
+from hustings._base.written_files import File, finish, list_files, read_piece, write_private
 from hustings._launch.multiplex import BYTES, ERROR, GREETING, OPEN, VALUE, Link, dial
 from hustings._platform.environments import has_entry, with_entry
 
@@ -164,14 +164,6 @@ def _node_process(folder: Path) -> int | None:
     return None
 
 
-def _write_private(path: Path, text: str) -> None:
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    descriptor, fresh = tempfile.mkstemp(dir=path.parent)
-    with open(descriptor, "w", encoding="utf-8") as file:
-        file.write(text)
-    os.replace(fresh, path)
-
-
 # --- requests -------------------------------------------------------------------------------------
 
 
@@ -252,16 +244,17 @@ def install(
 
 def renew(node: str, certificate: dict[str, str]) -> None:
     """Write the files of the node's certificate."""
-    _folder(node).mkdir(mode=0o700, parents=True, exist_ok=True)
+    for folder in (_folder(node), _folder(node) / "tls"):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name, text in certificate.items():
-        _write_private(_folder(node) / "tls" / name, text)
+        write_private(_folder(node) / "tls" / name, text)
 
 
 def start(node: str, options: dict[str, Any], path: list[str], env: dict[str, str]) -> None:
     """Start the node in a session of its own, and wait until it listens."""
     folder, run = _folder(node), _run_folder(node)
     run.mkdir(mode=0o700, parents=True, exist_ok=True)
-    _write_private(folder / "node.json", json.dumps(options))
+    write_private(folder / "node.json", json.dumps(options))
     for name in (READY, "grace"):
         (folder / name).unlink(missing_ok=True)
     safe = ["-P"] if sys.version_info >= (3, 11) else []
@@ -274,7 +267,7 @@ def start(node: str, options: dict[str, Any], path: list[str], env: dict[str, st
             env={**_environment(path, env), _VARIABLE: str(folder), RUN_FOLDER: str(run)},
             start_new_session=True,
         )
-    _write_private(folder / "pid", str(process.pid))
+    write_private(folder / "pid", str(process.pid))
     threading.Thread(target=process.wait, daemon=True).start()
     while not (folder / READY).exists():
         if process.poll() is not None:
@@ -300,7 +293,7 @@ def halt(node: str, grace: float) -> bool:
     folder = _folder(node)
     pid = _node_process(folder)
     if pid is not None:
-        _write_private(folder / "grace", str(grace))
+        write_private(folder / "grace", str(grace))
         _signal(pid, signal.SIGTERM, signal.SIGCONT)
         end = time.monotonic() + grace + _EXIT_S
         while _has_mark(pid, folder) and time.monotonic() < end:

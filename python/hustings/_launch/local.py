@@ -16,6 +16,7 @@ from typing import Any
 
 from .. import _core
 from .._base.json_text import parse_json
+from .._base.written_files import write_private
 from .._local.arguments import usual_voters
 from .._local.plan import node_dir
 from .._local.runners import package_env, runner_argv
@@ -24,7 +25,7 @@ from .._platform.processes import start_time
 from ..errors import ConfigError, HustingsError
 from .launcher import GONE, STOPPED, Launcher
 from .node_options import free_ports
-from .records import state_dir, write_private
+from .records import state_dir
 
 STILL_RUNNING = "still running"
 """Result of :meth:`LocalLauncher.stop` for a node that SIGKILL has not ended."""
@@ -207,7 +208,7 @@ def _spawn(node: dict[str, Any], log_mode: str) -> dict[str, Any]:
     log = state_dir() / f"{node['name']}.log"
     with log.open(log_mode) as out:
         process = subprocess.Popen(
-            [*runner_argv()[:-1], "hustings", "node", *node["options"]],
+            [*runner_argv("hustings"), "node", *node["options"]],
             stdin=subprocess.DEVNULL,
             stdout=out,
             stderr=subprocess.STDOUT,

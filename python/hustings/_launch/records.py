@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from .. import certs
-from .._base.written_files import load
+from .._base.written_files import load, write_private
 from .._platform import files
 from .._platform.processes import start_time
 from ..errors import ConfigError
@@ -31,16 +31,6 @@ def state_dir() -> Path:
         return Path(given)
     base = os.environ.get("XDG_STATE_HOME")
     return (Path(base) if base else Path.home() / ".local" / "state") / "hustings"
-
-
-def write_private(path: Path, text: str) -> None:
-    """Replace a file in one step, by one that only this user can read."""
-    fresh = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
-    with open(
-        os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", -1, "utf-8"
-    ) as file:
-        file.write(text)
-    fresh.replace(path)
 
 
 def remember_run(name: str, known: dict[str, Any]) -> None:

@@ -16,13 +16,14 @@ from typing import Any
 from .. import _core, certs
 from .._base import relay, written_files
 from .._base.warning import say
+from .._base.written_files import write_private
 from .._local import external_store
 from .._local.runners import package_env, runner_argv
 from ..errors import ConfigError, HustingsError, LaunchError
 from .backoff import Backoff
 from .fetching import Output
 from .launcher import GONE, STOPPED, RemoteLauncher
-from .records import Record, write_private
+from .records import Record
 from .slurm_folder import ENDED, OWNER_LEASE_S, SharedFolder
 from .slurm_queue import Job, QueueError, submit_environment
 

@@ -11,8 +11,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from .._base.written_files import load
-from .records import write_private
+from .._base.written_files import load, write_private
 
 _KNOWN = "known"
 

@@ -26,9 +26,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from .._base.written_files import load
+from .._base.written_files import load, write_private
 from .._inspect.names import in_one_line
-from .records import write_private
 from .slurm_queue import Queue
 from .slurm_terms import Term
 

@@ -84,11 +84,8 @@ class LaunchedDeployment(Deployment):
 
     def shut_down(self, grace: float) -> str:
         """Stop the nodes, also those of a kept cluster. Return a message if some may still run."""
-        from .._launch.attachment import describe_left
-
         self.needs_last_state = False
-        left = self.attachment.shut_down(grace)
-        return describe_left(left) if left else ""
+        return self.attachment.shut_down(grace)
 
     def close(self) -> None:
         self.attachment.close()
