@@ -98,10 +98,9 @@ def _explain(error: Exception) -> int:
         NoClusterError,
         WaitTimeoutError,
     )
-    from .demo import DemoInputError
 
     busy = (BindError, DataDirLockedError)
-    named = (AuthError, ConfigError, DemoInputError, InvalidTaskIdError, NoClusterError)
+    named = (AuthError, ConfigError, InvalidTaskIdError, NoClusterError)
     bad_input = (*named, *busy, ModuleNotFoundError, Usage)
     if not isinstance(error, (HustingsError, *bad_input)):
         raise error

@@ -9,8 +9,9 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn
 
+from .._core import __version__
 from . import terminal
-from .help import GROUPS, MODULES, add_examples, format_overview, paint_help
+from .help import GROUPS, MODULES, find_examples, format_examples, format_overview, paint_help
 
 Group = argparse._ActionsContainer
 Run = Callable[[argparse.Namespace], int]
@@ -63,7 +64,8 @@ class Parser(argparse.ArgumentParser):
     def format_help(self, formatter: Any = None) -> str:
         """Overrides the one without groups, examples and colour."""
         if command := self.prog.partition(" ")[2]:
-            return paint_help(add_examples(super().format_help(), command))
+            examples = format_examples(find_examples(command))
+            return paint_help(f"{super().format_help()}\n{examples}\n")
         summaries = {name: parser.description or "" for name, parser in self.commands.items()}
         return paint_help(format_overview(self.description or "", summaries))
 
@@ -101,7 +103,7 @@ def make_parser(words: Sequence[str] | None = None) -> Parser:
     """Return the parser of all commands. Given the ``words`` of a command line, only its command
     gets arguments, so that no other group is imported."""
     parser = Parser(prog="hustings", description="A task cluster that elects its own leader.")
-    parser.add_argument("--version", action=_Version, nargs=0)
+    parser.add_argument("--version", action="version", version=f"hustings {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
     wanted = next((word for word in words or () if not word.startswith("-")), None)
     for module, group in zip(MODULES, GROUPS.values(), strict=True):
@@ -115,17 +117,9 @@ def make_parser(words: Sequence[str] | None = None) -> Parser:
     return parser
 
 
-def run_of(module: str) -> Run:
-    """Return the function ``run`` of a module of this package, which is imported only then."""
-    return lambda arguments: importlib.import_module(f".{module}", __package__).run(arguments)
-
-
-class _Version(argparse.Action):
-    def __call__(self, parser: argparse.ArgumentParser, *_: Any) -> None:
-        from .._core import __version__
-
-        print(f"hustings {__version__}")
-        parser.exit()
+def run_of(module: str, function: str = "run") -> Run:
+    """Return a function of a module of this package, which is imported only when it is called."""
+    return lambda x: getattr(importlib.import_module(f".{module}", __package__), function)(x)
 
 
 def _suggest(word: str, known: Iterable[str]) -> str:

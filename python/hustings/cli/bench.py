@@ -391,8 +391,6 @@ class OpenLoop:
         self._every = max(1, -(-self.count // MAX_SAMPLES))
         self._ms: list[float] = []
         self._late_ms: list[float] = []
-        self.most_pending = 0
-        """Tasks on their way at once, at most."""
 
     def run(self, submit: Callable[[int], Future[Any]], timeout: float) -> dict[str, float]:
         """Sends all tasks and waits for all outcomes; percentiles in milliseconds.
@@ -427,14 +425,13 @@ class OpenLoop:
         while len(self._ms) < wanted and time.monotonic() < end:
             # The last callbacks run just after their outcomes are seen here.
             time.sleep(0.001)
-        self.most_pending = pending
-        return self._figures(sent)
+        return self._figures(sent, pending)
 
     def _timer(self, due: float) -> Callable[[Any], None]:
         clock, keep = time.perf_counter, self._ms.append
         return lambda _future: keep((clock() - due) * 1e3)
 
-    def _figures(self, sent_s: float) -> dict[str, float]:
+    def _figures(self, sent_s: float, most_pending: int) -> dict[str, float]:
         at = percentiles(self._ms)
         late = percentiles(self._late_ms)
         return {
@@ -444,7 +441,7 @@ class OpenLoop:
             "timed": len(self._ms),
             **{f"{name}_ms": round(value, 3) for name, value in at.items()},
             "late_p99_ms": round(late["p99"], 3),
-            "most_pending": self.most_pending,
+            "most_pending": most_pending,
         }
 
 

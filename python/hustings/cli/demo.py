@@ -30,6 +30,7 @@ from ..future import Deadline
 from ..history.events import EventLog
 from ..history.members import Leader
 from ..tasks import task
+from .arguments import Usage
 
 LOADS = (0.75, 0.6, 0.95, 0.4, 0.85)
 """How idle each node says that it is: on one machine all would measure the same."""
@@ -46,10 +47,6 @@ STORY_LIMIT_S = 120.0
 FINISH_LIMIT_S = 120.0
 """How long the last outcomes may take."""
 _LOOK_S = 0.05
-
-
-class DemoInputError(ValueError):
-    """The folder cannot be used; one sentence."""
 
 
 @task(retries=2, timeout=120)
@@ -88,15 +85,14 @@ def _count_definitions(tree: ast.AST) -> int:
 
 
 def find_files(folder: str | None) -> tuple[Path, list[str]]:
-    """Every ``.py`` file below ``folder`` (default: the standard library). Raises
-    ``DemoInputError``."""
+    """Every ``.py`` file below ``folder`` (default: the standard library). Raises ``Usage``."""
     root = Path(folder) if folder is not None else Path(sysconfig.get_path("stdlib"))
     # Only some installations have the tests of the library, which would be most of the work.
     skipped = set() if folder is not None else {"site-packages", "dist-packages", "test"}
     if not root.exists():
-        raise DemoInputError(f"there is no folder {str(root)!r}")
+        raise Usage(f"there is no folder {str(root)!r}")
     if not root.is_dir():
-        raise DemoInputError(f"{str(root)!r} is not a folder")
+        raise Usage(f"{str(root)!r} is not a folder")
     problems: list[OSError] = []
     files: list[str] = []
     for place, folders, names in os.walk(root, onerror=problems.append):
@@ -104,16 +100,16 @@ def find_files(folder: str | None) -> tuple[Path, list[str]]:
         found = (os.path.join(place, name) for name in sorted(names) if name.endswith(".py"))
         files += [os.path.abspath(path) for path in found if os.path.isfile(path)]
         if len(files) > MAX_FILES:
-            raise DemoInputError(
+            raise Usage(
                 f"more than {MAX_FILES} .py files below {str(root)!r}; name a smaller folder"
             )
     if problems:
-        raise DemoInputError(f"cannot read {problems[0].filename!r}: {problems[0].strerror}")
+        raise Usage(f"cannot read {problems[0].filename!r}: {problems[0].strerror}")
     if not files:
-        raise DemoInputError(f"there is no .py file below {str(root)!r}")
+        raise Usage(f"there is no .py file below {str(root)!r}")
     unreadable = next((path for path in files if not os.access(path, os.R_OK)), None)
     if unreadable is not None:
-        raise DemoInputError(f"cannot read {unreadable!r}: permission denied")
+        raise Usage(f"cannot read {unreadable!r}: permission denied")
     return root, files
 
 
@@ -186,18 +182,12 @@ class Work:
             self.submitted += 1
             future.add_done_callback(self._arrived.put)
 
-    def collect(self, wait_s: float) -> int:
-        """Takes in what has arrived, waiting up to ``wait_s`` for the first; returns how many."""
-        count = 0
-        while True:
-            try:
-                future = (
-                    self._arrived.get(timeout=wait_s) if count == 0 else self._arrived.get_nowait()
-                )
-            except queue.Empty:
-                return count
-            count += 1
-            self._take(future)
+    def collect(self, wait_s: float) -> None:
+        """Takes in what has arrived, waiting up to ``wait_s`` for the first."""
+        with contextlib.suppress(queue.Empty):
+            self._take(self._arrived.get(timeout=wait_s))
+            while True:
+                self._take(self._arrived.get_nowait())
 
     def _take(self, future: Future[Any]) -> None:
         _, path = self._open.pop(future.task_id)
@@ -222,7 +212,7 @@ def run(arguments: argparse.Namespace) -> int:
     with contextlib.suppress(OSError):
         target.mkdir(parents=True, exist_ok=True)
     if not target.is_dir() or not os.access(target, os.W_OK):
-        raise DemoInputError(f"--out {arguments.out!r} is not a folder that can be written to")
+        raise Usage(f"--out {arguments.out!r} is not a folder that can be written to")
 
     def say(line: str) -> None:
         print(f"  {line}", file=sys.stderr, flush=True)
@@ -260,7 +250,7 @@ def _work(
     work = Work(speaker, files)
     story = Incidents(cluster, leader, entry, say)
     work.deal()
-    from tqdm import tqdm  # each error of a command imports this module
+    from tqdm import tqdm  # runners import this module too
 
     bar = tqdm(total=len(files), desc="files")
     shown, looked = 0, 0.0
@@ -356,13 +346,11 @@ def _check(result: Result, work: Work, files: list[str], say: Any) -> None:
         outcomes = work.outcomes.get(path, [])
         result.different += sum(outcome != plain for outcome in outcomes)
         complete = complete and len(outcomes) == work.passes
-        first: dict[str, Any] = (
-            outcomes[0] if outcomes else {"lines": 0, "words": 0, "definitions": 0, "sha256": ""}
-        )
-        result.lines += first["lines"]
-        result.words += first["words"]
-        result.definitions += first["definitions"] or 0
-        digest.update(first["sha256"].encode())
+        for first in outcomes[:1]:
+            result.lines += first["lines"]
+            result.words += first["words"]
+            result.definitions += first["definitions"] or 0
+            digest.update(first["sha256"].encode())
     result.digest = digest.hexdigest()
     result.plain_s = time.monotonic() - began
     result.totals_equal = complete and result.different == 0

@@ -228,7 +228,7 @@ def format_overview(description: str, summaries: Mapping[str, str]) -> str:
         textwrap.fill(description, width),
         *(section(title, {n: summaries[n] for n in names}) for title, names in GROUPS.items()),
         section("Options", options),
-        _format_examples(FIRST_STEPS),
+        format_examples(FIRST_STEPS),
         *(textwrap.fill(text, width) for text in _FOOTER),
     ]
     return "\n\n".join(parts) + "\n"
@@ -241,11 +241,6 @@ def find_examples(command: str) -> list[str]:
     return [line for line in listed if line.split()[: len(words)] == words]
 
 
-def add_examples(text: str, command: str) -> str:
-    """Return the help of a command followed by its examples."""
-    return f"{text}\n{_format_examples(find_examples(command))}\n"
-
-
 def paint_help(text: str) -> str:
     """Colour the headings of a help text, and the commands and options that it lists."""
     text = re.sub(r"(?m)^usage:|^\w[\w ]*:$", lambda found: paint(found[0], "bold"), text)
@@ -253,5 +248,6 @@ def paint_help(text: str) -> str:
     return re.sub(names, lambda found: paint(found[0], "cyan"), text)
 
 
-def _format_examples(lines: list[str]) -> str:
+def format_examples(lines: list[str]) -> str:
+    """Return the section with these examples."""
     return "\n".join(["Examples:", *(f"  hustings {line}" for line in lines)])

@@ -19,15 +19,19 @@ from ..cluster import Cluster
 from ..config import Config
 from ..errors import ConfigError, WaitTimeoutError
 from . import reloading, terminal
+from .arguments import FAILED, MAX_PORT, OK, Usage
 
+MAX_UP = 64
+"""Nodes that one ``hustings up`` starts."""
 _LOCAL = ("allow_threads", "data_dir", "metrics", "http", "reload")
 _SSH = ("package", "requirements", "host_option", "python", "wheel", "ssh_option", "port")
 _SLURM = ("max_nodes", "time", "sbatch", "idle_timeout")
 _BOTH = ("name", "slots", "voters", "env", "setup", "folder")
 
 
-def check_options(arguments: argparse.Namespace) -> None:
-    """Raise ``ConfigError`` for an option that does not belong to this way of starting nodes."""
+def up(arguments: argparse.Namespace) -> int:
+    """Start a cluster. Raises ``ConfigError`` for an option that does not belong to this way of
+    starting nodes."""
     others: tuple[str, ...]
     if arguments.slurm:
         how, others = "--slurm", (*_LOCAL, *_SSH, "ssh")
@@ -39,10 +43,20 @@ def check_options(arguments: argparse.Namespace) -> None:
         if getattr(arguments, name) not in (None, False, []):
             option = "N" if name == "n" else f"--{name.replace('_', '-')}"
             raise ConfigError(f"{option} is no option for {how}")
+    is_here = not arguments.slurm and arguments.ssh is None
+    return _up_here(arguments) if is_here else _up_elsewhere(arguments)
 
 
-def up_here(arguments: argparse.Namespace) -> int:
+def _up_here(arguments: argparse.Namespace) -> int:
     """Start a cluster on this machine that outlives this command."""
+    count = 5 if arguments.n is None else arguments.n
+    if not 1 <= count <= MAX_UP:
+        raise Usage(f"N={count}: give 1 to {MAX_UP} nodes")
+    for option in ("port", "metrics", "http"):
+        if (first := getattr(arguments, option) or 0) + count - 1 > MAX_PORT:
+            raise Usage(
+                f"--{option} {first}: {count} consecutive ports from there go beyond {MAX_PORT}"
+            )
     options = LocalOptions(
         tasks=arguments.tasks,
         allow_pickle=arguments.allow_pickle,
@@ -55,7 +69,7 @@ def up_here(arguments: argparse.Namespace) -> int:
         first_metrics_port=arguments.metrics,
         first_http_port=arguments.http,
     )
-    launcher = LocalLauncher(arguments.n, options)
+    launcher = LocalLauncher(count, options)
     if not launcher.running():
         # What every node would refuse is refused here, before any of them starts.
         Config(profile=options.profile, external_store=options.external_store)
@@ -79,7 +93,7 @@ def up_here(arguments: argparse.Namespace) -> int:
 
 
 @as_command()
-def up(arguments: argparse.Namespace) -> int:
+def _up_elsewhere(arguments: argparse.Namespace) -> int:
     """Start a cluster on other machines that outlives this command."""
     name = DEFAULT_NAME if arguments.name is None else arguments.name
     common: dict[str, Any] = {
@@ -179,22 +193,24 @@ def attach(timeout: float, name: str = DEFAULT_NAME) -> Cluster:
     return Cluster.attach(name, ship_code=False, timeout=timeout)
 
 
-def fetch(name: str | None, into: str | None) -> list[str]:
-    """Copy the files of a cluster that runs or has ended, and return their paths."""
-    launcher = attachment.find_run(name)
+def fetch(arguments: argparse.Namespace) -> int:
+    """Copy the files of a cluster that runs or has ended, and print their paths."""
+    launcher = attachment.find_run(arguments.name)
     try:
-        return [os.path.relpath(path) for path in launcher.fetch(into)]
+        paths = [os.path.relpath(path) for path in launcher.fetch(arguments.into)]
     finally:
         launcher.detach()
+    return terminal.answer(arguments, paths, "\n".join(paths) or "tasks have written no files")
 
 
 @as_command()
-def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str], bool]:
+def down(arguments: argparse.Namespace) -> int:
     """Stop the cluster of this name; without one, the local, the default and all abandoned ones.
 
-    Returns what became of each node, a sentence about each cluster that is left, and whether all
-    these nodes have ended.
+    Prints what became of each node, and a sentence about each cluster that is left. Fails unless
+    all these nodes have ended.
     """
+    name, grace = arguments.name, arguments.grace
     here = LocalLauncher().stop(grace) if name is None else {}
     launchers = [attachment.find(name)] if name is not None else attachment.abandoned()
     is_listed = any(launcher.record.name == DEFAULT_NAME for launcher in launchers)
@@ -213,14 +229,12 @@ def down(name: str | None, grace: float) -> tuple[dict[str, str], list[str], boo
                 f"cluster {record.name} goes on; stop it with: hustings down {record.name}"
             )
     is_complete = STILL_RUNNING not in here.values() and not attachment.left_of(ended)
-    return here | ended, notes, is_complete
+    ended = here | ended
+    told = "\n".join([*(f"{node}: {how}" for node, how in ended.items()), *notes])
+    terminal.answer(arguments, ended, told or "no node that `hustings up` started is running")
+    return OK if is_complete else FAILED
 
 
 def has_default() -> bool:
     """Return True if this machine has launched a cluster with the default name."""
     return Record(DEFAULT_NAME).read() is not None
-
-
-def names() -> list[str]:
-    """Return the names of the clusters that this machine has launched and not stopped."""
-    return [record.name for record in Record.all() if not record.name.startswith(STOPPING)]

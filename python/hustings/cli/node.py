@@ -11,16 +11,16 @@ import signal
 import sys
 import threading
 import time
-import warnings
 from pathlib import Path
 
 from .. import _core, certs, loads
 from .._base import logs
 from .._base.text_file import read_text
+from .._base.warning import warn
 from .._client.registry import import_initializer
 from .._local import release
 from .._platform import files, log_streams, orphans
-from .._platform.signals import CUT_SHORT, SignalWaiter
+from .._platform.signals import CUT_SHORT, SignalWaiter, exit_after
 from ..config import Config, read_toml
 from ..errors import (
     AuthError,
@@ -28,7 +28,6 @@ from ..errors import (
     ConfigError,
     DataDirLockedError,
     HustingsError,
-    HustingsWarning,
     InvalidAddressError,
     StorageError,
 )
@@ -43,6 +42,12 @@ TOKEN_LIMIT_BYTES = 4_096
 """Of a file with a join token."""
 NODE_FAILED = 0
 """What the waiter returns when the node ended by itself; no signal has that number."""
+_AS_GIVEN = (
+    "listen advertise listen_clients advertise_clients voters voter tasks slots allow_pickle "
+    "allow_threads allow_faults external_store data_dir metrics metrics_open http http_open "
+    "http_tls http_failures http_values http_start otlp admit ca"
+)
+"""The options that ``Node`` takes as they are, under the same names."""
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -156,38 +161,15 @@ def _stop_when_idle(node: Node, limit_s: float) -> None:
 def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None) -> Node:
     return Node(
         arguments.name,
-        listen=arguments.listen,
-        advertise=arguments.advertise,
-        listen_clients=arguments.listen_clients,
-        advertise_clients=arguments.advertise_clients,
         join=_join(arguments.join),
-        tasks=arguments.tasks,
         initializer=arguments.initializer and import_initializer(arguments.initializer),
-        voters=arguments.voters,
-        voter=arguments.voter,
         position=_position(arguments.position),
-        slots=arguments.slots,
         labels=_labels(arguments.label),
         resources=_resources(arguments.resource),
-        allow_pickle=arguments.allow_pickle,
-        allow_threads=arguments.allow_threads,
-        allow_faults=arguments.allow_faults,
         idle=loads.measured(own_process=True),
         config=config,
-        external_store=arguments.external_store,
-        data_dir=arguments.data_dir,
-        metrics=arguments.metrics,
-        metrics_open=arguments.metrics_open,
-        http=arguments.http,
-        http_open=arguments.http_open,
-        http_tls=arguments.http_tls,
-        http_failures=arguments.http_failures,
-        http_values=arguments.http_values,
-        http_start=arguments.http_start,
-        otlp=arguments.otlp,
         tls=tls,
-        admit=arguments.admit,
-        ca=arguments.ca,
+        **{name: getattr(arguments, name) for name in _AS_GIVEN.split()},
     )
 
 
@@ -253,11 +235,9 @@ def _votes(arguments: argparse.Namespace) -> bool:
 
 def _warn_of_memory(arguments: argparse.Namespace) -> None:
     if _votes(arguments) and arguments.data_dir is None:
-        warnings.warn(
+        warn(
             "state is in memory only: tasks survive while a majority of the voters keeps running; "
-            "give --data-dir DIR to keep them on disk",
-            HustingsWarning,
-            stacklevel=2,
+            "give --data-dir DIR to keep them on disk"
         )
 
 
@@ -265,11 +245,9 @@ def _warn_of_own_cluster(node: Node, arguments: argparse.Namespace) -> None:
     """Started without ``--join`` once, it founded a cluster, and its directory keeps that."""
     # Its members are known only once it has applied its log again.
     if node.snapshot().seats == 1:
-        warnings.warn(
+        warn(
             f"{node.name} does not join {arguments.join}: {arguments.data_dir} makes it the only "
-            "voter of a cluster of its own; remove that folder to join another one",
-            HustingsWarning,
-            stacklevel=2,
+            "voter of a cluster of its own; remove that folder to join another one"
         )
 
 
@@ -332,12 +310,5 @@ def _position(text: str) -> tuple[float, float]:
 
 def _hurry(node: Node, waiter: SignalWaiter) -> None:
     """At the second signal the grace is over, at the third the process ends as it is."""
-    waiter.on_next(lambda: _end_at_once(node))
+    waiter.on_next(lambda: exit_after(node.abort))
     node.hurry()
-
-
-def _end_at_once(node: Node) -> None:
-    try:
-        node.abort()
-    finally:
-        os._exit(CUT_SHORT)

@@ -9,20 +9,19 @@ import shlex
 import sys
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .._base.json_text import TooDeepError, parse_json
 from .._base.text_file import decode_text, read_text
-from .._client.submission import check_options
+from .._client.submission import Submission, check_options
+from .._core import Future
+from .._serialization.typed import as_json
 from ..errors import ConfigError, WaitTimeoutError
 from ..future import as_completed
 from . import terminal
 from .arguments import CUT_SHORT, FAILED, OK
+from .commands.connection import connect
 from .json_values import as_data
-
-if TYPE_CHECKING:
-    from .._client.submission import Submission
-    from .._core import Future
 
 MAX_COUNT = 1_000_000
 MAX_RATE = 1e6
@@ -79,7 +78,17 @@ def parse_call(text: str) -> tuple[list[Any], dict[str, Any]]:
     return ([], value) if isinstance(value, dict) else ([value], {})
 
 
-def run(
+def run(arguments: argparse.Namespace) -> int:
+    """Checks the call, and only then connects."""
+    args, kwargs = parse_call(read_arguments(arguments.args or ["[]"]))
+    options = check(arguments)
+    if arguments.typed:
+        args, kwargs = [*map(as_json, args)], {k: as_json(x) for k, x in kwargs.items()}
+    with connect(arguments) as cluster:
+        return _submit(cluster.options(**options), arguments, args, kwargs)
+
+
+def _submit(
     where: Submission, arguments: argparse.Namespace, args: list[Any], kwargs: dict[str, Any]
 ) -> int:
     """Submits and waits; 0 if every task returned a value, 1 if one did not, 3 if the wait ended

@@ -3,6 +3,7 @@ Output to a pipe or a file is never cut."""
 
 from __future__ import annotations
 
+import bisect
 import unicodedata
 from collections.abc import Sequence
 
@@ -29,17 +30,11 @@ def shorten(text: str, room: int) -> str:
     ends."""
     if width_of(text) <= room:
         return text
-    head, tail = "", ""
-    for place in range(len(text)):
-        longer = (head + text[place], tail)
-        if width_of("".join(longer)) + len(_CUT) > room:
-            break
-        head = longer[0]
-        longer = (head, text[-1 - place] + tail)
-        if width_of("".join(longer)) + len(_CUT) > room:
-            break
-        tail = longer[1]
-    return f"{head}{_CUT}{tail}"
+
+    def cut(kept: int) -> str:
+        return text[: kept - kept // 2] + _CUT + text[len(text) - kept // 2 :]
+
+    return cut(bisect.bisect_right(range(1, len(text)), room, key=lambda x: width_of(cut(x))))
 
 
 def fit(text: str, used: int = 0) -> str:

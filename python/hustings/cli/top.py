@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import sys
 import time
+from argparse import Namespace
 from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -49,8 +50,9 @@ _ROUTINE = ("stolen", "suspected")
 and the election before must stay in sight."""
 
 
-def check(interval: float, count: int | None) -> None:
+def check(arguments: Namespace) -> None:
     """Refuses an interval or a count out of bounds."""
+    interval, count = arguments.interval, arguments.count
     if not MIN_INTERVAL_S <= interval <= MAX_INTERVAL_S:
         bounds = f"{MIN_INTERVAL_S:g} to {MAX_INTERVAL_S:g} seconds"
         raise ConfigError(f"--interval {interval:g}: give {bounds}")
@@ -58,10 +60,10 @@ def check(interval: float, count: int | None) -> None:
         raise ConfigError(f"--count {count}: give at least 1")
 
 
-def run(cluster: Cluster, interval: float, count: int | None, *, as_json: bool) -> int:
+def run(cluster: Cluster, arguments: Namespace) -> int:
     """Shows the cluster every ``interval`` seconds, ``count`` times or until Ctrl-C. Returns the
     exit code: 1 if the last time nobody answered."""
-    live = sys.stdout.isatty() and not as_json
+    live = sys.stdout.isatty() and not arguments.json
     before: tuple[float, Mapping[str, int]] | None = None
     shown, failed = 0, False
     latest = Latest()
@@ -72,7 +74,7 @@ def run(cluster: Cluster, interval: float, count: int | None, *, as_json: bool) 
                 status, failed = cluster._client.status(), False
             except HustingsError as error:
                 status, failed = {"error": str(error)}, True
-            if as_json:
+            if arguments.json:
                 print(json.dumps(status), flush=True)
             else:
                 latest.read(cluster, status)
@@ -84,9 +86,9 @@ def run(cluster: Cluster, interval: float, count: int | None, *, as_json: bool) 
             if not failed:
                 before = now, status["counters"]
             shown += 1
-            if count is not None and shown >= count:
+            if shown == arguments.count:
                 return int(failed)
-            time.sleep(interval)
+            time.sleep(arguments.interval)
     except KeyboardInterrupt:
         return int(failed)
 

@@ -55,7 +55,7 @@ def test_files_are_found_and_bad_folders_refused(tmp_path: Path) -> None:
     empty = tmp_path / "empty"
     empty.mkdir()
     for bad in (tmp_path / "none", folder / "notes.txt", empty):
-        with pytest.raises(demo.DemoInputError):
+        with pytest.raises(demo.Usage):
             demo.find_files(str(bad))
 
 
@@ -69,8 +69,9 @@ def test_it_says_why_the_best_survivor_does_not_lead() -> None:
     assert said == ["the best survivor, n5, lost its poll; the answers: has a newer log"]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("options", [(), pytest.param(("--kill-entry",), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("options", [(), ("--kill-entry",)])
 def test_the_demo_keeps_its_promises_on_few_files(tmp_path: Path, options: tuple[str, ...]) -> None:
     folder = make_folder(tmp_path, 30)
     done = run_command(

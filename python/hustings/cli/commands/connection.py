@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from ..._client import selection
 from ..._launch.local import LocalLauncher
+from ..._launch.records import STOPPING, Record
 from ...cluster import Cluster
 from ...options import suffix_of, task_id_bytes
 from .. import launch
@@ -88,9 +89,9 @@ def connect(arguments: Namespace, allow_pickle: bool = False) -> Cluster:
         addresses = LocalLauncher().addresses()
         if not addresses and launch.has_default():
             return launch.attach(arguments.timeout)
-        if not addresses and (names := launch.names()):
-            raise Usage(f"no default cluster: give --cluster with one of {', '.join(names)}")
         if not addresses:
+            if names := [x.name for x in Record.all() if not x.name.startswith(STOPPING)]:
+                raise Usage(f"no default cluster: give --cluster with one of {', '.join(names)}")
             raise Usage(
                 "no cluster: give --connect HOST:PORT, set HUSTINGS_CONNECT, or start one with: "
                 "hustings up 3"

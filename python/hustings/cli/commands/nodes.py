@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 import re
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser
 
-from .. import terminal
 from ..arguments import (
-    FAILED,
-    MAX_PORT,
-    OK,
     Run,
-    Usage,
     add_flag,
     add_list,
     add_time,
@@ -20,8 +15,6 @@ from ..arguments import (
     run_of,
 )
 
-MAX_UP = 64
-"""Nodes that one ``hustings up`` starts."""
 _TASKS_HELP = "import it first, here and in runners, and register the tasks it leads to"
 
 
@@ -42,40 +35,13 @@ def define_up(p: ArgumentParser) -> Run:
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
     add_time(p, "--timeout", "until a leader must be there (default 30s)", 30.0)
     add_launchers(p)
-    return _up
-
-
-def _up(arguments: Namespace) -> int:
-    from .. import launch
-
-    launch.check_options(arguments)
-    if arguments.slurm or arguments.ssh is not None:
-        return launch.up(arguments)
-    arguments.n = 5 if arguments.n is None else arguments.n
-    if not 1 <= arguments.n <= MAX_UP:
-        raise Usage(f"N={arguments.n}: give 1 to {MAX_UP} nodes")
-    for option in ("port", "metrics", "http"):
-        if (getattr(arguments, option) or 0) + arguments.n - 1 > MAX_PORT:
-            raise Usage(
-                f"--{option} {getattr(arguments, option)}: {arguments.n} consecutive ports from "
-                f"there go beyond {MAX_PORT}"
-            )
-    return launch.up_here(arguments)
+    return run_of("launch", "up")
 
 
 def define_down(p: ArgumentParser) -> Run:
     p.add_argument("name", nargs="?", metavar="NAME", help="only this cluster of SSH or Slurm")
     add_time(p, "--grace", "before SIGKILL (default 10s)", 10.0)
-    return _down
-
-
-def _down(arguments: Namespace) -> int:
-    from .. import launch
-
-    ended, notes, is_complete = launch.down(arguments.name, arguments.grace)
-    told = "\n".join([*(f"{name}: {how}" for name, how in ended.items()), *notes])
-    terminal.answer(arguments, ended, told or "no node that `hustings up` started is running")
-    return OK if is_complete else FAILED
+    return run_of("launch", "down")
 
 
 def define_fetch(p: ArgumentParser) -> Run:
@@ -83,14 +49,7 @@ def define_fetch(p: ArgumentParser) -> Run:
         "name", nargs="?", metavar="NAME", help="or id (default: the last one started here)"
     )
     p.add_argument("--into", metavar="DIR", help="the folder for the copies (default: this one)")
-    return _fetch
-
-
-def _fetch(arguments: Namespace) -> int:
-    from .. import launch
-
-    paths = launch.fetch(arguments.name, arguments.into)
-    return terminal.answer(arguments, paths, "\n".join(paths) or "tasks have written no files")
+    return run_of("launch", "fetch")
 
 
 def define_node(p: ArgumentParser) -> Run:

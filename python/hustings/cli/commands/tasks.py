@@ -18,7 +18,6 @@ from ..._client.insight.arguments import show_call
 from ..._client.insight.description import MAX_TEXT
 from ..._client.schedules import find_schedule
 from ..._client.selection import MAX_LISTED
-from ..._serialization.typed import as_json
 from ...cluster import Cluster
 from ...errors import ConfigError, TaskNotFoundError
 from ...future import wait
@@ -40,10 +39,11 @@ from ..arguments import (
     add_flag,
     add_time,
     duration,
+    run_of,
     whole,
 )
 from ..terminal import escape
-from .connection import add_connect, check_id, connect, connected
+from .connection import add_connect, check_id, connected
 
 MAX_DOWNLOADED_BYTES = 64 << 10
 """Of larger arguments of a failed task only the size is shown."""
@@ -77,18 +77,7 @@ def define_submit(p: ArgumentParser) -> Run:
     add_flag(p, "--typed", "build the arguments from the JSON by their annotations")
     add_time(p, "--wait", "for the last outcomes (default 60s)", 60.0)
     add_connect(p)
-    return _submit
-
-
-def _submit(arguments: Namespace) -> int:
-    from .. import submit
-
-    args, kwargs = submit.parse_call(submit.read_arguments(arguments.args or ["[]"]))
-    options = submit.check(arguments)
-    if arguments.typed:
-        args, kwargs = [*map(as_json, args)], {k: as_json(x) for k, x in kwargs.items()}
-    with connect(arguments) as cluster:
-        return submit.run(cluster.options(**options), arguments, args, kwargs)
+    return run_of("submit")
 
 
 def define_why(p: ArgumentParser) -> Run:
@@ -547,14 +536,13 @@ def _check_schedule(arguments: Namespace) -> None:
         raise ConfigError(f"schedules {arguments.what}: give the schedule's name")
 
 
+def _add_action(parser: ArgumentParser, *others: str) -> None:
+    text = "what to do (default: list)"
+    parser.add_argument("what", nargs="?", choices=("list", *others), default="list", help=text)
+
+
 def define_schedules(parser: ArgumentParser) -> Run:
-    parser.add_argument(
-        "what",
-        nargs="?",
-        choices=("list", "pause", "resume", "run", "remove"),
-        default="list",
-        help="what to do (default: list)",
-    )
+    _add_action(parser, "pause", "resume", "run", "remove")
     parser.add_argument("name", nargs="?", help="the schedule's name")
     return connected(parser, schedules, _check_schedule)
 
@@ -578,13 +566,7 @@ def schedules(cluster: Cluster, arguments: Namespace) -> int:
 
 
 def define_cache(parser: ArgumentParser) -> Run:
-    parser.add_argument(
-        "what",
-        nargs="?",
-        choices=("list", "clear"),
-        default="list",
-        help="what to do (default: list)",
-    )
+    _add_action(parser, "clear")
     parser.add_argument("name", nargs="?", help="only those of this function")
     return connected(parser, cache)
 

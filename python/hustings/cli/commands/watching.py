@@ -438,8 +438,4 @@ def define_top(parser: ArgumentParser) -> Run:
     parser.add_argument(
         "--count", type=int, metavar="N", help="so often, then end (default: until Ctrl-C)"
     )
-    return connected(
-        parser,
-        lambda cluster, x: top.run(cluster, x.interval, x.count, as_json=x.json),
-        lambda x: top.check(x.interval, x.count),
-    )
+    return connected(parser, top.run, top.check)
