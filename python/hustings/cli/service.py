@@ -54,7 +54,8 @@ class ServiceManager:
         """The node listens. From now on it is watched, if the unit says so."""
         self.tell("READY=1", f"STATUS={_line(node)}")
         if self.watchdog_s > 0 and self._path:
-            threading.Thread(None, self._watch, "hustings-watchdog", (node,), daemon=True).start()
+            name = "hustings-watchdog"
+            threading.Thread(target=self._watch, name=name, args=(node,), daemon=True).start()
 
     def stopping(self) -> None:
         """The node hands over and ends."""
