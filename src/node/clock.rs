@@ -178,8 +178,12 @@ impl Clock {
 
     fn moment_of(&self, pace: &Pace) -> MonotonicTime {
         let passed = self.read().saturating_duration_since(pace.at);
-        let passed = if self.stretch == 1 { passed } else { passed / self.stretch };
-        pace.moment.after(if pace.rate == 1.0 { passed } else { passed.mul_f64(pace.rate) })
+        if pace.rate != 1.0 {
+            return pace.moment.after((passed / self.stretch).mul_f64(pace.rate));
+        }
+        // Each step reads the clock several times, and integers are cheaper than `Duration`.
+        let passed_us = passed.as_secs() * 1_000_000 + u64::from(passed.subsec_micros());
+        MonotonicTime(pace.moment.0 + passed_us / u64::from(self.stretch))
     }
 }
 

@@ -476,7 +476,7 @@ fn note_changes(world: &World, name: &Arc<str>, node: NodeId, index: LogIndex, c
             }
             _ => continue,
         };
-        world.note(Fact::Task(fact));
+        world.note_at(at, Fact::Task(fact));
     }
 }
 

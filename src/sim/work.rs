@@ -265,7 +265,7 @@ pub fn word(outcome: &Outcome) -> String {
             let token = blob.id.0[8..].first_chunk().copied().map_or(0, u64::from_be_bytes);
             format!("value:{token}")
         }
-        Outcome::Value(value) => format!("value:{}", String::from_utf8_lossy(&value.body)),
+        Outcome::Value(value) => ["value:", &String::from_utf8_lossy(&value.body)].concat(),
         Outcome::Failure(failure) if failure.traceback.starts_with(BECAUSE) => {
             format!("input failed:{}", failure.message)
         }

@@ -489,7 +489,11 @@ impl World {
 
     /// Passes a fact to the invariants.
     pub fn note(&self, fact: Fact) {
-        let at = self.elapsed();
+        self.note_at(self.elapsed(), fact);
+    }
+
+    /// [`World::note`] for a caller that has read the clock already.
+    pub(crate) fn note_at(&self, at: Duration, fact: Fact) {
         lock(&self.observer).note(at, &fact);
     }
 

@@ -35,7 +35,7 @@ struct Bound {
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
     Bound { workload: "entry", tasks: (2_560, 12_800), most: 18_000.0 },
-    Bound { workload: "commit", tasks: (100, 400), most: 850_000.0 },
+    Bound { workload: "commit", tasks: (100, 400), most: 820_000.0 },
     Bound { workload: "heartbeat", tasks: (1_000, 3_000), most: 45_000.0 },
 ];
 

@@ -51,8 +51,6 @@ pub trait Environment {
     fn state(&self) -> impl Deref<Target = ClusterState>;
     /// Milliseconds since 1970.
     fn wall_ms(&self) -> u64;
-    /// True if this node has its quorum's lease right now. Only asked while it leads.
-    fn has_lease(&self) -> bool;
     /// The functions and schedules of this node; `None`: it does not tell them.
     fn registry(&self) -> Option<Registry>;
     /// The parts of the status that the engine does not know: runners and large values.
@@ -293,11 +291,12 @@ impl Engine {
         }
     }
 
-    /// Ends a step: assigns queued tasks, sends what is due, and proposes the commands of the step.
-    pub fn flush(&mut self, now: MonotonicTime, env: &impl Environment) {
+    /// Ends a step: assigns queued tasks, sends what is due, and proposes the commands of the step. `has_lease`: this
+    /// node has its quorum's lease right now.
+    pub fn flush(&mut self, now: MonotonicTime, has_lease: bool, env: &impl Environment) {
         let Engine { scheduler, announcements, out, .. } = self;
         // A frozen leader that resumes must not act on old knowledge.
-        if scheduler.leads() && env.has_lease() {
+        if scheduler.leads() && has_lease {
             if scheduler.wants_wall(now) {
                 scheduler.see_wall(now, env.wall_ms(), out);
             }
@@ -338,9 +337,9 @@ impl Engine {
     }
 
     /// When the engine needs [`Event::TimerFired`].
-    pub fn next_deadline(&self, now: MonotonicTime, env: &impl Environment) -> MonotonicTime {
+    pub fn next_deadline(&self, now: MonotonicTime, has_lease: bool) -> MonotonicTime {
         // Without the lease, expired timers of the scheduler wait for the quorum or for the end of this leadership.
-        let scheduler = match self.scheduler.leads() && !env.has_lease() {
+        let scheduler = match self.scheduler.leads() && !has_lease {
             true => Some(now.after(self.intervals.lease_recheck)),
             false => self.scheduler.next_deadline().map(|due| due.max(now)),
         };

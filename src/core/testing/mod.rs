@@ -164,13 +164,14 @@ impl TestCluster {
 
     /// Ends the step of a node.
     pub fn flush(&mut self, id: NodeId) {
-        self.drive(id, |engine, now, env| engine.flush(now, env));
+        let has_lease = self.node(id).process.has_lease;
+        self.drive(id, |engine, now, env| engine.flush(now, has_lease, env));
     }
 
     /// When the node needs [`Event::TimerFired`].
     pub fn next_deadline(&self, id: NodeId) -> MonotonicTime {
         let node = self.node(id);
-        node.engine.next_deadline(self.now, &node.process.view(self.now, &self.state))
+        node.engine.next_deadline(self.now, node.process.has_lease)
     }
 
     /// Proposes a command that the scheduler does not decide, such as the result of a step.

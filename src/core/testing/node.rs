@@ -129,10 +129,6 @@ impl Environment for View<'_> {
         self.process.wall_ms(self.now)
     }
 
-    fn has_lease(&self) -> bool {
-        self.process.has_lease
-    }
-
     fn registry(&self) -> Option<Registry> {
         self.process.registry.clone()
     }

@@ -83,10 +83,6 @@ impl Environment for Host {
         self.clock.today_us() / 1_000
     }
 
-    fn has_lease(&self) -> bool {
-        self.commit.as_ref().is_some_and(|commit| commit.may_dispatch())
-    }
-
     fn registry(&self) -> Option<Registry> {
         Some(self.functions.registry())
     }
@@ -137,6 +133,8 @@ pub struct TaskLoop {
     observers: Vec<Box<dyn Observer>>,
     /// Clients that are connected to this node.
     sessions: Sessions,
+    /// True if this node led with its quorum's lease at the end of the last step.
+    has_lease: bool,
     /// While this node leads: its streams to the members.
     links: Links,
     /// The leader's stream to this node, and when it last had a message.
@@ -177,6 +175,7 @@ impl TaskLoop {
             leader: options.leader,
             observers: options.observers,
             sessions: Sessions::default(),
+            has_lease: false,
             links: Links::new(speaker, options.worker_transport, driver.clone()),
             upstream: None,
             heard_leader: host.clock.now(),
@@ -201,7 +200,7 @@ impl TaskLoop {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let clock = &self.host.clock;
-            let engine = self.engine.next_deadline(clock.now(), &self.host);
+            let engine = self.engine.next_deadline(clock.now(), self.has_lease);
             let reports = self.upstream.as_ref().and_then(|upstream| upstream.due);
             let deadline = clock.instant(reports.map_or(engine, |due| due.min(engine)));
             if timer.deadline() != deadline {
@@ -237,7 +236,9 @@ impl TaskLoop {
     fn end_step(&mut self) {
         self.attempts.start();
         let now = self.host.clock.now();
-        self.engine.flush(now, &self.host);
+        self.has_lease = self.engine.scheduler().leads()
+            && self.host.commit.as_ref().is_some_and(|commit| commit.may_dispatch());
+        self.engine.flush(now, self.has_lease, &self.host);
         // tokio first runs the task that was woken last. So the messages to workers and to Raft, for which tasks wait,
         // are passed on after those to clients.
         let mut later = Vec::new();
