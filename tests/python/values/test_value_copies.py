@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import urllib.request
@@ -50,6 +51,19 @@ class Backlog:
         ]
         cluster.flush()
 
+    def results_on(self, node):
+        """The files of the inputs, with their content. The number of other files varies: an
+        argument that a busy machine uploads twice stays cached."""
+        contents = {}
+        for file in files_of(node):
+            with contextlib.suppress(FileNotFoundError):
+                contents[file] = file.read_bytes()
+        return {
+            file: content
+            for file, content in contents.items()
+            if not file.suffix and any(data.upper() in content for data in self.data)
+        }
+
     def check(self):
         self.gate.open()
         expected = [hashlib.sha256(data + data.upper()).digest() for data in self.data]
@@ -85,16 +99,16 @@ def test_every_voter_may_be_replaced_without_waiting_for_the_new_one(tmp_path, g
 
 def test_a_damaged_file_is_logged_and_repaired_before_the_voter_is_ready(tmp_path, gate):
     with group_in(tmp_path) as group, connect(group) as cluster:
-        backlog, node = Backlog(cluster, gate, count=1), group["n1"]
-        assert eventually(lambda: len(files_of(node)) == 2)
+        backlog, node = Backlog(cluster, gate, count=2), group["n1"]
+        assert eventually(lambda: len(backlog.results_on(node)) == 2)
         node.kill()
-        files = {file: file.read_bytes() for file in files_of(node)}
+        files = backlog.results_on(node)
         (flipped, good), (cut, _) = files.items()
         flipped.write_bytes(good[:500] + bytes([good[500] ^ 1]) + good[501:])
         os.truncate(cut, 100)
         node.start()
         await_ready([node])
-        assert {file: file.read_bytes() for file in files_of(node)} == files
+        assert backlog.results_on(node) == files
         assert f"{flipped.name} is damaged" in node.log.read_text()
         backlog.check()
 
