@@ -215,9 +215,14 @@ def kill_leader(network: Network, cluster: hs.Cluster, node: str, silent: bool =
         assert on(node, square_slowly).submit(5).result(PATIENCE_S)[0] == 25
     answered_us = time.time_ns() // 1_000
     assert cluster.wait_leader(PATIENCE_S).name != old
-    # Voters wait longer for a leader whose machine was busy, so the bound begins at the election.
+    # Voters wait longer for a leader whose machine was busy; tests in virtual time bound that wait.
     elected = eventually(lambda: list(cluster.events.filter("became_leader", since_us=killed_us)))
-    assert answered_us - elected[0]["at_us"] < STALLED_S * 1e6
+    suspicions = cluster.events.filter("suspected", since_us=killed_us)
+    noticed_us = max(
+        (row["at_us"] for row in suspicions if row["at_us"] <= elected[0]["at_us"]),
+        default=killed_us,
+    )
+    assert answered_us - noticed_us < STALLED_S * 1e6
     return old
 
 
