@@ -101,12 +101,13 @@ fn field<'py, T: FromPyObjectOwned<'py> + Default>(given: &Dict<'py>, name: &str
 
 fn task_filter(given: &Dict<'_>) -> PyResult<TaskFilter> {
     Ok(TaskFilter {
-        function: field(given, "name")?,
+        function_name: field(given, "name")?,
         key: field(given, "key")?,
         id_suffix: field(given, "id_suffix")?,
         client: field(given, "client")?,
         limit_key: field(given, "limit_key")?,
         text_id: field(given, "text_id")?,
+        ..Default::default()
     })
 }
 

@@ -156,7 +156,7 @@ impl Client {
         let began = clock.now();
         // A task that ends between two pages is on both; the later entry counts.
         let mut tasks: BTreeMap<Bytes, (usize, proto::TaskInfo)> = BTreeMap::new();
-        let mut request = proto::ListTasksRequest { state, newest_first, ..only.request() };
+        let mut request = proto::ListTasksRequest { state, newest_first, ..only.clone() };
         loop {
             request.limit = limit - tasks.len() as u32;
             let left = timeout.saturating_sub(clock.now().since(began));

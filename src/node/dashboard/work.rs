@@ -206,7 +206,9 @@ pub(super) async fn search(
             client.summarize(timeout).await?.functions.into_iter().map(|it| it.function_name);
         let names = names.filter(|name| name.to_lowercase().contains(&lower));
         filters.extend(
-            names.take(SEARCHED_FUNCTIONS).map(|function| TaskFilter { function, ..all() }),
+            names
+                .take(SEARCHED_FUNCTIONS)
+                .map(|function_name| TaskFilter { function_name, ..all() }),
         );
     }
     let mut tasks = Vec::<pb::TaskInfo>::new();

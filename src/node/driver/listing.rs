@@ -3,7 +3,7 @@
 
 use super::views::{Listed, key_of};
 use super::{DriverHandle, Request};
-use crate::net::task_filter::{TaskFilter, has_part};
+use crate::net::task_filter::{TaskFilter, has_part, selects, selects_names};
 use crate::platform::background::aside;
 use crate::raft::Replica;
 use hustings_core::error::Result;
@@ -86,15 +86,15 @@ fn select(state: &Replica, query: &TaskQuery) -> (Vec<Listed>, u64) {
 
     let has_state = |task: &Listed| *filter == TaskState::Unspecified || task.state() == *filter;
     let is_selected = |task: &Listed| match task {
-        Listed::Live(it) => only.selects(it.spec.id, &it.spec.function.name, key_of(&it.spec)),
+        Listed::Live(it) => selects(only, it.spec.id, &it.spec.function.name, key_of(&it.spec)),
         Listed::Done(it) => {
             let id = it.finished.task;
-            only.selects(id, &it.function, if with_key.contains(&id) { &only.key } else { "" })
+            selects(only, id, &it.function, if with_key.contains(&id) { &only.key } else { "" })
         }
     };
     // The name of a session is made anew for each task.
     let is_any = only.client.is_empty() && only.limit_key.is_empty();
-    let has_names = |task: &Listed| is_any || only.selects_names(&task.client(), task.limit_key());
+    let has_names = |task: &Listed| is_any || selects_names(only, &task.client(), task.limit_key());
     let find = |id: &TaskId| {
         live.get(id).cloned().map(Listed::Live).or_else(|| done.get(id).cloned().map(Listed::Done))
     };

@@ -15,7 +15,6 @@ use crate::log::history::History;
 use crate::membership::{relocation, removal};
 use crate::net::access::{self, ASK_A_VOTER, Caller, FORWARDED};
 use crate::net::fault_injector::FaultInjector;
-use crate::net::task_filter::TaskFilter;
 use crate::net::wire;
 use crate::platform::spawn;
 use crate::proto as pb;
@@ -252,12 +251,12 @@ impl ClientService for Client {
             after => Order::ById(after.map(|task| (task, request.after_finished))),
         };
         self.confirm().await?;
-        let (state, only) = (leading(&self.consensus)?.state(), TaskFilter::of(&request));
+        let state = leading(&self.consensus)?.state();
         let listed = match request.latest {
             true => listing::latest(&state, &self.driver, limit).await,
             false => {
-                listing::tasks(&state, &self.driver, &TaskQuery { filter, only, order, limit })
-                    .await
+                let query = TaskQuery { filter, only: request, order, limit };
+                listing::tasks(&state, &self.driver, &query).await
             }
         };
         let listed = listed.map_err(unavailable)?;
