@@ -170,7 +170,7 @@ impl Future for Proposal {
             Err(lost) => return Poll::Ready(Err(lost.clone())),
         };
         Pin::new(receiver).poll(context).map(|answer| match answer {
-            Ok(Ok(written)) => Ok(written.data.index),
+            Ok(Ok(written)) => Ok(written.data),
             Ok(Err(refused)) => Err(NotInLog { reason: refused.to_string() }),
             Err(_) => Err(NotInLog { reason: "consensus stopped".into() }),
         })

@@ -5,7 +5,7 @@ use crate::platform::background::{aside, let_go};
 use crate::platform::lock;
 use crate::storage::log_store::{LogStore, size_of_entry};
 use crate::storage::raft_types::{
-    Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, batch_of, position,
+    Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, batch_of, position,
 };
 use crate::storage::snapshots::{SnapshotData, Snapshots};
 use crate::storage::spill::Spill;
@@ -257,7 +257,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let index = self.apply_entry(entry)?;
             if let Some(responder) = responder {
-                responder.send(Applied { index });
+                responder.send(index);
             }
         }
         Ok(())

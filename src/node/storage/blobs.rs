@@ -32,11 +32,8 @@ fn file_of(id: BlobId) -> String {
 }
 
 fn id_of(name: &str) -> Option<BlobId> {
-    let hex = name.strip_prefix(BLOB).filter(|hex| hex.len() == 64 && hex.is_ascii())?;
     let mut id = [0; 32];
-    for (byte, at) in id.iter_mut().zip((0..64).step_by(2)) {
-        *byte = u8::from_str_radix(&hex[at..at + 2], 16).ok()?;
-    }
+    hex::decode_to_slice(name.strip_prefix(BLOB)?, &mut id).ok()?;
     Some(BlobId(id))
 }
 

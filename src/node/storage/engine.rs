@@ -12,11 +12,10 @@ use super::raft_messages::{ToProto, log_id_in, vote_in};
 use super::record::{self, Flaw};
 use super::seal::{SEAL, Seal};
 use super::spill::Spill;
-use crate::storage::log_store::{size_of_entry, spill_entry};
+use crate::storage::log_store::{check_level, size_of_entry, spill_entry};
 use crate::storage::raft_types::{Entry, LogId, Vote, position};
 use hustings_core::error::{Error, Result};
 use hustings_core::proto as pb;
-use openraft::EntryPayload;
 use redb::{
     BackendError, CompactionMode, Database, Durability, ReadableDatabase, ReadableTable,
     StorageBackend, TableDefinition, WriteTransaction,
@@ -84,7 +83,7 @@ impl Engine {
         let unfinished = format!("{LOG}{UNFINISHED}");
         let made = || -> Result<(), Failure> {
             let file = disk.open(&unfinished, Open::Fresh)?;
-            let backend = Backend::new(file, disk.path(&unfinished), Arc::default());
+            let backend = Backend { file, path: disk.path(&unfinished), health: Arc::default() };
             let database = builder().create_with_backend(backend)?;
             let state = pb::LogState {
                 store: store.to_be_bytes().to_vec().into(),
@@ -93,7 +92,7 @@ impl Engine {
                 committed: content.committed.map(|id| id.to_proto()),
                 purged: content.purged.map(|id| id.to_proto()),
             };
-            let write = begin(&database, false)?;
+            let write = begin(&database)?;
             append(&mut write.open_table(ENTRIES)?, &content.entries)?;
             put_state(&write, &state)?;
             write.commit()?;
@@ -123,7 +122,7 @@ impl Engine {
     pub(crate) fn is_blank(disk: &dyn Disk) -> bool {
         let blank = || -> Result<bool, Failure> {
             let file = disk.open(LOG, Open::Existing)?;
-            let backend = Backend::new(file, disk.path(LOG), Arc::default());
+            let backend = Backend { file, path: disk.path(LOG), health: Arc::default() };
             let database = builder().create_with_backend(backend)?;
             Ok(state(&database.begin_read()?.open_table(STATE)?)?.transaction == 0)
         };
@@ -141,7 +140,8 @@ impl Engine {
         if opened_bytes == 0 {
             return Err(Failure::corrupt("offset 0", "the file is empty"));
         }
-        let database = open_database(Backend::new(file, disk.path(LOG), health.clone()))?;
+        let backend = Backend { file, path: disk.path(LOG), health: health.clone() };
+        let database = open_database(backend)?;
         let read = database.begin_read()?;
         let state = state(&read.open_table(STATE)?)?;
         if state.store != store.to_be_bytes().as_slice() {
@@ -162,7 +162,7 @@ impl Engine {
             let entry = record::open_entry(order.at(index.value())?, row.value());
             let entry = entry.map_err(|flaw| Failure::flaw(order.place(), flaw))?;
             order.pass(&entry)?;
-            check_level(&entry)?;
+            check_level(&entry).map_err(Failure::Disk)?;
             bytes += size_of_entry(&entry);
             recovered.entries.push(spill_entry(entry, bytes, spill));
         }
@@ -194,7 +194,7 @@ impl Engine {
     }
 
     fn write<'c>(&mut self, changes: impl IntoIterator<Item = &'c Change>) -> Result<(), Failure> {
-        let mut write = begin(&self.database, false)?;
+        let mut write = begin(&self.database)?;
         let (mut state, mut leftovers, mut voted) = (self.state.clone(), self.leftovers, false);
         state.transaction += 1;
         {
@@ -314,13 +314,6 @@ impl Order {
     }
 }
 
-/// Refuses an intact entry that a later version wrote and this version cannot apply.
-fn check_level(entry: &Entry) -> Result<(), Failure> {
-    let EntryPayload::Normal(batch) = &entry.payload else { return Ok(()) };
-    let index = position(Some(&entry.log_id)).1;
-    batch.check_level().map_err(|problem| Failure::Disk(format!("entry {index}: {problem}")))
-}
-
 /// Removes a limited number of rows before `kept`. Returns true if there may be more.
 fn remove_some(rows: &mut redb::Table<'_, u64, &[u8]>, kept: u64) -> Result<bool, Failure> {
     let (mut count, mut last) = (0, None);
@@ -339,10 +332,10 @@ fn builder() -> redb::Builder {
     builder
 }
 
-fn begin(database: &Database, two_phase: bool) -> Result<WriteTransaction, Failure> {
+fn begin(database: &Database) -> Result<WriteTransaction, Failure> {
     let mut write = database.begin_write()?;
     write.set_durability(Durability::Immediate).map_err(redb::Error::from)?;
-    write.set_two_phase_commit(two_phase);
+    write.set_two_phase_commit(false);
     Ok(write)
 }
 
@@ -415,10 +408,6 @@ struct Backend {
 }
 
 impl Backend {
-    fn new(file: Arc<dyn DiskFile>, path: String, health: Arc<Health>) -> Self {
-        Backend { file, path, health }
-    }
-
     fn once<T>(
         &self,
         operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>,

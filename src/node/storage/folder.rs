@@ -43,26 +43,6 @@ impl Folder {
         Folder { is_shared, ..self }
     }
 
-    fn make(&self) -> Result<()> {
-        let path = &self.path;
-        let fail = |problem: String| Error::Storage { path: path.display().to_string(), problem };
-        match files::create_private_folder(path) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                if !path.is_dir() {
-                    return Err(fail("it is a file; give a folder as data_dir".into()));
-                }
-            }
-            Err(error) => return Err(fail(format!("cannot make it: {error}"))),
-        }
-        if let Some(system) = files::network_file_system(path).filter(|_| !self.is_shared) {
-            return Err(fail(format!(
-                "it is on a network file system ({system}), whose locks and syncs cannot be relied on; {SHARED_REMEDY}"
-            )));
-        }
-        Ok(())
-    }
-
     fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
@@ -110,7 +90,23 @@ impl Disk for Folder {
 
     /// Creates the folder and those above it.
     fn prepare(&self) -> Result<()> {
-        self.make()
+        let path = &self.path;
+        let fail = |problem: String| Error::Storage { path: path.display().to_string(), problem };
+        match files::create_private_folder(path) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                if !path.is_dir() {
+                    return Err(fail("it is a file; give a folder as data_dir".into()));
+                }
+            }
+            Err(error) => return Err(fail(format!("cannot make it: {error}"))),
+        }
+        if let Some(system) = files::network_file_system(path).filter(|_| !self.is_shared) {
+            return Err(fail(format!(
+                "it is on a network file system ({system}), whose locks and syncs cannot be relied on; {SHARED_REMEDY}"
+            )));
+        }
+        Ok(())
     }
 
     fn lock(&self) -> Result<Box<dyn std::fmt::Debug + Send + Sync>> {

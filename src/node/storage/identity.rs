@@ -58,10 +58,7 @@ impl Identity {
             Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
                 return Err(corrupt(&error.to_string()));
             }
-            Err(error) => {
-                let (path, problem) = (disk.path(IDENTITY), error.to_string());
-                return Err(Error::Storage { path, problem });
-            }
+            Err(error) => return Err(super::failed(disk, IDENTITY, &error)),
         };
         let Some(content) = content else { return Ok(None) };
         let text = String::from_utf8(content).map_err(|_| corrupt("it is no text"))?;

@@ -180,7 +180,7 @@ impl Journal {
     }
 }
 
-fn closed() -> io::Error {
+pub(super) fn closed() -> io::Error {
     io::Error::other("storage is closed: the node stops")
 }
 

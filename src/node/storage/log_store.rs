@@ -103,14 +103,12 @@ pub(crate) fn spill_entry(mut entry: Entry, log_bytes: u64, spill: &Spill) -> En
     entry
 }
 
-/// Refuses entries that this version cannot apply. Otherwise this voter would count for the majority and fail later.
-fn check_levels(entries: &[Entry]) -> io::Result<()> {
-    entries.iter().try_for_each(|entry| match &entry.payload {
-        EntryPayload::Normal(batch) => batch.check_level().map_err(|problem| {
-            io::Error::other(format!("entry {}: {problem}", position(Some(&entry.log_id)).1))
-        }),
-        EntryPayload::Blank | EntryPayload::Membership(_) => Ok(()),
-    })
+/// Refuses an intact entry that a later version wrote and this version cannot apply. Otherwise this voter would count
+/// for the majority and fail later.
+pub(super) fn check_level(entry: &Entry) -> Result<(), String> {
+    let EntryPayload::Normal(batch) = &entry.payload else { return Ok(()) };
+    let index = position(Some(&entry.log_id)).1;
+    batch.check_level().map_err(|problem| format!("entry {index}: {problem}"))
 }
 
 /// The log; clones share it. Snapshots bound its size, since the entries that they cover are purged.
@@ -337,7 +335,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        check_levels(&entries)?;
+        entries.iter().try_for_each(check_level).map_err(io::Error::other)?;
         {
             let mut inner = lock(&self.inner);
             inner.check_order(&entries)?;

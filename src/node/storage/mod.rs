@@ -64,7 +64,7 @@ use identity::{FORMAT, IDENTITY};
 use snapshot_store::SNAPSHOT;
 use spill::Spill;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use watched::Watched;
@@ -100,6 +100,7 @@ impl Stores {
 #[derive(Debug)]
 pub struct Storage {
     path: String,
+    /// The value is always replaced as a whole, so it is valid even after a panic.
     identity: Mutex<Identity>,
     /// Number of starts before this one.
     started_before: u64,
@@ -207,17 +208,16 @@ impl Storage {
     }
 
     pub fn identity(&self) -> Identity {
-        *self.lock_identity()
+        *lock(&self.identity)
     }
 
     /// Sets the node's cluster; durable when this returns. An error is final, like all disk errors.
     pub fn belong(&self, cluster: ClusterId) -> Result<()> {
-        let mut identity = self.lock_identity();
+        let mut identity = lock(&self.identity);
         if identity.cluster == Some(cluster) {
             return Ok(());
         }
-        let owner = lock(&self.owner).clone();
-        let (None, Some(owner)) = (self.health.failure(), owner) else { return Ok(()) };
+        let Ok(owner) = self.take_owner() else { return Ok(()) };
         let joined = Identity { cluster: Some(cluster), ..*identity };
         joined.write(owner.disk.as_ref()).map_err(|error| {
             let error = failed(owner.disk.as_ref(), IDENTITY, &error);
@@ -231,9 +231,8 @@ impl Storage {
     /// Does not count this start, because the cluster refused it. Otherwise an old copy could be started until its
     /// number is high enough to pass as the latest incarnation.
     pub(crate) fn take_back_start(&self) {
-        let mut identity = self.lock_identity();
-        let owner = lock(&self.owner).clone();
-        let (None, Some(owner)) = (self.health.failure(), owner) else { return };
+        let mut identity = lock(&self.identity);
+        let Ok(owner) = self.take_owner() else { return };
         let before = Identity { incarnation: self.started_before, ..*identity };
         // If the disk fails here too, nothing more can be done; the node stops anyway.
         if before.write(owner.disk.as_ref()).is_ok() {
@@ -265,11 +264,6 @@ impl Storage {
     pub fn halt(&self) {
         self.journal.halt();
         lock(&self.owner).take();
-    }
-
-    // The value is always replaced as a whole, so it is valid even after a panic.
-    fn lock_identity(&self) -> MutexGuard<'_, Identity> {
-        lock(&self.identity)
     }
 }
 

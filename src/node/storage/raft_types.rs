@@ -59,17 +59,11 @@ pub struct Voter {
     pub name: String,
 }
 
-/// The answer to a proposer after its entry is applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Applied {
-    pub index: LogIndex,
-}
-
 openraft::declare_raft_types!(
     /// openraft's types with our choices.
     pub TypeConfig:
         D = EncodedBatch,
-        R = Applied,
+        R = LogIndex,
         NodeId = u64,
         Node = Voter,
         LeaderId = super::leader_id::LeaderId,

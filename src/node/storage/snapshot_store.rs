@@ -120,12 +120,6 @@ pub struct Draft {
     path: String,
 }
 
-impl std::fmt::Debug for Draft {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Draft({} bytes in {})", self.file.size, self.path)
-    }
-}
-
 impl Write for Draft {
     /// Appends the whole piece. Lack of room ends the snapshot and not the node, as long as the log can be written.
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
@@ -243,8 +237,7 @@ impl SnapshotStore {
 
     fn owner(&self) -> io::Result<Arc<Owner>> {
         self.health.check()?;
-        let gone = || io::Error::other("storage is closed: the node stops");
-        self.owner.upgrade().ok_or_else(gone)
+        self.owner.upgrade().ok_or_else(super::journal::closed)
     }
 }
 
@@ -320,7 +313,7 @@ pub(super) fn unreadable(disk: &dyn Disk, name: &str, error: &io::Error) -> Erro
             place: "its content".into(),
             problem: error.to_string(),
         },
-        _ => Error::Storage { path: disk.path(name), problem: error.to_string() },
+        _ => super::failed(disk, name, error),
     }
 }
 

@@ -104,9 +104,7 @@ impl SnapshotData {
         decode: impl FnOnce(&mut dyn Read) -> Result<T, String> + Send + 'static,
     ) -> io::Result<T> {
         match self {
-            SnapshotData::Memory(held) => {
-                decode(&mut held.encoded().as_ref()).map_err(io::Error::other)
-            }
+            SnapshotData::Memory(_) => self.decode_now(decode),
             SnapshotData::File(file, shelf) => {
                 let file = file.clone();
                 let read = move |_: &SnapshotStore| decode_file(&file, decode);
@@ -237,7 +235,6 @@ impl Snapshots {
 }
 
 /// A snapshot that is being received.
-#[derive(Debug)]
 pub enum Receiving {
     Memory(BytesMut),
     /// Into a file. The draft is `None` after a failure.
