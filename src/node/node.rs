@@ -23,6 +23,7 @@ use hustings_core::proto;
 use hustings_core::record::{Record, RecordKind};
 use hustings_core::registry::Project;
 use hustings_core::scheduler::explain::demand::Demand;
+use hustings_core::state::command::Command;
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs;
 use hustings_core::state::requests::NodeRequests;
@@ -466,7 +467,8 @@ impl Node {
 
     /// Proposes the next revision of the requests for nodes. [`Node::node_requests`] shows whether it counts.
     pub fn request_nodes(&self, next: NodeRequests) {
-        self.parts().driver.tell(Input::Request(Request::RequestNodes(next)));
+        let proposal = Request::Propose(Command::RequestNodes(next).into());
+        self.parts().driver.tell(Input::Request(proposal));
     }
 
     /// Sets further addresses at which this node asks to join whenever no leader reaches it.

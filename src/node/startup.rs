@@ -238,7 +238,11 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
             me: me.clone(),
             limits: config.limits.clone(),
             own: Arc::new(OwnLeader { driver: driver.clone(), leader: leader.clone() }),
-            others: GrpcWorkerTransport::new(injector.clone(), message_bytes, dialler.clone()),
+            others: GrpcWorkerTransport {
+                injector: injector.clone(),
+                message_bytes,
+                dialler: dialler.clone(),
+            },
         }),
         cluster_id: view.cluster_id.clone(),
         observers,

@@ -35,8 +35,8 @@ pub(super) fn certs_issue(
     days: u64,
 ) -> PyResult<String> {
     told(py, || {
-        let known = Role::parse(role);
-        let role = known.ok_or_else(|| Error::config("role", format!("{role:?} is none")))?;
+        let known = role.parse::<Role>();
+        let role = known.map_err(|_| Error::config("role", format!("{role:?} is none")))?;
         let subject = Subject::new(role, name, &hosts, days)?;
         Ok(Authority::open(&authority)?.issue(&subject, &out)?.uri())
     })

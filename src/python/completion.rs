@@ -29,9 +29,8 @@ pub(super) struct CompletionQueue {
 impl CompletionQueue {
     #[new]
     fn new(futures: &Bound<'_, PyAny>) -> PyResult<Self> {
-        let queue = client::CompletionQueue::new(std::iter::empty());
         let made = CompletionQueue {
-            queue: queue.map_err(raise)?,
+            queue: client::CompletionQueue::default(),
             futures: Mutex::default(),
             added: AtomicUsize::new(0),
             remaining: AtomicUsize::new(0),

@@ -34,8 +34,7 @@ fn class_name(error: &Error) -> String {
         Error::ValueLost { .. } => "TaskLostError".into(),
         Error::NoMemory { .. } => "TaskMemoryError".into(),
         Error::BelowLevel { .. } => "VersionMismatchError".into(),
-        Error::NotStarted { .. } => "StoppedError".into(),
-        Error::NotDownloaded { .. } => "StoppedError".into(),
+        Error::NotStarted { .. } | Error::NotDownloaded { .. } => "StoppedError".into(),
         Error::Forked { .. } => "ForkedProcessError".into(),
         same => format!("{}Error", <&str>::from(same)),
     }

@@ -19,7 +19,6 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::PyBytes;
 use std::collections::HashMap;
 use std::ffi::c_long;
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -43,12 +42,6 @@ impl NodeThreads {
         let (functions, kept) = Default::default();
         let shared = Shared { node, payload_limit, allow_pickle, functions, kept };
         Arc::new(NodeThreads(Arc::new(shared)))
-    }
-}
-
-impl fmt::Debug for NodeThreads {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("NodeThreads").field(&self.0.node).finish()
     }
 }
 

@@ -68,8 +68,7 @@ impl Values {
         let mut was_well = true;
         loop {
             // The first leader has this time to write the marker.
-            let target =
-                self.store.as_ref().zip(self.cluster()).filter(|_| self.voters.leader().is_some());
+            let target = self.target().filter(|_| self.voters.leader().is_some());
             self.clock.sleep(WATCH_EVERY).await;
             let Some((store, cluster)) = target else { continue };
             // The store remembers the result.

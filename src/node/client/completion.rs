@@ -13,6 +13,7 @@ struct Ready {
     threads: u32,
 }
 
+#[derive(Default)]
 struct Inner {
     ready: Mutex<Ready>,
     filled: Condvar,
@@ -39,21 +40,13 @@ impl Slot {
     }
 }
 
-/// Returns the indices of its handles as they settle.
+/// Returns the indices of its handles as they settle. Each index is returned once.
+#[derive(Default)]
 pub struct CompletionQueue {
     inner: Arc<Inner>,
 }
 
 impl CompletionQueue {
-    /// Creates a queue over `handles`. Each index is returned once.
-    pub fn new<'a>(handles: impl Iterator<Item = &'a Handle>) -> Result<Self> {
-        let inner = Arc::new(Inner { ready: Mutex::default(), filled: Condvar::new() });
-        for (index, handle) in handles.enumerate() {
-            handle.enqueue_on_settled(Slot { queue: Arc::downgrade(&inner), index })?;
-        }
-        Ok(CompletionQueue { inner })
-    }
-
     /// Adds a handle, whose index the caller chooses.
     pub fn add(&self, handle: &Handle, index: usize) -> Result<()> {
         handle.enqueue_on_settled(Slot { queue: Arc::downgrade(&self.inner), index })
@@ -88,7 +81,10 @@ mod tests {
         let handles: Vec<_> = (0..3).map(|i| Handle::new(TaskId(i), true)).collect();
         let stopped = || Settled::Failed(Error::Stopped { what: "client".into() });
         handles[2].settle(stopped());
-        let queue = CompletionQueue::new(handles.iter()).unwrap();
+        let queue = CompletionQueue::default();
+        for (index, handle) in handles.iter().enumerate() {
+            queue.add(handle, index).unwrap();
+        }
         handles[0].settle(stopped());
         assert_eq!(queue.next(Duration::ZERO), Some(2));
         assert_eq!(queue.next(Duration::ZERO), Some(0));
@@ -101,7 +97,7 @@ mod tests {
     fn dropped_queues_leave_nothing_behind() {
         let handle = Handle::new(TaskId(1), true);
         for _ in 0..crate::client::handle::MAX_WATCHERS * 2 {
-            CompletionQueue::new(std::iter::once(&handle)).unwrap();
+            CompletionQueue::default().add(&handle, 0).unwrap();
         }
     }
 }

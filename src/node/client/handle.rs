@@ -422,10 +422,7 @@ impl Handle {
             if watchers.threads > 0 {
                 self.ready.notify_all();
             }
-            let all = std::mem::take(&mut watchers.list);
-            let (told, others) = all.into_iter().partition(|w| matches!(w, Watcher::Answer(_)));
-            watchers.list = others;
-            told
+            watchers.list.extract_if(.., |w| matches!(w, Watcher::Answer(_))).collect()
         };
         told.into_iter().for_each(notify);
     }

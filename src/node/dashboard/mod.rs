@@ -54,12 +54,6 @@ pub struct Endpoint {
     pub open: bool,
 }
 
-impl From<(String, bool)> for Endpoint {
-    fn from((listen, open): (String, bool)) -> Self {
-        Endpoint { listen, open }
-    }
-}
-
 /// The HTTP servers that a node should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoints {

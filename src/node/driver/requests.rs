@@ -62,8 +62,6 @@ pub enum Request {
     Running(Sender<Vec<TaskId>>),
     /// Proposes a command, such as one that pauses a function or removes cached results. The state shows the result.
     Propose(Box<Command>),
-    /// Proposes the next revision of the requests for nodes. The state shows the result.
-    RequestNodes(NodeRequests),
     /// The schedule of this name; all for an empty one.
     Schedules(String, Sender<Vec<ScheduleRow>>),
     Status(Sender<LoopStatus>),
@@ -163,11 +161,6 @@ impl TaskLoop {
                     .for_each(|command| self.engine.propose(command));
             }
             Request::Running(answer) => reply(answer, self.engine.worker().running()),
-            Request::RequestNodes(next) => {
-                if scheduler.leads() {
-                    self.engine.propose(Command::RequestNodes(next));
-                }
-            }
             Request::Propose(command) => {
                 if scheduler.leads() {
                     self.engine.propose(*command);

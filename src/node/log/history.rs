@@ -11,7 +11,6 @@ use crate::platform::random::random_u64;
 use hustings_core::ids::NodeId;
 use hustings_core::proto as pb;
 use hustings_core::record::{Cause, Fields, Record, RecordKind};
-use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -202,16 +201,6 @@ impl Row for Arc<Stamped> {
             node_name: self.node_name.clone(),
             ..**self
         })
-    }
-}
-
-impl fmt::Debug for History {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kept = self.kept();
-        f.debug_struct("History")
-            .field("node", &self.node_name)
-            .field("last_seq", &kept.records.end())
-            .finish()
     }
 }
 

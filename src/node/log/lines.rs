@@ -163,7 +163,7 @@ pub static LOGBOOK: Logbook = Logbook::new();
 
 impl Logbook {
     /// An empty logbook without a reader.
-    pub const fn new() -> Self {
+    const fn new() -> Self {
         let page = Page { lines: VecDeque::new(), dropped: 0 };
         Logbook {
             open: AtomicBool::new(false),
@@ -246,13 +246,10 @@ impl Logbook {
     fn sum_up(&self) -> bool {
         let (now_us, is_end) = (Clock::wall_us(), !self.is_open());
         let mut repeats = lock(&self.repeats);
-        let all = std::mem::take(&mut *repeats);
-        let (over, left) = all.into_iter().partition(|(_, r)| is_end || r.is_over(now_us));
-        *repeats = left;
+        let over = Vec::from_iter(repeats.extract_if(.., |_, r| is_end || r.is_over(now_us)));
         let is_left = !repeats.is_empty();
         drop(repeats);
-        let over: BTreeMap<u64, Repeat> = over;
-        let lines = over.into_values().filter_map(|repeat| repeat.sum_up(now_us));
+        let lines = over.into_iter().filter_map(|(_, repeat)| repeat.sum_up(now_us));
         let mut queue = lock(&self.queue);
         queue.page.lines.extend(lines);
         is_left
@@ -290,12 +287,6 @@ impl Logbook {
                 return None;
             }
         }
-    }
-}
-
-impl Default for Logbook {
-    fn default() -> Self {
-        Logbook::new()
     }
 }
 

@@ -91,16 +91,10 @@ pub trait LeaderTransport: Send + Sync {
 
 /// Opens the streams over gRPC.
 pub(crate) struct GrpcWorkerTransport {
-    injector: FaultInjector,
-    message_bytes: usize,
-    dialler: Dialler,
-}
-
-impl GrpcWorkerTransport {
-    /// `message_bytes` is the maximum size of a message.
-    pub(crate) fn new(injector: FaultInjector, message_bytes: usize, dialler: Dialler) -> Self {
-        GrpcWorkerTransport { injector, message_bytes, dialler }
-    }
+    pub injector: FaultInjector,
+    /// The maximum size of a message.
+    pub message_bytes: usize,
+    pub dialler: Dialler,
 }
 
 impl WorkerTransport for GrpcWorkerTransport {

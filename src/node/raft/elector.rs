@@ -237,13 +237,9 @@ impl Consensus {
     fn tie_tethers(self: &Arc<Self>) {
         let wanted = self.others();
         let mut tethers = lock(&self.in_flight.tethers);
-        tethers.retain(|target, tether| {
-            let keep = wanted.contains(target);
-            if !keep {
-                tether.abort();
-            }
-            keep
-        });
+        for (_, tether) in tethers.extract_if(.., |target, _| !wanted.contains(target)) {
+            tether.abort();
+        }
         for target in wanted {
             let (this, other) = (self.clone(), target.clone());
             let tether = async move {

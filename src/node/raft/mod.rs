@@ -404,7 +404,7 @@ impl Consensus {
     pub async fn shutdown(&self) {
         self.end_leadership();
         self.stopping.store(true, SeqCst);
-        let tasks = std::mem::take(&mut *self.tasks());
+        let tasks = std::mem::take(&mut *lock(&self.tasks));
         for task in tasks {
             task.abort();
         }
@@ -414,13 +414,9 @@ impl Consensus {
     }
 
     fn keep(&self, task: JoinHandle<()>) {
-        let mut tasks = self.tasks();
+        let mut tasks = lock(&self.tasks);
         tasks.retain(|task| !task.is_finished());
         tasks.push(task);
-    }
-
-    fn tasks(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
-        lock(&self.tasks)
     }
 
     // The elector's methods do not panic in the middle of an important change.

@@ -61,7 +61,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(5);
 const KILL_LIMIT: Duration = Duration::from_secs(1);
 
 /// The options of a pool.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PoolOptions {
     /// Maximum number of attempts that run at once; at least 1.
     pub slots: usize,

@@ -81,7 +81,7 @@ pub(super) struct RunnerOutput<'a, W> {
 }
 
 /// The last bytes of the output, up to a limit.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Tail {
     bytes: VecDeque<u8>,
     limit: usize,
@@ -292,13 +292,7 @@ impl<W: AttemptTracker> Read for RunnerOutput<'_, W> {
 
 impl Tail {
     pub(super) fn new(limit: usize) -> Self {
-        Tail {
-            bytes: VecDeque::new(),
-            limit,
-            skipped: 0,
-            last_stack: Vec::new(),
-            is_from_crash: false,
-        }
+        Tail { limit, ..Tail::default() }
     }
 
     /// Like `take`, but keeps the output.

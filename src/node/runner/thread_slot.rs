@@ -15,11 +15,10 @@ use hustings_core::messages::{Assignment, Progress};
 use hustings_core::proto::RunnerStack;
 use hustings_core::state::command::Function;
 use hustings_core::task::{Marks, Reads};
-use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Runs attempts in threads of this process.
-pub trait Threads: fmt::Debug + Send + Sync {
+pub trait Threads: Send + Sync {
     /// Starts a thread that serves `seat` until the seat is closed. May block while it waits for the interpreter.
     ///
     /// # Errors

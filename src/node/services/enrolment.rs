@@ -41,12 +41,6 @@ pub struct Enrolment {
     pub authority: PathBuf,
 }
 
-impl From<(String, PathBuf)> for Enrolment {
-    fn from((listen, authority): (String, PathBuf)) -> Self {
-        Enrolment { listen, authority }
-    }
-}
-
 pub struct EnrolmentServer {
     listener: TcpListener,
     secrecy: TlsSource,

@@ -1,6 +1,7 @@
 //! Lists failed tasks and runs them again.
 
 use super::unavailable;
+use crate::driver::views::key_of;
 use crate::driver::{DriverHandle, Input, Request};
 use crate::net::task_filter::{has_part, is_named};
 use crate::net::wire;
@@ -79,11 +80,6 @@ impl Filter {
             && at_ms >= *since_ms
             && (*until_ms == 0 || at_ms <= *until_ms)
     }
-}
-
-/// The deduplication key of a task; empty without one.
-fn key_of(spec: &TaskSpec) -> &str {
-    spec.dedup_key.as_ref().map_or("", |dedup_key| dedup_key.key.as_str())
 }
 
 /// Returns one page of failed tasks, the latest first.

@@ -9,7 +9,9 @@ const SCHEME: &str = "hustings://";
 pub(crate) const MAX_NAME: usize = 64;
 
 /// The role of a certificate; `net/access.rs` defines the permissions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumString, strum::IntoStaticStr,
+)]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Role {
     /// A node: elections, the log, assignments.
@@ -27,11 +29,6 @@ impl Role {
 
     pub fn is_node(self) -> bool {
         matches!(self, Role::Peer | Role::Worker)
-    }
-
-    /// Reads the name of the role in a certificate.
-    pub fn parse(text: &str) -> Option<Role> {
-        Role::ALL.into_iter().find(|role| role.into_str() == text)
     }
 }
 
@@ -60,7 +57,7 @@ impl Identity {
         let whole = parts.next().is_none() && is_cluster(cluster) && check_name(name).is_ok();
         whole.then_some(())?;
         let (cluster, name) = (cluster.to_owned(), name.to_owned());
-        Some(Identity { cluster, role: Role::parse(role)?, name, terms: Terms::default() })
+        Some(Identity { cluster, role: role.parse().ok()?, name, terms: Terms::default() })
     }
 
     /// The identity in a certificate, if there is exactly one.

@@ -214,9 +214,7 @@ impl<'py, 'a> Decoder<'py, 'a> {
     }
 
     fn take(&mut self, count: usize) -> PyResult<&'a [u8]> {
-        let (head, tail) = self.rest.split_at_checked(count).ok_or_else(|| ends(()))?;
-        self.rest = tail;
-        Ok(head)
+        self.rest.split_off(..count).ok_or_else(|| ends(()))
     }
 
     fn take_rest(&mut self) -> &'a [u8] {

@@ -15,4 +15,5 @@ pub(crate) use status::{LoopStatus, WorkerView};
 pub(super) use status::{status, worker};
 pub(crate) use tasks::Listed;
 pub use tasks::explanation_out;
-pub(super) use tasks::{key_of, tasks};
+pub(crate) use tasks::key_of;
+pub(super) use tasks::tasks;

@@ -93,6 +93,7 @@ pub(super) fn row(
     pb::TaskInfo { state: task.state() as i32, explanation, client, limit_key, text_id, ..info }
 }
 
+/// The deduplication key of a task; empty without one.
 pub(crate) fn key_of(spec: &TaskSpec) -> &str {
     spec.dedup_key.as_ref().map_or("", |dedup_key| &dedup_key.key)
 }
