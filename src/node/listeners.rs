@@ -104,7 +104,7 @@ impl Listeners {
             None => serve(self.nodes.bound, Entrance::Common),
         }
         if let Some(enrolment) = self.enrolment {
-            spawn(enrolment.serve(services.peer.view.clone()));
+            spawn(enrolment.serve(services.peer.node.view.clone()));
         }
     }
 }

@@ -98,7 +98,7 @@ impl Life {
 
     /// Stops like a crash and kills the runners. With `wait`, returns only once the threads have ended, or after it.
     fn halt(&self, wait: Option<Duration>) {
-        self.parts.view.consensus.iter().for_each(|consensus| consensus.end_leadership());
+        self.parts.node.consensus.iter().for_each(|consensus| consensus.end_leadership());
         self.parts.pool.abort();
         let runtime = lock(&self.runtime).take();
         match (runtime, wait) {
@@ -106,7 +106,7 @@ impl Life {
             (Some(runtime), None) => runtime.shutdown_background(),
             (None, _) => {}
         }
-        if let Some(storage) = &self.parts.view.storage {
+        if let Some(storage) = &self.parts.node.view.storage {
             storage.halt();
         }
     }
@@ -144,8 +144,8 @@ impl Node {
         let node = Arc::new(Node {
             life: Mutex::new(Arc::new(life)),
             options: parts.options.clone(),
-            address: parts.view.me.address.clone(),
-            client_address: parts.view.me.address_for_clients().to_owned(),
+            address: parts.node.me.address.clone(),
+            client_address: parts.node.me.address_for_clients().to_owned(),
             served: parts.served.clone(),
             entry: Mutex::default(),
             wants_leadership: false.into(),
@@ -195,7 +195,7 @@ impl Node {
     async fn ask<T>(&self, request: impl Fn(oneshot::Sender<T>) -> Request) -> Result<T> {
         self.call(|parts| {
             let request = &request;
-            async move { parts.driver.ask(request).await }
+            async move { parts.node.driver.ask(request).await }
         })
         .await
     }
@@ -221,12 +221,12 @@ impl Node {
             address::check(address)?;
         }
         let votes = !entry.founders.is_empty() || entry.join.is_empty() || entry.voter;
-        if self.parts().view.consensus.is_none() && votes {
+        if self.parts().node.consensus.is_none() && votes {
             let problem = "this node was made a worker (may_vote=False, or the certificate of a \
                            worker), it cannot vote";
             return Err(Error::InvalidPeers { problem: problem.to_owned() });
         }
-        self.parts().view.set_voting(votes);
+        self.parts().node.view.set_voting(votes);
         self.spawn(self.parts().joiner.clone().enter(entry.clone()))?;
         // Last, since a restart may begin from here on.
         *lock(&self.entry) = Some(entry);
@@ -241,10 +241,10 @@ impl Node {
                 if let Some(error) = self.failure.get() {
                     return Err(error.clone());
                 }
-                if parts.leader.is_connected() {
+                if parts.node.leader.is_connected() {
                     return Ok(());
                 }
-                if let Some(error) = parts.view.refusal() {
+                if let Some(error) = parts.node.view.refusal() {
                     return Err(error);
                 }
                 tokio::time::sleep(CHECK_EVERY).await;
@@ -253,10 +253,10 @@ impl Node {
         match tokio::time::timeout(timeout, ready).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let trouble = self.parts().view.trouble();
+                let trouble = self.parts().node.view.trouble();
                 let last = if trouble.is_empty() { trouble } else { format!("; last: {trouble}") };
                 let what =
-                    format!("node {} to be admitted by a leader{last}", self.parts().view.me.name);
+                    format!("node {} to be admitted by a leader{last}", self.parts().node.me.name);
                 Err(Error::WaitTimeout { what, waited: timeout })
             }
         }
@@ -265,26 +265,26 @@ impl Node {
     /// Registers a function under a name and tells the leader at once.
     pub fn register(&self, name: String, source: FunctionSource) -> Result<()> {
         wire::check_name("name", &name).map_err(|p| Error::config("name", p))?;
-        self.parts().functions.register(name, source, &self.parts().config.limits)?;
-        self.parts().driver.handle(Event::RegistryChanged);
+        self.parts().node.functions.register(name, source, &self.parts().node.config.limits)?;
+        self.parts().node.driver.handle(Event::RegistryChanged);
         Ok(())
     }
 
     /// Declares a schedule in this node's code.
     pub fn declare(&self, schedule: Schedule) -> Result<()> {
-        self.parts().functions.declare(schedule)?;
-        self.parts().driver.handle(Event::RegistryChanged);
+        self.parts().node.functions.declare(schedule)?;
+        self.parts().node.driver.handle(Event::RegistryChanged);
         Ok(())
     }
 
     /// Ends a reload of its code: forgets all other functions and schedules.
     pub fn keep_only(&self, functions: &[String], schedules: &[String]) {
-        self.parts().functions.keep_only(
+        self.parts().node.functions.keep_only(
             functions,
             schedules,
             crate::clock::Clock::wall_us() / 1_000,
         );
-        self.parts().driver.handle(Event::RegistryChanged);
+        self.parts().node.driver.handle(Event::RegistryChanged);
     }
 
     /// Replaces its runners. Running tasks finish first.
@@ -299,9 +299,9 @@ impl Node {
         source: FunctionSource,
         (options, project, files): (Declaration, Project, Vec<std::path::PathBuf>),
     ) -> Result<()> {
-        self.parts().functions.update_project(project);
-        self.parts().functions.set_files(name.clone(), files);
-        self.parts().functions.set_options(name.clone(), options);
+        self.parts().node.functions.update_project(project);
+        self.parts().node.functions.set_files(name.clone(), files);
+        self.parts().node.functions.set_options(name.clone(), options);
         self.register(name, source)
     }
 
@@ -314,17 +314,17 @@ impl Node {
             return true;
         }
         // An error means that another stop has begun.
-        let _ = parts.lifecycle.stopping.set(());
+        let _ = parts.node.lifecycle.stopping.set(());
 
         let drained = match self.handle() {
             Some(handle) => stop_on(&handle, parts.clone(), grace).await.unwrap_or(false),
             None => true,
         };
-        self.parts().history.push(Record::new(RecordKind::NodeStopped));
-        if let Some(consensus) = &parts.view.consensus {
+        self.parts().node.history.push(Record::new(RecordKind::NodeStopped));
+        if let Some(consensus) = &parts.node.consensus {
             consensus.shutdown().await;
         }
-        if let Some(storage) = &parts.view.storage {
+        if let Some(storage) = &parts.node.view.storage {
             storage.close().await;
         }
         self.close_runners().await;
@@ -339,7 +339,7 @@ impl Node {
 
     /// Ends the grace period of the current or the next stop: running tasks are handed back at once.
     pub fn hurry(&self) {
-        self.parts().lifecycle.hurry.notify_one();
+        self.parts().node.lifecycle.hurry.notify_one();
     }
 
     /// Stops at once like a crash and kills the runners. With a data directory, waits for the sync in progress.
@@ -350,7 +350,7 @@ impl Node {
             self.life()
         };
         life.halt(None);
-        life.parts.values.clear();
+        life.parts.node.values.clear();
         // A frozen node must not send anything when it is aborted, so it resumes only after its runtime is shut down.
         self.resume();
     }
@@ -404,7 +404,7 @@ impl Node {
     /// Cuts this node's links to `others` in both directions, and repairs all other links.
     pub fn isolate(&self, others: Vec<NodeId>) -> Result<()> {
         let parts = self.parts();
-        let links = parts.status.faults.injector.table();
+        let links = parts.node.injector.table();
         links.heal();
         links.partition(&[vec![self.id()], others])
     }
@@ -440,14 +440,18 @@ impl Node {
         let filter = state.unwrap_or(proto::TaskState::Unspecified);
         let query =
             &TaskQuery { filter, only: Default::default(), order: Order::ById(None), limit };
-        self.call(|parts| async move { listing::tasks(&parts.state, &parts.driver, query).await })
-            .await
+        self.call(|parts| async move {
+            listing::tasks(&parts.node.state, &parts.node.driver, query).await
+        })
+        .await
     }
 
     /// The `limit` tasks that were accepted last, with their histories, as this node knows them.
     pub async fn latest_tasks(&self, limit: usize) -> Result<proto::ListTasksResponse> {
-        self.call(|parts| async move { listing::latest(&parts.state, &parts.driver, limit).await })
-            .await
+        self.call(|parts| async move {
+            listing::latest(&parts.node.state, &parts.node.driver, limit).await
+        })
+        .await
     }
 
     /// The requests for nodes and what the waiting tasks need; `None` unless this node leads.
@@ -468,7 +472,7 @@ impl Node {
     /// Proposes the next revision of the requests for nodes. [`Node::node_requests`] shows whether it counts.
     pub fn request_nodes(&self, next: NodeRequests) {
         let proposal = Request::Propose(Command::RequestNodes(next).into());
-        self.parts().driver.tell(Input::Request(proposal));
+        self.parts().node.driver.tell(Input::Request(proposal));
     }
 
     /// Sets further addresses at which this node asks to join whenever no leader reaches it.
@@ -478,18 +482,18 @@ impl Node {
     }
 
     pub fn history(&self) -> Arc<history::History> {
-        self.parts().history.clone()
+        self.parts().node.history.clone()
     }
 
     /// History records after `seq`, oldest first, at most [`history::MAX_READ`].
     pub fn records_after(&self, seq: u64) -> Vec<proto::Record> {
-        let (rows, _) = self.parts().history.after(seq, history::MAX_READ);
+        let (rows, _) = self.parts().node.history.after(seq, history::MAX_READ);
         rows.iter().map(|row| status::record_out(row)).collect()
     }
 
     /// True if the log contains the voters. After `bind`, true means that the node restarted with its data.
     pub fn is_founded(&self) -> bool {
-        self.parts().view.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
+        self.parts().node.consensus.as_ref().is_some_and(|consensus| consensus.is_founded())
     }
 
     /// The address for other nodes.
@@ -508,7 +512,7 @@ impl Node {
     }
 
     pub fn id(&self) -> NodeId {
-        self.parts().view.me.id
+        self.parts().node.me.id
     }
 
     pub fn name(&self) -> &str {
@@ -524,7 +528,7 @@ impl Node {
         if let Some(error) = self.failure.get() {
             return error.clone();
         }
-        Error::Stopped { what: format!("node {}", self.parts().view.me.name) }
+        Error::Stopped { what: format!("node {}", self.parts().node.me.name) }
     }
 
     fn handle(&self) -> Option<Handle> {

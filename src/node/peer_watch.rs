@@ -1,8 +1,6 @@
 //! Reports what a node sees of the others: voters that end or are slow, and a long time without a leader.
 
-use crate::driver::leadership::LeaderTracker;
-use crate::log::history::History;
-use crate::membership::{ClusterView, Lifecycle};
+use crate::membership::{ClusterView, Handles};
 use crate::net::raft_transport::{Dialled, RaftTransport, Target};
 use crate::platform::spawn;
 use crate::raft::Consensus;
@@ -22,24 +20,15 @@ const LEADERLESS_S: u64 = 15;
 const WARN_EVERY_S: u64 = 300;
 
 /// Every voter records the ends of the others, since the history of a process ends with it.
-pub(crate) async fn record_ends(
-    consensus: Arc<Consensus>,
-    view: Arc<ClusterView>,
-    history: Arc<History>,
-) {
+pub(crate) async fn record_ends(consensus: Arc<Consensus>, node: Arc<Handles>) {
     loop {
         for voter in consensus.disconnected_voters().await {
-            spawn(follow(voter, consensus.clone(), view.clone(), history.clone()));
+            spawn(follow(voter, consensus.clone(), node.clone()));
         }
     }
 }
 
-async fn follow(
-    voter: Target,
-    consensus: Arc<Consensus>,
-    view: Arc<ClusterView>,
-    history: Arc<History>,
-) {
+async fn follow(voter: Target, consensus: Arc<Consensus>, node: Arc<Handles>) {
     let record = |kind, what: &str| {
         Record::new(kind)
             .subject(voter.node)
@@ -47,15 +36,15 @@ async fn follow(
             .detail(format!("{}: {what}", voter.name))
     };
     sleep(FIRST_DIAL).await;
-    if view.peers.dial(&voter, DIAL_TIMEOUT).await != Dialled::Refused {
+    if node.view.peers.dial(&voter, DIAL_TIMEOUT).await != Dialled::Refused {
         return;
     }
     let down = record(RecordKind::PeerDown, "its port answers no more");
-    history.push(down.cause(Cause::REFUSED).value(FIRST_DIAL.as_secs_f64()));
+    node.history.push(down.cause(Cause::REFUSED).value(FIRST_DIAL.as_secs_f64()));
     // It may come back under another id, or at another address.
     while let Some(same) = consensus.others().into_iter().find(|it| it.name == voter.name) {
-        if view.peers.dial(&same, DIAL_TIMEOUT).await == Dialled::Accepted {
-            history.push(record(RecordKind::PeerUp, "its port answers again"));
+        if node.view.peers.dial(&same, DIAL_TIMEOUT).await == Dialled::Accepted {
+            node.history.push(record(RecordKind::PeerUp, "its port answers again"));
             return;
         }
         sleep(DIAL_EVERY).await;
@@ -78,11 +67,8 @@ pub(crate) async fn warn_of_slowness(consensus: Arc<Consensus>, view: Arc<Cluste
 }
 
 /// Until the node has a cluster, the joiner says what the node waits for.
-pub(crate) async fn warn_without_leader(
-    view: Arc<ClusterView>,
-    leader: Arc<LeaderTracker>,
-    lifecycle: Arc<Lifecycle>,
-) {
+pub(crate) async fn warn_without_leader(node: Arc<Handles>) {
+    let Handles { view, leader, lifecycle, .. } = &*node;
     let mut seconds = 0;
     while !lifecycle.stopping.initialized() && !lifecycle.removed.load(SeqCst) {
         let voter = view.consensus.as_ref().filter(|it| it.voters().contains_key(&view.me.id));

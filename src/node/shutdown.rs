@@ -1,15 +1,10 @@
 //! Stops a node in order: refuse new work, hand over leadership, hand back queued tasks, wait for running ones,
 //! and wait until the other voters have all large values.
 
-use crate::blobs::Values;
-use crate::clock::Clock;
-use crate::driver::leadership::LeaderTracker;
-use crate::driver::{DriverHandle, Input, Request};
-use crate::membership::Lifecycle;
-use crate::raft::Consensus;
+use crate::driver::{Input, Request};
+use crate::membership::{Handles, Lifecycle};
 use crate::spans::SpanQueue;
 use hustings_core::election::handover::HandoverReason;
-use hustings_core::ids::NodeId;
 use hustings_core::load::Load;
 use hustings_core::messages::Event;
 use hustings_core::round_trips::Limit;
@@ -33,47 +28,40 @@ const LAST_SPANS: Duration = Duration::from_secs(2);
 
 /// The parts of a node that take part in an orderly stop.
 pub struct Shutdown {
-    pub me: NodeId,
-    pub clock: Clock,
-    pub consensus: Option<Arc<Consensus>>,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub values: Arc<Values>,
+    pub(crate) node: Arc<Handles>,
     pub spans: Option<Arc<SpanQueue>>,
-    pub has_data_directory: bool,
 }
 
 impl Shutdown {
     /// Hands leadership and queued tasks over and waits for running tasks. Returns true if all of them ended within
     /// `grace`.
     pub async fn drain(&self, grace: Duration) -> bool {
-        self.lifecycle.draining.store(true, Ordering::Release);
-        if let Some(consensus) = &self.consensus {
+        self.node.lifecycle.draining.store(true, Ordering::Release);
+        if let Some(consensus) = &self.node.consensus {
             // With a score of 0, no voter prefers a node that is leaving.
             consensus.set_score(0.0, Load::default());
         }
         let grace = self.hand_over(grace).await;
-        if self.lifecycle.stopping.initialized() {
+        if self.node.lifecycle.stopping.initialized() {
             // Clients that still send tasks here are told to use another node.
-            self.lifecycle.refusing.store(true, Ordering::Release);
+            self.node.lifecycle.refusing.store(true, Ordering::Release);
         }
-        self.driver.handle(Event::DrainStarted);
+        self.node.driver.handle(Event::DrainStarted);
         let mut finished = false;
         let work = async {
             finished = self.finish().await;
-            if self.lifecycle.stopping.initialized() {
-                self.values.hand_over().await;
+            if self.node.lifecycle.stopping.initialized() {
+                self.node.values.hand_over().await;
             }
         };
         tokio::select! {
             biased;
             _ = tokio::time::timeout(grace, work) => {}
-            () = self.lifecycle.hurry.notified() => {}
+            () = self.node.lifecycle.hurry.notified() => {}
         }
-        if !finished && self.lifecycle.stopping.initialized() {
+        if !finished && self.node.lifecycle.stopping.initialized() {
             // Interrupted attempts do not count as crashes; the leader runs their tasks elsewhere.
-            self.driver.tell(Input::HandBack);
+            self.node.driver.tell(Input::HandBack);
             let _ = tokio::time::timeout(HAND_BACK, self.finish()).await;
         }
         self.send_spans().await;
@@ -82,19 +70,19 @@ impl Shutdown {
 
     /// True if the node stops, and its cluster outlasts that. A workflow then begins no further step here.
     pub(crate) fn leaves_work_to_others(&self) -> bool {
-        self.lifecycle.refusing.load(Ordering::Acquire)
-            && (self.has_data_directory
-                || self.consensus.as_ref().is_none_or(|it| it.voters().len() > 1))
+        self.node.lifecycle.refusing.load(Ordering::Acquire)
+            && (self.node.view.storage.is_some()
+                || self.node.consensus.as_ref().is_none_or(|it| it.voters().len() > 1))
     }
 
     /// Takes work again after a drain. Returns false if the node is leaving for good.
     pub(crate) fn undrain(&self) -> bool {
-        let Lifecycle { stopping, removed, draining, .. } = &*self.lifecycle;
+        let Lifecycle { stopping, removed, draining, .. } = &*self.node.lifecycle;
         if stopping.initialized() || removed.load(Ordering::Acquire) {
             return false;
         }
         draining.store(false, Ordering::Release);
-        self.driver.handle(Event::DrainEnded);
+        self.node.driver.handle(Event::DrainEnded);
         true
     }
 
@@ -111,15 +99,16 @@ impl Shutdown {
 
     /// Waits until the node holds nothing. Returns false if a report is left that no leader takes.
     async fn finish(&self) -> bool {
-        let mut alone_since = self.clock.now();
+        let mut alone_since = self.node.clock.now();
         loop {
-            let Ok(held) = self.driver.ask(Request::Worker).await else { return true };
+            let Ok(held) = self.node.driver.ask(Request::Worker).await else { return true };
             // Reports must be committed before this node may forget them.
             if held.queued + held.running + held.unsettled == 0 {
                 return true;
             }
-            let now = self.clock.now();
-            let has_leader = held.leader.is_some_and(|l| l.node != self.me || self.leader.leads());
+            let now = self.node.clock.now();
+            let has_leader =
+                held.leader.is_some_and(|l| l.node != self.node.me.id || self.node.leader.leads());
             if held.running > 0 || has_leader {
                 alone_since = now;
             } else if now.since(alone_since) >= LEADERLESS {
@@ -131,14 +120,15 @@ impl Shutdown {
 
     /// Transfers leadership to the best other voter, if there is one. Returns what the callbacks left of `grace`.
     async fn hand_over(&self, grace: Duration) -> Duration {
-        let Some(consensus) = self.consensus.as_ref().filter(|it| it.voters().len() > 1) else {
+        let Some(consensus) = self.node.consensus.as_ref().filter(|it| it.voters().len() > 1)
+        else {
             return grace;
         };
-        let (pause, end) = (consensus.pause_leadership(), self.clock.now().after(grace));
+        let (pause, end) = (consensus.pause_leadership(), self.node.clock.now().after(grace));
         pause.wait(grace).await;
-        let left = end.since(self.clock.now());
+        let left = end.since(self.node.clock.now());
         let handed = async {
-            while self.leader.leads() {
+            while self.node.leader.leads() {
                 // Retried, because the chosen voter may fail to take over.
                 let _ = consensus.transfer_leader(None, HandoverReason::Drain).await;
                 tokio::time::sleep(ROUND).await;

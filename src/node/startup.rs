@@ -20,9 +20,9 @@ use crate::membership::envelope::EnvelopeCheck;
 use crate::membership::founding::FoundingState;
 use crate::membership::renewal::Renewal;
 use crate::membership::seats::Seats;
-use crate::membership::{ClusterView, Joiner, Lifecycle};
+use crate::membership::{ClusterView, Handles, Joiner};
+use crate::metrics::Metrics;
 use crate::metrics::tasks::SharedTally;
-use crate::metrics::{Metrics, Sources};
 use crate::net::blob_calls::GrpcValueTransport;
 use crate::net::callbacks::Listening;
 use crate::net::dialling::Dialler;
@@ -45,7 +45,7 @@ use crate::services::blob::Blobs;
 use crate::services::client::Client;
 use crate::services::client_streams::ClientStreams;
 use crate::services::fault_service::FaultService;
-use crate::services::forward::{Forwarder, Members};
+use crate::services::forward::Forwarder;
 use crate::services::peer::Peer;
 use crate::services::relay::Relay;
 use crate::services::runner_socket::RunnerSocket;
@@ -53,13 +53,12 @@ use crate::services::server::{self, Services};
 use crate::services::status::StatusService;
 use crate::services::summary::Summary;
 use crate::shutdown::Shutdown;
+use crate::spans;
 use crate::spans::collector::Collector;
-use crate::spans::{self, SpanQueue};
 use crate::storage::disk::Disk;
 use crate::storage::{Identity, Storage, Stores};
-use crate::tls::Tls;
 use crate::tls::authority::Authority;
-use crate::upkeep::{Scoring, warm_up};
+use crate::upkeep::{score, warm_up};
 use hustings_core::config::{Config, Limits};
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{ClusterId, NodeId};
@@ -81,15 +80,7 @@ const RUNNER_NICE: i32 = 5;
 
 /// The parts of a running node that its owner uses.
 pub(crate) struct Parts {
-    pub config: Arc<Config>,
-    pub view: Arc<ClusterView>,
-    pub state: Replica,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub history: Arc<History>,
-    pub functions: Arc<OwnFunctions>,
-    pub values: Arc<Values>,
+    pub node: Arc<Handles>,
     pub pool: Arc<Pool>,
     pub joiner: Arc<Joiner>,
     pub status: Arc<StatusService>,
@@ -121,12 +112,12 @@ pub(crate) struct KeptLog {
 
 impl Inherited {
     pub(crate) fn of(parts: &Parts) -> Self {
-        let (functions, history) = (parts.functions.clone(), parts.history.clone());
-        Inherited { functions, history, ends_ms: parts.view.me.ends_ms, log: None }
+        let (functions, history) = (parts.node.functions.clone(), parts.node.history.clone());
+        Inherited { functions, history, ends_ms: parts.node.me.ends_ms, log: None }
     }
 }
 
-/// Starts all parts of the node. Each gets the handles that it uses.
+/// Starts all parts of the node. Those above the task loop share its [`Handles`].
 pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>) -> Result<Parts> {
     let clock = Clock::start();
     let listeners = Listeners::open(&mut options).await?;
@@ -189,7 +180,6 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     let view = ClusterView::new(me.clone(), consensus.clone(), peers, storage);
     cluster.into_iter().for_each(|cluster| view.belong(cluster));
     let leader = LeaderTracker::new(&me, consensus.clone());
-    let lifecycle = Arc::new(Lifecycle::default());
 
     let socket = RunnerSocket::open()?;
     let (pool, ends) = start_pool(&options, &me, &driver, socket.name());
@@ -249,88 +239,62 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     });
     spawn(task_loop.run(inputs));
 
-    let admission = Arc::new(AdmissionCalls {
-        view: view.clone(),
-        founding: FoundingState::default(),
-        dialler: dialler.clone(),
-        message_bytes,
-        lifecycle: lifecycle.clone(),
-    });
-    let faults = Arc::new(FaultService {
+    let node = Arc::new(Handles {
         me: me.clone(),
-        is_allowed: options.allow_faults,
+        config,
+        clock,
+        view,
+        consensus,
+        state,
+        driver,
+        leader,
+        lifecycle: Arc::default(),
+        history,
+        functions,
+        values,
+        dialler: dialler.clone(),
         injector,
-        clock: clock.clone(),
-        history: history.clone(),
+        tls: listeners.tls.clone(),
     });
+    let admission =
+        Arc::new(AdmissionCalls { node: node.clone(), founding: FoundingState::default() });
     let (inlet, tunnels) = mpsc::channel(WAITING_TUNNELS);
     let parts = Parts {
+        node: node.clone(),
         joiner: Arc::new(Joiner {
-            config: config.clone(),
-            clock: clock.clone(),
-            view: view.clone(),
+            node: node.clone(),
             admission: admission.clone(),
-            driver: driver.clone(),
-            leader: leader.clone(),
-            lifecycle: lifecycle.clone(),
             listening: Arc::new(Listening { dialler, inlet, voters: Default::default() }),
             has_fixed_address,
             contacts: Default::default(),
         }),
         status: Arc::new(StatusService {
+            node: node.clone(),
             admission: admission.clone(),
-            config: config.clone(),
-            clock: clock.clone(),
-            view: view.clone(),
-            driver: driver.clone(),
-            leader: leader.clone(),
-            lifecycle: lifecycle.clone(),
-            functions: functions.clone(),
-            values: values.clone(),
-            faults,
+            faults: Arc::new(FaultService { node: node.clone(), is_allowed: options.allow_faults }),
             refusals: Arc::default(),
             callback_error: Default::default(),
         }),
-        shutdown: Arc::new(Shutdown {
-            me: me.id,
-            clock: clock.clone(),
-            consensus,
-            driver: driver.clone(),
-            leader: leader.clone(),
-            lifecycle: lifecycle.clone(),
-            values: values.clone(),
-            spans: spans.clone(),
-            has_data_directory: view.storage.is_some(),
-        }),
+        shutdown: Arc::new(Shutdown { node: node.clone(), spans: spans.clone() }),
         served: listeners.served(),
         stores,
         medium,
         options: pinned,
-        state,
-        config,
-        view,
-        driver,
-        leader,
-        lifecycle,
-        history,
-        functions,
-        values,
         pool,
     };
-    let (tls, authority) = (listeners.tls.clone(), listeners.authority.clone());
+    let authority = listeners.authority.clone();
     let services = services(&parts, &admission, authority.clone());
-    let files = watch_conditions(&parts, &clock, &services, &listeners);
-    listeners.serve(&services, scrape(&parts, &clock, (tally, spans), tls.clone(), files));
-    spawn(server::serve_tunnels(services.clone(), tunnels, tls.clone()));
-    if let Some(tls) = tls {
-        let (admission, driver, lifecycle) =
-            (admission.clone(), parts.driver.clone(), parts.lifecycle.clone());
-        spawn(Renewal { tls, authority, admission, driver, lifecycle }.run());
+    let files = watch_conditions(&parts, &services, &listeners);
+    let metrics = Metrics::new(node.clone(), tally, spans);
+    listeners.serve(&services, Scrape { node: node.clone(), metrics, files });
+    spawn(server::serve_tunnels(services.clone(), tunnels, node.tls.clone()));
+    if let Some(tls) = node.tls.clone() {
+        spawn(Renewal { node, tls, authority, admission: admission.clone() }.run());
     }
     socket.serve(&me.name, services, parts.pool.clone());
-    spawn_upkeep(&parts, clock, admission, options.load, options.own_score);
+    spawn_upkeep(&parts, admission, options.load, options.own_score);
     let started = Record::new(RecordKind::NodeStarted);
-    parts.history.push(match &parts.served.page {
+    parts.node.history.push(match &parts.served.page {
         Some(address) => started.name(address).detail(format!("page at {address}")),
         None => started,
     });
@@ -342,162 +306,82 @@ fn services(
     admission: &Arc<AdmissionCalls>,
     authority: Option<Arc<Authority>>,
 ) -> Services {
-    let Parts { config, view, driver, leader, values, status, .. } = parts;
-    let (dialler, injector) = (&admission.dialler, &status.faults.injector);
-    let (name, allow_pickle) = (view.me.name.clone(), parts.functions.allows_pickle());
-    let lifecycle = parts.lifecycle.clone();
-    let streams = ClientStreams::new(name, config.clone(), allow_pickle, driver.clone(), lifecycle);
-    let members = Members { state: parts.state.clone(), driver: driver.clone() };
+    let Parts { node, status, .. } = parts;
     let client = Client {
-        config: config.clone(),
-        allow_pickle,
-        functions: parts.functions.clone(),
-        consensus: view.consensus.clone(),
-        driver: driver.clone(),
-        leader: leader.clone(),
-        values: values.clone(),
-        history: parts.history.clone(),
-        injector: injector.clone(),
+        node: node.clone(),
         runners: Arc::downgrade(&parts.pool),
         items: parts.pool.streams(),
         summary: Summary::new(),
-        streams: Arc::new(streams),
-        forwarder: Forwarder {
-            me: view.me.clone(),
-            message_bytes: config.limits.message_bytes as usize,
-            members: members.clone(),
-            leader: leader.clone(),
-            dialler: dialler.clone(),
-            injector: injector.clone(),
-            kept: Default::default(),
-        },
+        streams: Arc::new(ClientStreams::new(node.clone())),
+        forwarder: Forwarder { node: node.clone(), kept: Default::default() },
         status: status.clone(),
         faults: status.faults.clone(),
         shutdown: parts.shutdown.clone(),
     };
     let (identities, refusals) = (Default::default(), status.refusals.clone());
-    let envelopes = Arc::new(EnvelopeCheck { view: view.clone(), identities, refusals });
-    let relay = Relay {
-        me: view.me.id,
-        members,
-        leader: leader.clone(),
-        dialler: dialler.clone(),
-        envelopes: envelopes.clone(),
-        inlet: parts.joiner.listening.inlet.clone(),
-    };
+    let envelopes = Arc::new(EnvelopeCheck { view: node.view.clone(), identities, refusals });
+    let inlet = parts.joiner.listening.inlet.clone();
+    let relay = Relay { node: node.clone(), envelopes: envelopes.clone(), inlet };
     let seats = Arc::new(Seats {
+        node: node.clone(),
         admission: admission.clone(),
-        leader: leader.clone(),
-        history: parts.history.clone(),
         began_empty: parts.stores.last_log().is_none(),
         reported: Default::default(),
     });
-    if let Some(consensus) = view.consensus.clone() {
+    if let Some(consensus) = node.consensus.clone() {
         spawn(seats.clone().call_replacements(consensus));
     }
     let peer = Peer {
+        node: node.clone(),
         seats,
         leaving: Arc::default(),
-        config: config.clone(),
-        view: view.clone(),
         envelopes,
         authority,
         admission: admission.clone(),
-        driver: driver.clone(),
-        leader: leader.clone(),
-        dialler: dialler.clone(),
-        injector: injector.clone(),
     };
-    let blobs = Blobs {
-        config: config.clone(),
-        values: values.clone(),
-        view: view.clone(),
-        leader: leader.clone(),
-        dialler: dialler.clone(),
-        room: Default::default(),
-    };
+    let blobs = Blobs { node: node.clone(), room: Default::default() };
     Services { client: Arc::new(client), peer: Arc::new(peer), relay: Arc::new(relay), blobs }
 }
 
-fn watch_conditions(
-    parts: &Parts,
-    clock: &Clock,
-    services: &Services,
-    listeners: &Listeners,
-) -> Arc<FileCheck> {
+fn watch_conditions(parts: &Parts, services: &Services, listeners: &Listeners) -> Arc<FileCheck> {
     let NodeOptions { runner_argv, endpoints, .. } = &parts.options;
     let files = Arc::new(FileCheck {
-        holder: format!("node {}", parts.view.me.name),
-        has_slots: parts.view.me.slots > 0,
+        holder: format!("node {}", parts.node.me.name),
+        has_slots: parts.node.me.slots > 0,
         // Another name is looked up in `PATH`.
         interpreter: runner_argv.first().map(PathBuf::from).filter(|it| it.is_absolute()),
-        functions: parts.functions.clone(),
+        functions: parts.node.functions.clone(),
         authority: listeners.authority.clone(),
         page_folder: endpoints.page_tls.clone(),
         page_tls: Default::default(),
         found: Default::default(),
     });
     let watch = ConditionWatch {
-        config: parts.config.clone(),
-        clock: clock.clone(),
-        view: parts.view.clone(),
-        driver: parts.driver.clone(),
+        node: parts.node.clone(),
         callers: services.client.streams.callers.clone(),
         pool: parts.pool.clone(),
-        tls: listeners.tls.clone(),
         files: files.clone(),
         leaving: services.peer.leaving.clone(),
-        dialler: services.peer.dialler.clone(),
     };
     spawn(watch.run());
     files
 }
 
-fn scrape(
-    parts: &Parts,
-    clock: &Clock,
-    (tally, spans): (SharedTally, Option<Arc<SpanQueue>>),
-    tls: Option<Arc<Tls>>,
-    files: Arc<FileCheck>,
-) -> Scrape {
-    let (view, driver, leader) = (parts.view.clone(), parts.driver.clone(), parts.leader.clone());
-    let sources = Sources {
-        view: view.clone(),
-        driver: driver.clone(),
-        leader: leader.clone(),
-        history: parts.history.clone(),
-        tally,
-        spans,
-        tls: tls.clone(),
-    };
-    let (lifecycle, values) = (parts.lifecycle.clone(), parts.values.clone());
-    Scrape {
-        metrics: Metrics::new(sources, clock.clone()),
-        view,
-        driver,
-        leader,
-        lifecycle,
-        values,
-        files,
-        tls,
-    }
-}
-
 fn spawn_upkeep(
     parts: &Parts,
-    clock: Clock,
     admission: Arc<AdmissionCalls>,
     load: Option<LoadSource>,
     own_score: Option<Arc<OwnScore>>,
 ) {
-    let Parts { config, view, driver, leader, lifecycle, history, pool, .. } = parts;
+    let Parts { node, pool, .. } = parts;
+    let Handles { config, clock, view, driver, leader, history, .. } = &**node;
     spawn(leader.clone().follow(driver.clone()));
     if let Some(consensus) = view.consensus.clone() {
-        spawn(peer_watch::record_ends(consensus.clone(), view.clone(), history.clone()));
+        spawn(peer_watch::record_ends(consensus.clone(), node.clone()));
         spawn(peer_watch::warn_of_slowness(consensus.clone(), view.clone()));
         spawn(crate::loop_watch::run(consensus, driver.clone(), clock.clone()));
     }
-    spawn(peer_watch::warn_without_leader(view.clone(), leader.clone(), lifecycle.clone()));
+    spawn(peer_watch::warn_without_leader(node.clone()));
     if let Some(storage) = view.storage.clone() {
         let history = history.clone();
         let watch = DiskWatch {
@@ -512,19 +396,10 @@ fn spawn_upkeep(
         };
         spawn(watch.run());
     }
-    let scoring = Scoring {
-        config: config.clone(),
-        clock,
-        view: view.clone(),
-        admission,
-        driver: driver.clone(),
-        lifecycle: lifecycle.clone(),
-        own_score,
-    };
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
-    spawn(scoring.run(source, pool.clone()));
+    spawn(score(admission, source, own_score, pool.clone()));
     if view.me.slots > 0 {
-        spawn(warm_up(leader.clone(), pool.clone(), config.clone()));
+        spawn(warm_up(node.clone(), pool.clone()));
     }
 }
 

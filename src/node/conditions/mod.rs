@@ -15,16 +15,12 @@ pub(crate) use callers::Callers;
 pub(crate) use files::FileCheck;
 pub(crate) use lost_workers::Leaving;
 
-use crate::clock::Clock;
-use crate::driver::{DriverHandle, Request};
+use crate::driver::Request;
 use crate::log::conditions::ConditionLog;
-use crate::membership::ClusterView;
-use crate::net::dialling::Dialler;
+use crate::membership::Handles;
 use crate::platform::lock;
 use crate::runner::Pool;
-use crate::tls::Tls;
 use hustings_core::conditions::{Condition, Kind, Usage, worst};
-use hustings_core::config::Config;
 use lost_workers::LostWorkers;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,16 +29,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The parts of a node that have conditions.
 pub(crate) struct ConditionWatch {
-    pub config: Arc<Config>,
-    pub clock: Clock,
-    pub view: Arc<ClusterView>,
-    pub driver: DriverHandle,
+    pub node: Arc<Handles>,
     pub callers: Arc<Callers>,
     pub pool: Arc<Pool>,
-    pub tls: Option<Arc<Tls>>,
     pub files: Arc<FileCheck>,
     pub leaving: Arc<Leaving>,
-    pub dialler: Dialler,
 }
 
 impl ConditionWatch {
@@ -56,25 +47,25 @@ impl ConditionWatch {
                 reading = None;
             }
             let mut own = self.find();
-            if let Some(consensus) = &self.view.consensus {
-                let (now, state) = (self.clock.now(), consensus.state());
-                let lost = lost_workers.check(now, &state, &self.leaving, &self.dialler).await;
+            if let Some(consensus) = &self.node.consensus {
+                let (now, state) = (self.node.clock.now(), consensus.state());
+                let lost = lost_workers.check(now, &state, &self.leaving, &self.node.dialler).await;
                 // The other voters may only lack a link to the worker.
                 own.extend(lost.into_iter().filter(|_| consensus.may_dispatch()));
-                own.extend(voters::find(consensus, &self.view.me.name));
+                own.extend(voters::find(consensus, &self.node.me.name));
             }
             let own = worst(own);
-            let asked = self.driver.ask(|answer| Request::Conditions(own.clone(), answer));
+            let asked = self.node.driver.ask(|answer| Request::Conditions(own.clone(), answer));
             let Ok(of_cluster) = asked.await else { return };
-            log.tell(self.clock.now(), &[own, of_cluster].concat());
+            log.tell(self.node.clock.now(), &[own, of_cluster].concat());
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 
     fn find(&self) -> Vec<Condition> {
-        let (holder, limits) = (&self.files.holder, &self.config.limits);
+        let (holder, limits) = (&self.files.holder, &self.node.config.limits);
         let mut found = lock(&self.files.found).clone();
-        found.extend(self.tls.iter().flat_map(|tls| tls.conditions()));
+        found.extend(self.node.tls.iter().flat_map(|tls| tls.conditions()));
         found.extend(self.callers.expiries());
         let parents = Usage {
             limit: "limits.waiting_parents",
@@ -92,7 +83,7 @@ impl ConditionWatch {
         };
         let usage = self.callers.usage().into_iter().chain([parents, functions]);
         found.extend(usage.filter_map(|it| it.condition(holder)));
-        let Some(storage) = &self.view.storage else { return found };
+        let Some(storage) = &self.node.view.storage else { return found };
         if storage.health().is_hung() {
             let text = format!("the disk of {holder} hangs (limits.disk_timeout_s); look at it");
             found.push(Condition::new(Kind::DiskHung, "", true, text));

@@ -129,7 +129,7 @@ impl Listeners {
 
     /// Serves as long as the node runs.
     pub(crate) fn serve(self, scrape: Scrape) {
-        let address = scrape.view.me.address_for_clients().to_owned();
+        let address = scrape.node.me.address_for_clients().to_owned();
         if let Some((listener, open)) = self.metrics {
             spawn(scrape.metrics.clone().keep_up());
             // Prometheus uses host names. If metrics are open to the network, the check of names would protect nothing.

@@ -1,10 +1,11 @@
 //! The calls with which a node joins or founds a cluster.
 
+use super::Handles;
 use super::envelope;
 use super::founding::{FounderTransport, FoundingState};
-use super::lifecycle::{Lifecycle, Reason, Restart};
-use super::view::ClusterView;
+use super::lifecycle::{Reason, Restart};
 use crate::net::dialling::{self, Dialler};
+use crate::net::peer_message_bytes;
 use crate::net::{describe, wire};
 use crate::proto as pb;
 use crate::proto::peer_service_client::PeerServiceClient;
@@ -64,13 +65,9 @@ fn said(oldest: u32, newest: u32) -> String {
 
 /// Makes the calls with which this node founds or joins a cluster.
 pub struct AdmissionCalls {
-    pub view: Arc<ClusterView>,
+    pub(crate) node: Arc<Handles>,
     /// Progress of founding the cluster.
     pub founding: FoundingState,
-    pub dialler: Dialler,
-    /// Maximum size of a message to another node.
-    pub(crate) message_bytes: usize,
-    pub(crate) lifecycle: Arc<Lifecycle>,
 }
 
 impl FounderTransport for &AdmissionCalls {
@@ -79,15 +76,15 @@ impl FounderTransport for &AdmissionCalls {
     }
 
     fn cluster(&self) -> Option<ClusterId> {
-        self.view.cluster()
+        self.node.view.cluster()
     }
 
     fn belong(&self, cluster: ClusterId) {
-        self.view.belong(cluster);
+        self.node.view.belong(cluster);
     }
 
     fn note(&self, trouble: String) {
-        self.view.set_trouble(trouble);
+        self.node.view.set_trouble(trouble);
     }
 }
 
@@ -105,7 +102,7 @@ impl AdmissionCalls {
     ) -> Result<Introduction, Refused> {
         let me = self.introduce();
         let request = pb::MeetRequest {
-            envelope: envelope::address(&self.view),
+            envelope: envelope::address(&self.node.view),
             founders: me.addresses,
             me: Some(me.member.to_proto()),
             protocol: *PROTOCOLS.end(),
@@ -116,6 +113,7 @@ impl AdmissionCalls {
         };
         let mut client = PeerServiceClient::new(self.channel(address)?);
         let call = self
+            .node
             .dialler
             .paths
             .measure(address, Box::pin(async move { client.meet(request).await }));
@@ -123,7 +121,7 @@ impl AdmissionCalls {
         let malformed =
             |status: Status| Refused::ForNow(format!("{address}: {}", status.message()));
         if let Some(them) = &answer.me {
-            self.view.hear_address(NodeId(them.id), &them.address);
+            self.node.view.hear_address(NodeId(them.id), &them.address);
         }
         let list = answer.list.into_iter().map(wire::member_in).collect::<Result<Vec<_>, _>>();
         Ok(Introduction {
@@ -140,9 +138,9 @@ impl AdmissionCalls {
 
     /// This node's introduction to other founders.
     pub fn introduce(&self) -> Introduction {
-        let (cluster, lacks_log) = (self.view.cluster(), !self.view.has_log());
-        let formula = self.view.consensus.as_ref().map(|it| it.own_formula()).unwrap_or_default();
-        let introduction = self.founding.lock().introduce(self.view.member(), cluster);
+        let (cluster, lacks_log) = (self.node.view.cluster(), !self.node.view.has_log());
+        let formula = self.node.consensus.as_ref().map(|it| it.own_formula()).unwrap_or_default();
+        let introduction = self.founding.lock().introduce(self.node.view.member(), cluster);
         Introduction { lacks_log, formula, ..introduction }
     }
 
@@ -153,13 +151,14 @@ impl AdmissionCalls {
         probe: bool,
     ) -> Result<pb::JoinResponse, Refused> {
         let request = pb::JoinRequest {
-            envelope: envelope::address(&self.view),
-            me: Some(self.view.member().to_proto()),
+            envelope: envelope::address(&self.node.view),
+            me: Some(self.node.view.member().to_proto()),
             protocol: *PROTOCOLS.end(),
             oldest_protocol: *PROTOCOLS.start(),
             probe,
             // The other half is for this call itself.
             probe_extra_ms: self
+                .node
                 .dialler
                 .paths
                 .measured_way(address)
@@ -169,32 +168,32 @@ impl AdmissionCalls {
         let endpoint = endpoint(address)?;
         let ask = async |dialler: &Dialler| {
             let mut client = PeerServiceClient::new(dialler.lazily(&endpoint))
-                .max_encoding_message_size(self.message_bytes);
+                .max_encoding_message_size(peer_message_bytes(&self.node.config.limits));
             let request = request.clone();
             dialler
                 .paths
                 .measure(address, Box::pin(async move { client.join(request).await }))
                 .await
         };
-        let asked = self.heed(address, ask(&self.dialler));
+        let asked = self.heed(address, ask(&self.node.dialler));
         let answer = match self.bounded(address, within, asked).await {
             // With the certificate of a worker, a node may only say where the leader is. Its other words do not count.
             Err(Refused::ForNow(problem)) if problem.ends_with(A_VOTER) => {
                 let answer =
-                    self.bounded(address, within, ask(&self.dialler.to_member(None))).await;
+                    self.bounded(address, within, ask(&self.node.dialler.to_member(None))).await;
                 let leader_address = answer.map_err(|_| Refused::ForNow(problem))?.leader_address;
                 pb::JoinResponse { leader_address, ..Default::default() }
             }
             answer => answer?,
         };
-        self.view.hear_address(NodeId(answer.node), &answer.address);
+        self.node.view.hear_address(NodeId(answer.node), &answer.address);
         Ok(answer)
     }
 
     /// Tells the voter at `address` that this node stops. Only its history depends on that.
     pub(super) async fn call_leave(&self, address: &str) {
         let Ok(channel) = self.channel(address) else { return };
-        let request = pb::LeaveRequest { envelope: envelope::address(&self.view) };
+        let request = pb::LeaveRequest { envelope: envelope::address(&self.node.view) };
         let _ = self.bounded(address, LEAVE, PeerServiceClient::new(channel).leave(request)).await;
     }
 
@@ -218,21 +217,21 @@ impl AdmissionCalls {
             let Some((recovery, outline, voters)) = envelope::recovery_in(&status) else {
                 return status;
             };
-            if Some(recovery.former) != self.view.cluster() {
+            if Some(recovery.former) != self.node.view.cluster() {
                 self.yield_to_twin(Successor { former: recovery.former, voters, address });
                 return status;
             }
             let reason = Reason::Recovered { recovery, outline, address: address.to_owned() };
-            let _ = self.lifecycle.restart.set(Restart::Rejoin(reason));
+            let _ = self.node.lifecycle.restart.set(Restart::Rejoin(reason));
             Status::unavailable("the cluster was recovered")
         })
     }
 
     /// Stops this node or warns, if `other` continues the same cluster as a second one.
     fn yield_to_twin(&self, other: Successor<'_>) {
-        let Some(former) = self.view.recoveries().last().map(|it| it.former) else { return };
-        let (me, address) = (&self.view.me, other.address);
-        let own = Successor { former, voters: self.view.voters().len(), address: &me.address };
+        let Some(former) = self.node.view.recoveries().last().map(|it| it.former) else { return };
+        let (me, address) = (&self.node.me, other.address);
+        let own = Successor { former, voters: self.node.view.voters().len(), address: &me.address };
         let Some(twin) = own.judge(other) else { return };
         let problem = format!(
             "node {} and the node at {address} both continue the cluster {former}, as two clusters that run the same \
@@ -240,13 +239,13 @@ impl AdmissionCalls {
             me.name
         );
         match twin {
-            Twin::Stop => drop(self.lifecycle.fatal.set(Error::Diverged { problem })),
+            Twin::Stop => drop(self.node.lifecycle.fatal.set(Error::Diverged { problem })),
             Twin::Warn => tracing::warn!("{problem}"),
         }
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Refused> {
-        Ok(self.dialler.lazily(&endpoint(address)?))
+        Ok(self.node.dialler.lazily(&endpoint(address)?))
     }
 
     async fn bounded<T>(
@@ -255,7 +254,7 @@ impl AdmissionCalls {
         within: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Refused> {
-        let within = within + self.dialler.way(address);
+        let within = within + self.node.dialler.way(address);
         match tokio::time::timeout(within, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(refused(address, &status)),

@@ -1,20 +1,17 @@
 //! Founds or joins a cluster, and asks again whenever this node is no member or lacks its voter's seat.
 
+use super::Handles;
 use super::admission::{AdmissionCalls, Refused};
 use super::contacts::Contacts;
 use super::envelope;
 use super::lifecycle::{Lifecycle, Reason, Restart};
-use super::view::ClusterView;
-use crate::clock::Clock;
-use crate::driver::leadership::LeaderTracker;
-use crate::driver::{DriverHandle, Request};
+use crate::driver::Request;
 use crate::membership::founding::{Founded, Founder, ROUND, SLOW_ROUND};
 use crate::net::address::relayed_node;
 use crate::net::callbacks::Listening;
 use crate::platform::{lock, spawn};
 use crate::raft::Consensus;
 use hustings_core::MonotonicTime;
-use hustings_core::config::Config;
 use hustings_core::error::Error;
 use hustings_core::messages::Event;
 use std::collections::BTreeSet;
@@ -58,13 +55,8 @@ pub struct Entry {
 
 /// Brings this node into its cluster, and keeps it there.
 pub(crate) struct Joiner {
-    pub config: Arc<Config>,
-    pub clock: Clock,
-    pub view: Arc<ClusterView>,
+    pub node: Arc<Handles>,
     pub admission: Arc<AdmissionCalls>,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) listening: Arc<Listening>,
     /// Its port was given, so another log may list its address.
     pub(crate) has_fixed_address: bool,
@@ -77,26 +69,26 @@ impl Joiner {
     pub(crate) async fn enter(self: Arc<Self>, entry: Entry) {
         let was_admitted = Arc::<AtomicBool>::default();
         let is_alone = entry.join.is_empty() && entry.founders.len() <= 1;
-        self.view.founds_alone.store(is_alone, Ordering::Release);
+        self.node.view.founds_alone.store(is_alone, Ordering::Release);
         spawn(self.clone().tell_trouble(was_admitted.clone()));
         let given: BTreeSet<String> = entry.join.iter().chain(&entry.founders).cloned().collect();
-        if !self.view.member().voter {
+        if !self.node.view.member().voter {
             // A worker may reach only these nodes, and the others through them.
-            self.admission.dialler.routes().give(&entry.join);
+            self.node.dialler.routes().give(&entry.join);
         }
-        let founded = self.view.consensus.clone().filter(|consensus| consensus.is_founded());
+        let founded = self.node.consensus.clone().filter(|consensus| consensus.is_founded());
         if let Some(consensus) = founded {
             if !self.resume(&consensus, entry.founders, given.clone()).await {
                 return;
             }
         } else {
-            if let Some(consensus) = &self.view.consensus {
+            if let Some(consensus) = &self.node.consensus {
                 consensus.rouse();
             }
             let founders =
-                if is_alone { vec![self.view.me.address.clone()] } else { entry.founders };
+                if is_alone { vec![self.node.me.address.clone()] } else { entry.founders };
             if !founders.is_empty() {
-                self.admission.founding.lock().begin(founders, &self.view.me);
+                self.admission.founding.lock().begin(founders, &self.node.me);
                 if self.has_fixed_address {
                     tokio::time::sleep(LISTEN_FIRST).await;
                 }
@@ -111,8 +103,8 @@ impl Joiner {
 
     /// Tells the other voters that this node stops in order.
     pub(crate) async fn announce_stop(&self) {
-        let members = self.driver.ask(Request::Members).await.unwrap_or_default();
-        let voters = members.iter().filter(|it| it.voter && it.id != self.view.me.id);
+        let members = self.node.driver.ask(Request::Members).await.unwrap_or_default();
+        let voters = members.iter().filter(|it| it.voter && it.id != self.node.me.id);
         futures::future::join_all(voters.map(|it| self.admission.call_leave(&it.address))).await;
     }
 
@@ -124,8 +116,8 @@ impl Joiner {
         mut contacts: BTreeSet<String>,
     ) -> bool {
         let level = consensus.state().lock().level();
-        if self.view.me.knows() < level {
-            self.note_refusal(Error::below_level(&self.view.me.name, self.view.me.knows(), level));
+        if self.node.me.knows() < level {
+            self.note_refusal(Error::below_level(&self.node.me.name, self.node.me.knows(), level));
             return false;
         }
         self.remember_starts(consensus);
@@ -134,25 +126,25 @@ impl Joiner {
         // The voter of a restored backup has no address yet.
         contacts.remove("");
         let known = voters.iter().map(|(id, voter)| (*id, voter.address.clone()));
-        let known = known.chain([(self.view.me.id, self.view.me.address.clone())]);
+        let known = known.chain([(self.node.me.id, self.node.me.address.clone())]);
         self.admission.founding.lock().resume(founders, known);
-        if let Some(seat) = voters.get(&self.view.me.id) {
+        if let Some(seat) = voters.get(&self.node.me.id) {
             // The others would refuse each call of this voter, since it has another certificate.
-            let is_renamed = !seat.name.is_empty() && seat.name != self.view.me.name;
-            if is_renamed && voters.len() > 1 && self.admission.dialler.tls().is_some() {
+            let is_renamed = !seat.name.is_empty() && seat.name != self.node.me.name;
+            if is_renamed && voters.len() > 1 && self.node.dialler.tls().is_some() {
                 let problem = format!(
                     "with TLS a voter keeps its name, and this data directory is that of {0:?}; start it with \
                      --name {0}",
                     seat.name
                 );
                 let error = Error::config("name", problem);
-                self.view.set_refusal(error.clone());
-                let _ = self.lifecycle.fatal.set(error);
+                self.node.view.set_refusal(error.clone());
+                let _ = self.node.lifecycle.fatal.set(error);
                 return false;
             }
-            self.view.set_voting(true);
+            self.node.view.set_voting(true);
             // A process at this node's earlier address may use the same id.
-            if ![&self.view.me.address, ""].contains(&seat.address.as_str())
+            if ![&self.node.me.address, ""].contains(&seat.address.as_str())
                 && let Some(error) = self.rival(&seat.address).await
             {
                 self.note_refusal(error);
@@ -160,7 +152,7 @@ impl Joiner {
             }
         }
         consensus.rouse();
-        for place in contacts.iter().filter(|place| **place != self.view.me.address) {
+        for place in contacts.iter().filter(|place| **place != self.node.me.address) {
             let is_logged = voters.values().any(|voter| voter.address == *place);
             spawn(self.clone().tell_address(place.clone(), is_logged));
             if !is_logged {
@@ -174,8 +166,8 @@ impl Joiner {
     /// the same one.
     async fn look_for_twin(self: Arc<Self>, place: String) {
         let mut wait = ROUND;
-        let is_original = || self.leader.leads() && self.view.recoveries().is_empty();
-        while self.view.voters().len() == 1 && !is_original() {
+        let is_original = || self.node.leader.leads() && self.node.view.recoveries().is_empty();
+        while self.node.view.voters().len() == 1 && !is_original() {
             // A refusal that names a recovery has its effect in the call.
             let _ = self.admission.call_meet(&place).await;
             tokio::time::sleep(wait).await;
@@ -187,8 +179,8 @@ impl Joiner {
     fn remember_starts(&self, consensus: &Consensus) {
         let state = consensus.state();
         let state = state.lock();
-        let mut lives = self.view.peers.lives();
-        for member in state.members().values().filter(|member| member.id != self.view.me.id) {
+        let mut lives = self.node.view.peers.lives();
+        for member in state.members().values().filter(|member| member.id != self.node.me.id) {
             lives.remember(member.id, member.incarnation);
         }
     }
@@ -206,7 +198,9 @@ impl Joiner {
     /// count only at addresses that the user gave: anybody may be at one that `is_logged` for a voter.
     async fn tell_address(self: Arc<Self>, place: String, is_logged: bool) {
         let mut wait = ROUND;
-        while !self.leader.is_connected() && !self.lifecycle.removed.load(Ordering::Acquire) {
+        while !self.node.leader.is_connected()
+            && !self.node.lifecycle.removed.load(Ordering::Acquire)
+        {
             match self.admission.call_meet(&place).await {
                 Err(Refused::ForGood(error) | Refused::Stranger(error)) if !is_logged => {
                     self.note_refusal(error);
@@ -220,9 +214,9 @@ impl Joiner {
 
     /// A founder that found a cluster to join founds again if that cluster's last log is lost before it has a copy.
     async fn keep_founding(self: Arc<Self>) {
-        while !self.view.has_log() {
+        while !self.node.view.has_log() {
             tokio::time::sleep(SLOW_ROUND).await;
-            if !self.leader.is_connected() && !self.found().await {
+            if !self.node.leader.is_connected() && !self.found().await {
                 return;
             }
         }
@@ -230,23 +224,23 @@ impl Joiner {
 
     /// Founds the cluster with the other founders. Returns false if this start of the node can never do that.
     async fn found(self: &Arc<Self>) -> bool {
-        let Some(consensus) = &self.view.consensus else { return false };
+        let Some(consensus) = &self.node.consensus else { return false };
         let founder = Founder {
-            me: self.view.member(),
+            me: self.node.view.member(),
             state: &self.admission.founding,
             consensus,
-            clock: &self.clock,
-            config: &self.config,
+            clock: &self.node.clock,
+            config: &self.node.config,
             transport: &*self.admission,
         };
         match founder.found().await {
             Ok(Founded::Join) => return true,
             Ok(Founded::StartOver) => {
-                drop(self.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone)))
+                drop(self.node.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone)))
             }
             Err(error) => {
-                self.view.set_refusal(error.clone());
-                let _ = self.lifecycle.fatal.set(error);
+                self.node.view.set_refusal(error.clone());
+                let _ = self.node.lifecycle.fatal.set(error);
             }
         }
         false
@@ -257,18 +251,19 @@ impl Joiner {
         let mut told = BTreeSet::new();
         loop {
             tokio::time::sleep(TELL_EVERY).await;
-            let Lifecycle { stopping, removed, .. } = &*self.lifecycle;
+            let Lifecycle { stopping, removed, .. } = &*self.node.lifecycle;
             let is_over = stopping.initialized() || removed.load(Ordering::Acquire);
-            if is_over || self.leader.is_connected() || was_admitted.load(Ordering::Acquire) {
+            if is_over || self.node.leader.is_connected() || was_admitted.load(Ordering::Acquire) {
                 return;
             }
-            let why = self.view.refusal().map_or_else(|| self.view.trouble(), |e| e.to_string());
+            let view = &self.node.view;
+            let why = view.refusal().map_or_else(|| view.trouble(), |e| e.to_string());
             if told.len() >= MAX_TOLD {
                 told.clear();
             }
             if !why.is_empty() && told.insert(why.clone()) {
-                let name = &self.view.me.name;
-                match self.view.has_log() {
+                let name = &self.node.me.name;
+                match view.has_log() {
                     true => {
                         tracing::warn!("node {name} is a member, and waits for a leader: {why}")
                     }
@@ -292,16 +287,16 @@ impl Joiner {
         // Whether a leader has reached this node since its last admission.
         let mut was_reached = false;
         loop {
-            if self.lifecycle.removed.load(Ordering::Acquire) {
+            if self.node.lifecycle.removed.load(Ordering::Acquire) {
                 return;
             }
             self.listen_at_voters().await;
             let introduced = was_admitted.load(Ordering::Acquire);
             let content = introduced && unseated < SEAT_ROUNDS;
-            if content && self.leader.is_connected() {
+            if content && self.node.leader.is_connected() {
                 (wait, was_reached, refusals) = (ROUND, true, Refusals::default());
                 (turn, named) = (0, None);
-                if self.view.lacks_seat() {
+                if self.node.view.lacks_seat() {
                     unseated += 1;
                     tokio::time::sleep(CONTENT).await;
                     continue;
@@ -309,7 +304,7 @@ impl Joiner {
                 unseated = 0;
                 tokio::select! {
                     biased;
-                    () = self.leader.parted.notified() => tokio::time::sleep(NEXT_LEADER).await,
+                    () = self.node.leader.parted.notified() => tokio::time::sleep(NEXT_LEADER).await,
                     () = tokio::time::sleep(SEATED) => {}
                 }
                 continue;
@@ -319,7 +314,7 @@ impl Joiner {
             let address = self.next_contact(&contacts, turn);
             turn += 1;
             if let Some(address) = address {
-                let probe = !was_reached && !self.view.member().voter;
+                let probe = !was_reached && !self.node.view.member().voter;
                 let asked =
                     self.ask_to_join((&address, probe), given, &mut named, &mut in_use_since);
                 let asked = tokio::select! {
@@ -349,29 +344,32 @@ impl Joiner {
                     Asked::NotYet => refusals = Refusals::default(),
                     Asked::NoAnswer | Asked::Stranger(_) => {}
                     Asked::Replaced => {
-                        refusals.since.get_or_insert(self.clock.now());
+                        refusals.since.get_or_insert(self.node.clock.now());
                         if refusals.are_final(self, &contacts) {
-                            let _ =
-                                self.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone));
+                            let _ = self
+                                .node
+                                .lifecycle
+                                .restart
+                                .set(Restart::Rejoin(Reason::ClusterGone));
                             return;
                         }
                     }
                     Asked::Refused(error) => {
-                        refusals.since.get_or_insert(self.clock.now());
+                        refusals.since.get_or_insert(self.node.clock.now());
                         refusals.by.insert(address);
-                        if !(introduced && self.view.has_log())
+                        if !(introduced && self.node.view.has_log())
                             && refusals.are_final(self, &contacts)
                         {
-                            return drop(self.lifecycle.fatal.set(error));
+                            return drop(self.node.lifecycle.fatal.set(error));
                         }
                     }
                 }
             } else {
-                self.view.set_trouble(NO_CONTACT.to_owned());
+                self.node.view.set_trouble(NO_CONTACT.to_owned());
             }
             tokio::select! {
                 biased;
-                () = self.leader.moved.notified() => wait = ROUND,
+                () = self.node.leader.moved.notified() => wait = ROUND,
                 () = tokio::time::sleep(wait) => wait = (wait * 2).min(SLOW_ROUND),
             }
         }
@@ -379,11 +377,11 @@ impl Joiner {
 
     /// Returns when Raft tells this voter of a new leader, so that it does not wait at an address that was left.
     async fn new_leader(&self) {
-        if !self.view.has_log() || self.leader.leads() {
+        if !self.node.view.has_log() || self.node.leader.leads() {
             return std::future::pending().await;
         }
-        let term = self.leader.hint().map_or(0, |leader| leader.term);
-        self.leader.wait_newer_leader(term, Duration::MAX).await;
+        let term = self.node.leader.hint().map_or(0, |leader| leader.term);
+        self.node.leader.wait_newer_leader(term, Duration::MAX).await;
     }
 
     /// Asks at `address`, and then at the leader that the answer names. `given`: the contacts that the user gave.
@@ -409,11 +407,11 @@ impl Joiner {
         match answer {
             Ok(answer) if answer.removed => return Asked::Removed,
             Ok(answer) if answer.unreachable => {
-                let address = &self.view.me.address;
+                let address = &self.node.me.address;
                 tracing::info!(
                     "the leader cannot reach this node at {address}; it connects to the voters instead"
                 );
-                self.view.is_relayed.store(true, Ordering::Release);
+                self.node.view.is_relayed.store(true, Ordering::Release);
                 self.listen_at(asked);
                 return Asked::NotYet;
             }
@@ -423,19 +421,19 @@ impl Joiner {
                     self.listen_at(asked);
                     return Asked::Admitted;
                 }
-                let advice = if self.view.has_log() { "" } else { IF_NEW };
-                self.view.set_trouble(format!("{address} knows no leader yet{advice}"));
+                let advice = if self.node.view.has_log() { "" } else { IF_NEW };
+                self.node.view.set_trouble(format!("{address} knows no leader yet{advice}"));
                 return Asked::NotYet;
             }
             // Another cluster uses an earlier address of a member now.
             Err(Refused::Stranger(error)) if !given.contains(asked) => {
-                self.view.set_trouble(error.to_string());
+                self.node.view.set_trouble(error.to_string());
                 return Asked::Stranger(error);
             }
             Err(Refused::Stranger(error))
-                if self.view.storage.is_none() && !self.view.has_log() =>
+                if self.node.view.storage.is_none() && !self.node.view.has_log() =>
             {
-                self.view.set_trouble(error.to_string());
+                self.node.view.set_trouble(error.to_string());
                 return Asked::Replaced;
             }
             Err(Refused::ForGood(error) | Refused::Stranger(error)) => {
@@ -444,26 +442,26 @@ impl Joiner {
             }
             Err(Refused::InUse(error)) => {
                 // The earlier process with this id may be dead without the leader knowing yet.
-                let now = self.clock.now();
-                let lease = self.config.limits.worker_lease;
+                let now = self.node.clock.now();
+                let lease = self.node.config.limits.worker_lease;
                 if now.since(*in_use_since.get_or_insert(now)) > lease * 2 {
                     self.note_refusal(error);
                 }
             }
-            Err(Refused::ForNow(trouble)) => self.view.set_trouble(trouble),
+            Err(Refused::ForNow(trouble)) => self.node.view.set_trouble(trouble),
         }
         Asked::NoAnswer
     }
 
     /// Every second time the leader, if it is known; otherwise each contact in turn.
     fn next_contact(&self, contacts: &Contacts, turn: usize) -> Option<String> {
-        if self.leader.leads() {
-            return Some(self.view.me.address.clone());
+        if self.node.leader.leads() {
+            return Some(self.node.me.address.clone());
         }
-        let leader = self.leader.other();
+        let leader = self.node.leader.other();
         match leader {
             Some(leader) if turn.is_multiple_of(2) => {
-                Some(self.view.address_of(leader.node).unwrap_or(leader.address))
+                Some(self.node.view.address_of(leader.node).unwrap_or(leader.address))
             }
             Some(_) => contacts.at(turn / 2).cloned(),
             None => contacts.at(turn).cloned(),
@@ -472,36 +470,37 @@ impl Joiner {
 
     /// The voters, the addresses that this node was `told`, and the other members.
     async fn known_contacts(&self, told: Vec<String>) -> Contacts {
-        let mut members = self.driver.ask(Request::Members).await.unwrap_or_default();
+        let mut members = self.node.driver.ask(Request::Members).await.unwrap_or_default();
         members.retain(|member| relayed_node(&member.address).is_none());
         let voters = members.iter().filter(|it| it.voter).map(|it| it.address.clone());
-        let logged: Vec<_> = self.view.voters().values().map(|it| it.address.clone()).collect();
+        let logged: Vec<_> =
+            self.node.view.voters().values().map(|it| it.address.clone()).collect();
         let witnesses = self.admission.founding.lock().witnesses().clone();
         let first =
             voters.chain(logged).chain(lock(&self.contacts).clone()).chain(witnesses).chain(told);
-        Contacts::new(first, members.iter().map(|it| it.address.clone()), &self.view.me.address)
+        Contacts::new(first, members.iter().map(|it| it.address.clone()), &self.node.me.address)
     }
 
     /// True if this node has no log, and another cluster answers at the addresses of all voters that it knows.
     async fn are_voters_replaced(&self, strangers: &BTreeSet<String>) -> bool {
-        let mut voters = self.driver.ask(Request::Members).await.unwrap_or_default();
+        let mut voters = self.node.driver.ask(Request::Members).await.unwrap_or_default();
         voters.retain(|member| member.voter);
-        !self.view.has_log()
+        !self.node.view.has_log()
             && !voters.is_empty()
             && voters.iter().all(|voter| strangers.contains(&voter.address))
     }
 
     /// A worker without an inbound port listens at every voter, so that the next leader reaches it at once.
     async fn listen_at_voters(&self) {
-        if self.view.is_relayed.load(Ordering::Acquire) {
-            let members = self.driver.ask(Request::Members).await.unwrap_or_default();
+        if self.node.view.is_relayed.load(Ordering::Acquire) {
+            let members = self.node.driver.ask(Request::Members).await.unwrap_or_default();
             members.iter().filter(|m| m.voter).for_each(|voter| self.listen_at(&voter.address));
         }
     }
 
     fn listen_at(&self, voter: &str) {
-        if self.view.is_relayed.load(Ordering::Acquire) {
-            self.listening.listen_at(voter.to_owned(), envelope::address(&self.view));
+        if self.node.view.is_relayed.load(Ordering::Acquire) {
+            self.listening.listen_at(voter.to_owned(), envelope::address(&self.node.view));
         }
     }
 
@@ -515,23 +514,23 @@ impl Joiner {
                 | Error::BelowLevel { .. }
         );
         if must_end {
-            return self.view.give_way(error);
+            return self.node.view.give_way(error);
         }
         // A node that led when it stopped takes itself for the leader until another one answers.
-        if self.leader.other().is_none() && self.view.refusal().is_none() {
-            self.view.set_refusal(error);
+        if self.node.leader.other().is_none() && self.node.view.refusal().is_none() {
+            self.node.view.set_refusal(error);
         }
     }
 
     /// This node learns that it was removed. It takes no part in elections any more and does not join again. It may
     /// finish its running tasks.
     async fn accept_removal(self: &Arc<Self>) {
-        let error = Error::Removed { node: self.view.me.name.clone() };
+        let error = Error::Removed { node: self.node.me.name.clone() };
         tracing::warn!("{error}");
-        self.view.set_refusal(error);
-        self.lifecycle.removed.store(true, Ordering::Release);
-        self.driver.handle(Event::DrainStarted);
-        if let Some(consensus) = &self.view.consensus {
+        self.node.view.set_refusal(error);
+        self.node.lifecycle.removed.store(true, Ordering::Release);
+        self.node.driver.handle(Event::DrainStarted);
+        if let Some(consensus) = &self.node.consensus {
             consensus.shutdown().await;
         }
     }
@@ -550,9 +549,10 @@ impl Refusals {
     /// True if asking again is useless. At first it is not: a member with the same name or address may be dead without
     /// the leader knowing yet. A node with a log gives up only if all contacts refuse it.
     fn are_final(&self, joiner: &Joiner, contacts: &Contacts) -> bool {
-        let patience = joiner.config.limits.worker_lease * 2;
-        self.since.is_some_and(|since| joiner.clock.now().since(since) > patience)
-            && (!joiner.view.has_log() || contacts.iter().all(|contact| self.by.contains(contact)))
+        let patience = joiner.node.config.limits.worker_lease * 2;
+        self.since.is_some_and(|since| joiner.node.clock.now().since(since) > patience)
+            && (!joiner.node.view.has_log()
+                || contacts.iter().all(|contact| self.by.contains(contact)))
     }
 }
 

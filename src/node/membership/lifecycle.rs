@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::sync::SetOnce;
 
 #[derive(Debug, Default)]
-pub struct Lifecycle {
+pub(crate) struct Lifecycle {
     /// The node is leaving the cluster; its score is 0.
     pub(crate) draining: AtomicBool,
     /// Set when the node begins to stop; new clients are refused then.

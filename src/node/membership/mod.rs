@@ -5,6 +5,7 @@ pub mod admission;
 mod contacts;
 pub(crate) mod envelope;
 pub mod founding;
+mod handles;
 mod joining;
 mod lifecycle;
 pub(crate) mod relocation;
@@ -13,6 +14,7 @@ pub(crate) mod renewal;
 pub(crate) mod seats;
 mod view;
 
+pub(crate) use handles::Handles;
 pub use joining::Entry;
 pub(crate) use joining::Joiner;
 pub(crate) use lifecycle::{Lifecycle, Reason, Restart};

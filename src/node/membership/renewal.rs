@@ -1,8 +1,9 @@
 //! Keeps a node's certificate valid: renews it after half of its time at a voter that has the authority.
 
+use super::Handles;
 use super::admission::{AdmissionCalls, Refused};
 use super::lifecycle::Lifecycle;
-use crate::driver::{DriverHandle, Request};
+use crate::driver::Request;
 use crate::net::address;
 use crate::tls::authority::{Authority, Subject};
 use crate::tls::terms::now_s;
@@ -43,12 +44,11 @@ pub(crate) fn issue_again(
 }
 
 pub(crate) struct Renewal {
+    pub node: Arc<Handles>,
     pub tls: Arc<Tls>,
     /// Set if this node has the authority itself.
     pub authority: Option<Arc<Authority>>,
     pub admission: Arc<AdmissionCalls>,
-    pub driver: DriverHandle,
-    pub lifecycle: Arc<Lifecycle>,
 }
 
 impl Renewal {
@@ -64,9 +64,9 @@ impl Renewal {
             let (material, why) = (self.tls.current(), self.tls.why_not_renewed());
             let left = Duration::from_secs(material.expires_s.saturating_sub(now_s()));
             let end = date(UnixTime::since_unix_epoch(Duration::from_secs(material.expires_s)));
-            if left.is_zero() && !self.admission.view.member().voter {
+            if left.is_zero() && !self.node.view.member().voter {
                 let problem = format!("the certificate of this worker expired on {end}{why}");
-                return drop(self.lifecycle.fatal.set(Error::Auth { problem }));
+                return drop(self.node.lifecycle.fatal.set(Error::Auth { problem }));
             }
             if left.is_zero() {
                 if !std::mem::replace(&mut was_expired, true) {
@@ -75,22 +75,22 @@ impl Renewal {
                          until it is renewed: hustings certs"
                     );
                 }
-                self.driver.handle(Event::DrainStarted);
+                self.node.driver.handle(Event::DrainStarted);
                 tokio::time::sleep(EXPIRED_PAUSE).await;
                 continue;
             }
-            let Lifecycle { stopping, removed, draining, .. } = &*self.lifecycle;
+            let Lifecycle { stopping, removed, draining, .. } = &*self.node.lifecycle;
             let is_drained = stopping.initialized()
                 || [removed, draining].iter().any(|is| is.load(Ordering::Acquire));
             if std::mem::take(&mut was_expired) && !is_drained {
-                self.driver.handle(Event::DrainEnded);
+                self.node.driver.handle(Event::DrainEnded);
             }
             tokio::time::sleep((left / CHECKS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         }
     }
 
     async fn renew(&self) -> Result<(), String> {
-        let me = &self.admission.view.me;
+        let me = &self.node.me;
         let hosts = [&*me.address, me.address_for_clients()].map(|a| address::host(a).to_owned());
         let public_key = self.tls.public_key().map_err(|error| error.to_string())?.into();
         let request = pb::RenewRequest { public_key, hosts: hosts.into() };
@@ -104,11 +104,11 @@ impl Renewal {
     }
 
     async fn ask_voters(&self, request: &pb::RenewRequest) -> Result<String, String> {
-        let view = &self.admission.view;
+        let view = &self.node.view;
         let mut voters: Vec<String> =
             view.voters().keys().filter_map(|id| view.address_of(*id)).collect();
         if voters.is_empty() {
-            let members = self.driver.ask(Request::Members).await.unwrap_or_default();
+            let members = self.node.driver.ask(Request::Members).await.unwrap_or_default();
             voters.extend(members.into_iter().filter(|m| m.voter).map(|voter| voter.address));
         }
         let mut problem = "no voter has the authority (--ca)".to_owned();

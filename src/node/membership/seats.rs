@@ -1,10 +1,9 @@
 //! Keeps a node that lost its data from beginning a second history: a voter calls each address in its log at which
 //! another node answers, and tells it whose seat that is.
 
+use super::Handles;
 use super::admission::AdmissionCalls;
 use super::lifecycle::{Reason, Restart};
-use crate::driver::leadership::LeaderTracker;
-use crate::log::history::History;
 use crate::platform::lock;
 use crate::raft::Consensus;
 use hustings_core::ids::ClusterId;
@@ -19,9 +18,8 @@ use std::sync::{Arc, Mutex};
 const MAX_REPORTED: usize = 16;
 
 pub(crate) struct Seats {
+    pub node: Arc<Handles>,
     pub admission: Arc<AdmissionCalls>,
-    pub leader: Arc<LeaderTracker>,
-    pub history: Arc<History>,
     /// This node had no log when it started.
     pub began_empty: bool,
     pub reported: Mutex<BTreeSet<ClusterId>>,
@@ -42,10 +40,10 @@ impl Seats {
 
     /// The voter `caller` of the cluster `theirs` lists a voter of this node's name at this node's address.
     pub(crate) fn on_listed(&self, caller: &Member, theirs: ClusterId) {
-        let AdmissionCalls { view, founding, lifecycle, .. } = &*self.admission;
+        let Handles { view, lifecycle, leader, history, .. } = &*self.node;
         let Some(ours) = view.cluster() else {
-            founding.lock().add_witness(caller.address.clone());
-            return self.leader.moved.notify_waiters();
+            self.admission.founding.lock().add_witness(caller.address.clone());
+            return leader.moved.notify_waiters();
         };
         let recoveries = view.recoveries();
         // A voter of a former cluster learns of the recovery from the refusal of its call.
@@ -59,7 +57,7 @@ impl Seats {
             founds_alone: view.founds_alone.load(Ordering::Acquire),
             has_founded: !self.admission.introduce().list.is_empty(),
             began_empty: self.began_empty,
-            leads_alone: consensus.voters().len() == 1 && self.leader.leads(),
+            leads_alone: consensus.voters().len() == 1 && leader.leads(),
         };
         if listed.must_yield(&consensus.state().lock()) {
             let _ =
@@ -67,15 +65,15 @@ impl Seats {
             return;
         }
         // `hustings status` asks the witnesses too, and so shows both clusters.
-        founding.lock().add_witness(address.clone());
+        self.admission.founding.lock().add_witness(address.clone());
         let mut reported = lock(&self.reported);
-        if self.leader.is_connected() && reported.len() < MAX_REPORTED && reported.insert(theirs) {
+        if leader.is_connected() && reported.len() < MAX_REPORTED && reported.insert(theirs) {
             let detail = format!(
                 "{name} at {address} still has the log of cluster {theirs}, which lists this node; this node belongs \
                  to cluster {ours}, which has none of that work"
             );
             let record = Record::new(RecordKind::SecondHistory).subject(caller.id).name(name);
-            self.history.push(record.detail(detail));
+            history.push(record.detail(detail));
         }
     }
 }

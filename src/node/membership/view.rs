@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-pub struct ClusterView {
+pub(crate) struct ClusterView {
     pub me: Member,
     /// Distinguishes this start of the node from other processes with the same id.
     pub life: Incarnation,
@@ -43,7 +43,7 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    pub fn new(
+    pub(crate) fn new(
         me: Member,
         consensus: Option<Arc<Consensus>>,
         peers: Arc<GrpcRaftTransport>,
@@ -73,7 +73,7 @@ impl ClusterView {
     }
 
     /// This node as other members see it.
-    pub fn member(&self) -> Member {
+    pub(crate) fn member(&self) -> Member {
         let me = Member { voter: self.seated.load(Ordering::Acquire), ..self.me.clone() };
         match self.is_relayed.load(Ordering::Acquire) {
             true => Member { address: relayed(me.id), client_address: String::new(), ..me },
@@ -122,7 +122,7 @@ impl ClusterView {
         self.seated.store(votes, Ordering::Release);
     }
 
-    pub fn cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster_id.get().and_then(|id| ClusterId::from_bytes(id))
     }
 
@@ -132,7 +132,7 @@ impl ClusterView {
     }
 
     /// Sets the cluster of this node, durably if there is a data directory.
-    pub fn belong(&self, cluster: ClusterId) {
+    pub(crate) fn belong(&self, cluster: ClusterId) {
         if let Some(storage) = &self.storage {
             // A node whose disk fails stops by itself: see `end_when_broken`.
             let _ = storage.belong(cluster);
@@ -141,7 +141,7 @@ impl ClusterView {
         self.peers.set_cluster(cluster);
     }
 
-    pub fn trouble(&self) -> String {
+    pub(crate) fn trouble(&self) -> String {
         lock(&self.trouble).clone()
     }
 
@@ -149,7 +149,7 @@ impl ClusterView {
         *lock(&self.trouble) = trouble;
     }
 
-    pub fn refusal(&self) -> Option<Error> {
+    pub(crate) fn refusal(&self) -> Option<Error> {
         lock(&self.refusal).clone()
     }
 

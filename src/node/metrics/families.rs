@@ -3,30 +3,31 @@
 use super::elections;
 use super::exposition::{Exposition, Kind};
 use super::tasks::{PLACES, REASONS, TaskTally};
-use super::{Counted, Sources};
+use super::{Counted, Metrics};
 use crate::clock::Clock;
 use crate::driver::views::{Figures, LeaderMetrics};
 use crate::log::lines::LOGBOOK;
+use crate::membership::Handles;
 use crate::outcome_kinds::OUTCOMES;
 use crate::platform::lock;
 use hustings_core::election::slowness::Delay;
 use hustings_core::scheduler::extensions::schedules::ScheduleRow;
 
 /// The text of one scrape.
-pub(super) fn write(sources: &Sources, seen: &Figures, counted: &Counted) -> String {
+pub(super) fn write(metrics: &Metrics, seen: &Figures, counted: &Counted) -> String {
     let mut text = Exposition::default();
     // A copy, so that the task loop does not wait while the text is written.
-    let tally = lock(&sources.tally).clone();
-    node(&mut text, sources);
+    let tally = lock(&metrics.tally).clone();
+    node(&mut text, &metrics.node);
     problems(&mut text, seen);
-    leadership(&mut text, sources, counted);
+    leadership(&mut text, &metrics.node, counted);
     fitness(&mut text, seen);
     tasks(&mut text, &tally);
     runners(&mut text, seen);
     values(&mut text, seen);
-    disk(&mut text, sources);
+    disk(&mut text, &metrics.node);
     leader_metrics(&mut text, seen.leader_metrics.as_ref());
-    if let Some(counts) = sources.spans.as_ref().map(|queue| queue.counts()) {
+    if let Some(counts) = metrics.spans.as_ref().map(|queue| queue.counts()) {
         let help = "Spans of traced tasks: sent to a collector, without room, not taken by it.";
         text.family("spans_total", Kind::Counter, help);
         text.counts(
@@ -44,7 +45,7 @@ fn flag(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
 
-fn node(text: &mut Exposition, Sources { view, tls, .. }: &Sources) {
+fn node(text: &mut Exposition, Handles { view, tls, .. }: &Handles) {
     let cluster = view.cluster().map(|id| id.to_string()).unwrap_or_default();
     let certificate = tls.as_ref().map(|tls| tls.current());
     let labels = [
@@ -78,14 +79,14 @@ fn problems(text: &mut Exposition, seen: &Figures) {
     }
 }
 
-fn leadership(text: &mut Exposition, sources: &Sources, counted: &Counted) {
+fn leadership(text: &mut Exposition, node: &Handles, counted: &Counted) {
     let Counted { elections, non_voter, .. } = counted;
-    let consensus = sources.view.consensus.as_ref();
+    let consensus = node.consensus.as_ref();
     let raft = consensus.map(|consensus| consensus.view());
-    let heard = sources.leader.hint().map_or(0, |leader| leader.term);
+    let heard = node.leader.hint().map_or(0, |leader| leader.term);
     let term = raft.as_ref().map_or(heard, |raft| raft.term);
     let help = "Whether this node leads and has its quorum's lease.";
-    text.single("is_leader", Kind::Gauge, help, flag(sources.leader.leads()));
+    text.single("is_leader", Kind::Gauge, help, flag(node.leader.leads()));
     text.single("term", Kind::Gauge, "The highest term this node knows.", term as f64);
     if let Some((consensus, raft)) = consensus.zip(raft) {
         text.single("voters", Kind::Gauge, "Voters of the cluster.", raft.voters.len() as f64);
@@ -195,8 +196,8 @@ fn values(text: &mut Exposition, seen: &Figures) {
     }
 }
 
-fn disk(text: &mut Exposition, sources: &Sources) {
-    let storage = sources.view.storage.as_ref();
+fn disk(text: &mut Exposition, node: &Handles) {
+    let storage = node.view.storage.as_ref();
     let space = storage.and_then(|storage| storage.space());
     let families = [
         ("disk_free_bytes", "Free space of the data directory", space.map(|s| s.free as f64)),

@@ -15,13 +15,10 @@ pub(crate) mod tasks;
 pub(crate) use exposition::CONTENT_TYPE;
 
 use crate::clock::Clock;
-use crate::driver::leadership::LeaderTracker;
-use crate::driver::{DriverHandle, Request};
-use crate::log::history::History;
-use crate::membership::ClusterView;
+use crate::driver::Request;
+use crate::membership::Handles;
 use crate::platform::lock;
 use crate::spans::SpanQueue;
-use crate::tls::Tls;
 use elections::{ElectionTally, NonVoterMetrics};
 use hustings_core::MonotonicTime;
 use hustings_core::error::Result;
@@ -32,21 +29,11 @@ use tasks::SharedTally;
 /// Time between reads of the history; short enough that no record is dropped unread.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// The parts of a node that its metrics are read from.
-pub(crate) struct Sources {
-    pub view: Arc<ClusterView>,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub history: Arc<History>,
-    pub tally: SharedTally,
-    pub spans: Option<Arc<SpanQueue>>,
-    pub tls: Option<Arc<Tls>>,
-}
-
 /// The metrics that are not counted in the task loop.
 pub(crate) struct Metrics {
-    sources: Sources,
-    clock: Clock,
+    node: Arc<Handles>,
+    tally: SharedTally,
+    spans: Option<Arc<SpanQueue>>,
     counted: Mutex<Counted>,
 }
 
@@ -58,13 +45,17 @@ struct Counted {
 
 impl Metrics {
     /// Starts to count; needs [`Metrics::keep_up`].
-    pub(crate) fn new(sources: Sources, clock: Clock) -> Arc<Self> {
+    pub(crate) fn new(
+        node: Arc<Handles>,
+        tally: SharedTally,
+        spans: Option<Arc<SpanQueue>>,
+    ) -> Arc<Self> {
         let counted = Counted {
             elections: ElectionTally::new(Clock::wall_us()),
             non_voter: NonVoterMetrics::default(),
-            read_at: clock.now(),
+            read_at: node.clock.now(),
         };
-        Arc::new(Metrics { sources, clock, counted: Mutex::new(counted) })
+        Arc::new(Metrics { node, tally, spans, counted: Mutex::new(counted) })
     }
 
     /// Reads the history regularly, as long as the node runs.
@@ -77,24 +68,22 @@ impl Metrics {
 
     /// All metrics as text.
     pub(crate) async fn scrape(&self) -> Result<String> {
-        let mut seen = self.sources.driver.ask(Request::Figures).await?;
-        if let (Some(consensus), Some(leader)) =
-            (&self.sources.view.consensus, &mut seen.leader_metrics)
-        {
+        let mut seen = self.node.driver.ask(Request::Figures).await?;
+        if let (Some(consensus), Some(leader)) = (&self.node.consensus, &mut seen.leader_metrics) {
             let voters = consensus.view().voters;
             leader.gone += voters.keys().filter(|voter| !leader.known.contains(voter)).count();
         }
-        Ok(families::write(&self.sources, &seen, &self.read_on()))
+        Ok(families::write(self, &seen, &self.read_on()))
     }
 
     fn read_on(&self) -> MutexGuard<'_, Counted> {
         let mut counted = lock(&self.counted);
-        counted.elections.read_on(&self.sources.history);
-        let now = self.clock.now();
+        counted.elections.read_on(&self.node.history);
+        let now = self.node.clock.now();
         let since_s = now.since(counted.read_at).as_secs_f64();
         counted.read_at = now;
-        let leader = self.sources.leader.hint().map(|leader| leader.node);
-        let connected = self.sources.leader.is_connected();
+        let leader = self.node.leader.hint().map(|leader| leader.node);
+        let connected = self.node.leader.is_connected();
         counted.non_voter.note(leader, connected, since_s);
         counted
     }

@@ -13,7 +13,7 @@ impl Node {
     pub fn want_leadership(&self) {
         self.wants_leadership.store(true, SeqCst);
         let life = self.life();
-        if let (Some(consensus), Some(handle)) = (&life.parts.view.consensus, life.handle()) {
+        if let (Some(consensus), Some(handle)) = (&life.parts.node.consensus, life.handle()) {
             let _in_runtime = handle.enter();
             consensus.want_leadership();
         }
@@ -21,19 +21,19 @@ impl Node {
 
     /// Ends the current leadership, if any. This node goes on leading, and claims a new one.
     pub fn expire_leadership(&self) {
-        self.parts().view.consensus.iter().for_each(|consensus| consensus.expire_leadership());
+        self.parts().node.consensus.iter().for_each(|consensus| consensus.expire_leadership());
     }
 
     /// The token of the leadership that this node holds right now.
     pub fn held_leadership(&self) -> Option<u64> {
-        self.parts().view.consensus.as_ref()?.held_leadership()
+        self.parts().node.consensus.as_ref()?.held_leadership()
     }
 
     /// Waits until [`Node::held_leadership`] differs from `known`, for at most `timeout`.
     pub async fn leadership_change(&self, known: Option<u64>, timeout: Duration) {
         let changed = async {
             while self.held_leadership() == known {
-                match self.parts().view.consensus.clone() {
+                match self.parts().node.consensus.clone() {
                     Some(consensus) => consensus.leadership_change(known).await,
                     None => std::future::pending().await,
                 }
@@ -45,7 +45,7 @@ impl Node {
     /// Ends the leadership with this token, and hands over once the callbacks have returned.
     pub fn resign(&self, token: u64) {
         let life = self.life();
-        if let (Some(consensus), Some(handle)) = (&life.parts.view.consensus, life.handle())
+        if let (Some(consensus), Some(handle)) = (&life.parts.node.consensus, life.handle())
             && consensus.held_leadership() == Some(token)
         {
             let _in_runtime = handle.enter();
@@ -55,22 +55,22 @@ impl Node {
 
     /// This node is about to stop: it goes on leading, but holds no leadership again.
     pub fn retire_leadership(&self) {
-        self.parts().view.consensus.iter().for_each(|it| it.change_leadership(Leadership::pause));
+        self.parts().node.consensus.iter().for_each(|it| it.change_leadership(Leadership::pause));
     }
 
     /// See [`Leadership::begin_callbacks`].
     pub fn begin_callbacks(&self, token: u64) -> bool {
-        self.parts().view.consensus.as_ref().is_some_and(|it| it.begin_callbacks(token))
+        self.parts().node.consensus.as_ref().is_some_and(|it| it.begin_callbacks(token))
     }
 
     pub fn end_callbacks(&self) {
-        self.parts().view.consensus.iter().for_each(|it| it.end_callbacks());
+        self.parts().node.consensus.iter().for_each(|it| it.end_callbacks());
     }
 
     /// Shows the exception of a callback in the status and in the history.
     pub fn note_callback_error(&self, text: String) {
         let parts = self.parts();
-        parts.history.push(Record::new(RecordKind::CallbackFailed).detail(&text));
+        parts.node.history.push(Record::new(RecordKind::CallbackFailed).detail(&text));
         *lock(&parts.status.callback_error) = text;
     }
 }

@@ -94,13 +94,13 @@ impl Node {
             entry.join.append(&mut entry.founders);
         }
         if let Some(reason) = reason {
-            parts.values.clear();
-            new.parts.history.push(record_of(&reason));
+            parts.node.values.clear();
+            new.parts.node.history.push(record_of(&reason));
             let voters = voters_to_ask(parts, reason);
             let mut founding = new.parts.joiner.admission.founding.lock();
             voters.iter().for_each(|voter| founding.add_witness(voter.clone()));
             drop(founding);
-            entry = entry_after(entry, voters, parts.view.member().voter);
+            entry = entry_after(entry, voters, parts.node.view.member().voter);
         }
         self.enter_with_present_parts(entry)
     }
@@ -121,9 +121,9 @@ impl Node {
 
     /// Makes this halted node the only voter. Returns its log if that is in memory.
     fn continue_alone(&self, parts: &Parts) -> Result<Option<KeptLog>> {
-        let (me, wall_ms) = (&parts.view.me, Clock::wall_us() / 1_000);
+        let (me, wall_ms) = (&parts.node.me, Clock::wall_us() / 1_000);
         let voter = Voter { address: me.address.clone(), name: me.name.clone() };
-        let former = parts.view.cluster().unwrap_or_default();
+        let former = parts.node.view.cluster().unwrap_or_default();
         if let Some(disk) = &self.options.disk {
             return alone::force_as(disk, former, Some(voter), wall_ms).map(|_| None);
         }
@@ -161,7 +161,7 @@ fn loss_by_rejoining(parts: &Parts, reason: &Reason) -> Option<String> {
             let (last, committed) = (parts.stores.last_log(), parts.stores.log.committed());
             let (last, committed) = (position(last.as_ref()), position(committed.as_ref()));
             let (term, index) = recovery.last_log;
-            let own = parts.view.consensus.as_ref().map(|it| it.outline()).unwrap_or_default();
+            let own = parts.node.consensus.as_ref().map(|it| it.outline()).unwrap_or_default();
             let is_kept = keeps_log(recovery, last, committed.1);
             if is_kept && (outline.excludes(committed) || own.fork_from(outline).is_some()) {
                 return Some(
@@ -178,7 +178,7 @@ fn loss_by_rejoining(parts: &Parts, reason: &Reason) -> Option<String> {
         }
         Reason::ListedElsewhere { name, address } => {
             // Nothing is reported as accepted before it is applied.
-            let state = parts.view.consensus.as_ref()?.state();
+            let state = parts.node.consensus.as_ref()?.state();
             let (tasks, given) = accepted_work(&state.lock());
             (tasks > 0 || given > 0).then(|| {
                 format!(
@@ -212,15 +212,16 @@ fn record_of(reason: &Reason) -> Record {
 
 /// The addresses of the voters at which this node asks to join again.
 fn voters_to_ask(parts: &Parts, reason: Reason) -> Vec<String> {
-    let known = parts.view.voters();
-    let mut voters: Vec<_> = known.keys().filter_map(|id| parts.view.address_of(*id)).collect();
+    let known = parts.node.view.voters();
+    let mut voters: Vec<_> =
+        known.keys().filter_map(|id| parts.node.view.address_of(*id)).collect();
     match reason {
         Reason::Recovered { address, .. } | Reason::ListedElsewhere { address, .. } => {
             voters.push(address);
         }
         Reason::RolledBack { .. } | Reason::ClusterGone => {}
     }
-    voters.retain(|address| !address.is_empty() && *address != parts.view.me.address);
+    voters.retain(|address| !address.is_empty() && *address != parts.node.me.address);
     voters
 }
 
@@ -245,16 +246,16 @@ async fn end_when_broken(node: Weak<Node>, parts: Arc<Parts>) {
     {
         tokio::time::sleep(super::CHECK_EVERY).await;
     }
-    let lifecycle = &parts.lifecycle;
+    let lifecycle = &parts.node.lifecycle;
     let is_leaving = lifecycle.stopping.initialized() || lifecycle.removed.load(SeqCst);
     // An abort closes the storage before all async tasks have ended, and their errors are no failure of the node.
     let Some(node) = node.upgrade().filter(|node| !is_leaving && !node.is_stopped()) else {
         return;
     };
     if let End::Fail(error) = end {
-        if parts.view.storage.as_ref().is_some_and(|it| it.health().failure().is_some()) {
+        if parts.node.view.storage.as_ref().is_some_and(|it| it.health().failure().is_some()) {
             let (record, detail) = (Record::new(RecordKind::StorageFailed), error.to_string());
-            parts.history.push(record.cause(Cause::of_storage_error(&detail)).detail(detail));
+            parts.node.history.push(record.cause(Cause::of_storage_error(&detail)).detail(detail));
         }
         return node.fail(error);
     }
@@ -268,7 +269,7 @@ async fn end_when_broken(node: Weak<Node>, parts: Arc<Parts>) {
 }
 
 async fn find_end(parts: &Parts) -> End {
-    let (view, lifecycle) = (&parts.view, &parts.lifecycle);
+    let (view, lifecycle) = (&parts.node.view, &parts.node.lifecycle);
     let storage = async {
         match &view.storage {
             Some(storage) => storage.health().wait().await,

@@ -1,20 +1,16 @@
 //! Serves `blob.proto`.
 
 use super::Reply;
-use crate::blobs::Values;
 use crate::content::region::Region;
-use crate::driver::leadership::LeaderTracker;
-use crate::membership::ClusterView;
+use crate::membership::Handles;
 use crate::net::blob_calls::BlobPeer;
 use crate::net::blob_wire::{blob_in, collect, error_out, pieces, put_in, store_request_in};
-use crate::net::dialling::Dialler;
 use crate::net::socket::Connection;
 use crate::net::value_transport::{Receipt, Transfer, TransferError};
 use crate::proto as pb;
 use crate::proto::blob_service_server::BlobService;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use hustings_core::config::Config;
 use hustings_core::ids::{BlobRef, ClusterId};
 use hustings_core::values::ValueCommand;
 use hustings_core::values::uploads::Denial;
@@ -30,11 +26,7 @@ const UNCACHED_PER_COMMAND: usize = 4_096;
 
 #[derive(Clone)]
 pub struct Blobs {
-    pub config: Arc<Config>,
-    pub values: Arc<Values>,
-    pub view: Arc<ClusterView>,
-    pub leader: Arc<LeaderTracker>,
-    pub dialler: Dialler,
+    pub(crate) node: Arc<Handles>,
     pub room: Room,
 }
 
@@ -55,7 +47,7 @@ impl Default for Room {
 impl Blobs {
     /// Checks that the caller belongs to `cluster`, which is empty for clients.
     fn check_cluster(&self, cluster: &[u8]) -> Result<(), Status> {
-        let ours = self.view.cluster();
+        let ours = self.node.view.cluster();
         match cluster.is_empty() || ClusterId::from_bytes(cluster) == ours {
             true => Ok(()),
             false => Err(Status::failed_precondition("cluster_id: another cluster")),
@@ -64,7 +56,7 @@ impl Blobs {
 
     /// A voter that answered for another one, whose earlier address it has, would be counted twice.
     fn check_node(&self, meant: u64) -> Result<(), Status> {
-        match meant == 0 || meant == self.view.me.id.0 {
+        match meant == 0 || meant == self.node.me.id.0 {
             true => Ok(()),
             false => Err(Status::unavailable("to_node: another node has this address now")),
         }
@@ -87,7 +79,7 @@ impl Blobs {
         blob: BlobRef,
         receive: impl Future<Output = Transfer<Option<Bytes>>> + Send,
     ) -> Transfer<Receipt> {
-        let limit = self.config.limits.blob_bytes;
+        let limit = self.node.config.limits.blob_bytes;
         if blob.size > limit {
             return Err(TransferError::Denied(Denial::TooLarge {
                 limit,
@@ -95,9 +87,9 @@ impl Blobs {
             }));
         }
         // The leader bounds its own uploads, and with them the copies.
-        let is_forwarded = head.cluster_id.is_empty() && !self.leader.leads();
+        let is_forwarded = head.cluster_id.is_empty() && !self.node.leader.leads();
         let _room = if is_forwarded { take(&self.room.receiving, blob).await } else { None };
-        self.values.put(blob, (put_in(head), head.cluster_id.is_empty()), receive).await
+        self.node.values.put(blob, (put_in(head), head.cluster_id.is_empty()), receive).await
     }
 
     /// Takes a blob that is here already or in shared memory. `None`: the content must be sent.
@@ -120,7 +112,7 @@ impl Blobs {
             }
             pb::share_request::Request::Find(find) => {
                 let blob = self.check(&find.cluster_id, find.to_node, find.blob.as_ref())?;
-                let region = self.values.peek(blob).and_then(|_| Region::find_open(blob.id));
+                let region = self.node.values.peek(blob).and_then(|_| Region::find_open(blob.id));
                 response.place = region.map(|region| region.place()).unwrap_or_default();
             }
         }
@@ -145,7 +137,7 @@ impl BlobService for Blobs {
         let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
         let receipt = if head.offer {
             receipts
-                .during(&self.dialler.blobs, self.take_offer(&head))
+                .during(&self.node.dialler.blobs, self.take_offer(&head))
                 .await?
                 .ok_or_else(|| error_out(blob, TransferError::NeedsContent))?
         } else {
@@ -157,7 +149,7 @@ impl BlobService for Blobs {
                 content.map(Some).map_err(|()| TransferError::NeedsContent)
             };
             let stored =
-                receipts.during(&self.dialler.blobs, self.store(&head, blob, receive)).await;
+                receipts.during(&self.node.dialler.blobs, self.store(&head, blob, receive)).await;
             stored.map_err(|error| broken.unwrap_or_else(|| error_out(blob, error)))?
         };
         Ok(Response::new(receipt))
@@ -182,7 +174,7 @@ impl BlobService for Blobs {
     async fn get(&self, request: Request<pb::GetRequest>) -> Reply<BoxStream<pb::GetResponse>> {
         let request = request.into_inner();
         let blob = self.check(&request.cluster_id, request.to_node, request.blob.as_ref())?;
-        let values = &self.values;
+        let values = &self.node.values;
         let is_read = values.peek(blob).is_none()
             && (values.local.holds(blob) || values.object_of(blob).is_some());
         let room = if is_read { take(&self.room.giving, blob).await } else { None };
@@ -211,12 +203,13 @@ impl BlobService for Blobs {
     async fn uncache(&self, request: Request<pb::UncacheRequest>) -> Reply<pb::UncacheResponse> {
         let blobs = request.get_ref().blobs.iter().map(blob_in).collect::<Result<Vec<_>, _>>()?;
         self.check_cluster(&request.get_ref().cluster_id)?;
-        let propose = |some: &[BlobRef]| self.values.propose(ValueCommand::Uncache(some.to_vec()));
+        let propose =
+            |some: &[BlobRef]| self.node.values.propose(ValueCommand::Uncache(some.to_vec()));
         if !blobs.chunks(UNCACHED_PER_COMMAND).all(propose) {
-            let leader = self.leader.other();
+            let leader = self.node.leader.other();
             let leader = leader.filter(|_| request.get_ref().cluster_id.is_empty());
             let leader = leader.ok_or_else(|| Status::unavailable("this node knows no leader"))?;
-            let (dialler, cluster) = (&self.dialler, &self.view.cluster_bytes());
+            let (dialler, cluster) = (&self.node.dialler, &self.node.view.cluster_bytes());
             let passed = BlobPeer { dialler, address: &leader.address, cluster, node: leader.node }
                 .uncache(&blobs)
                 .await;
@@ -232,8 +225,8 @@ impl BlobService for Blobs {
         let (step, head) =
             (request.get_ref().step(), request.into_inner().head.unwrap_or_default());
         let blob = self.check(&head.cluster_id, head.to_node, head.blob.as_ref())?;
-        let asked =
-            self.values.use_store(blob, store_request_in(step, &head)?, head.cluster_id.is_empty());
+        let request = store_request_in(step, &head)?;
+        let asked = self.node.values.use_store(blob, request, head.cluster_id.is_empty());
         let object = asked.await.map_err(|error| error_out(blob, error))?;
         Ok(Response::new(pb::UseStoreResponse { object: object.map(|it| it.to_proto()) }))
     }
@@ -245,7 +238,7 @@ impl BlobService for Blobs {
         let pb::CheckCopiesRequest { cluster_id, index, to_node } = request.into_inner();
         self.check_node(to_node)?;
         self.check_cluster(&cluster_id)?;
-        let is_complete = self.values.local.with(|copies, _| copies.is_complete(index));
+        let is_complete = self.node.values.local.with(|copies, _| copies.is_complete(index));
         Ok(Response::new(pb::CheckCopiesResponse { is_complete }))
     }
 }

@@ -5,16 +5,13 @@ use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
 use super::{Answers, Reply, until_broken};
-use super::{backup, failed, journal, leading, pausing, schedules, stream_service, unavailable};
-use crate::blobs::Values;
-use crate::driver::leadership::LeaderTracker;
+use super::{backup, failed, journal, pausing, schedules, stream_service, unavailable};
+use crate::driver;
 use crate::driver::listing::{self, Order, TaskQuery};
 use crate::driver::sessions::{OUTBOX, OUTCOMES_OUTBOX};
-use crate::driver::{self, DriverHandle};
-use crate::log::history::History;
+use crate::membership::Handles;
 use crate::membership::{relocation, removal};
 use crate::net::access::{self, ASK_A_VOTER, Caller, FORWARDED};
-use crate::net::fault_injector::FaultInjector;
 use crate::net::wire;
 use crate::platform::spawn;
 use crate::proto as pb;
@@ -22,12 +19,10 @@ use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::client_service_server::ClientService;
 use crate::raft::Consensus;
 use crate::raft::planned::REQUEST_TIMEOUT;
-use crate::registry::OwnFunctions;
 use crate::runner::Pool;
 use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
 use futures::StreamExt;
-use hustings_core::config::Config;
 use hustings_core::election::handover::HandoverReason;
 use hustings_core::election::recovery::Standing;
 use hustings_core::ids::NodeId;
@@ -67,15 +62,7 @@ macro_rules! on_leader {
 
 /// The service for scripts and operators.
 pub struct Client {
-    pub config: Arc<Config>,
-    pub allow_pickle: bool,
-    pub(crate) functions: Arc<OwnFunctions>,
-    pub consensus: Option<Arc<Consensus>>,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub values: Arc<Values>,
-    pub history: Arc<History>,
-    pub(crate) injector: FaultInjector,
+    pub(crate) node: Arc<Handles>,
     /// Weak, so that dropping the node ends its runners.
     pub runners: Weak<Pool>,
     /// Items that generators on this node yield.
@@ -89,9 +76,14 @@ pub struct Client {
 }
 
 impl Client {
+    /// Raft on a node that is asked to act as the leader.
+    fn leading(&self) -> Result<&Arc<Consensus>, Status> {
+        self.node.consensus.as_ref().ok_or_else(|| Status::unavailable("this node cannot lead"))
+    }
+
     /// Sends an answer, subject to the faults on the link to `to`, the node that forwarded the call.
     async fn answer<T>(&self, to: NodeId, answer: T) -> Reply<T> {
-        self.injector.answer(to).await;
+        self.node.injector.answer(to).await;
         Ok(Response::new(answer))
     }
 
@@ -100,21 +92,21 @@ impl Client {
         to: NodeId,
         answers: mpsc::Receiver<Result<T, Status>>,
     ) -> Response<Answers<T>> {
-        Response::new(Box::pin(self.injector.spoken(to, ReceiverStream::new(answers))))
+        Response::new(Box::pin(self.node.injector.spoken(to, ReceiverStream::new(answers))))
     }
 
     async fn ask<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> driver::Request,
     ) -> Result<T, Status> {
-        self.driver.ask(request).await.map_err(unavailable)
+        self.node.driver.ask(request).await.map_err(unavailable)
     }
 
     /// Routes the call of an admin. With TLS only voters forward it: the key of a worker must not be enough for it.
     async fn route_admin(&self, metadata: &MetadataMap) -> Result<Route, Status> {
         if let Caller::Known(them) = access::caller() {
-            let voters = self.status.view.voters();
-            if !voters.contains_key(&self.forwarder.me.id) {
+            let voters = self.node.view.voters();
+            if !voters.contains_key(&self.node.me.id) {
                 let text = "this node does not vote, and passes on no call of an admin";
                 return Err(Status::with_details(Code::Unavailable, text, ASK_A_VOTER.into()));
             }
@@ -131,7 +123,7 @@ impl Client {
 
     /// Confirms with a quorum that this node still leads, so that the following read is up to date.
     async fn confirm(&self) -> Result<(), Status> {
-        let Some(consensus) = &self.consensus else { return Ok(()) };
+        let Some(consensus) = &self.node.consensus else { return Ok(()) };
         consensus.confirm().await.map_err(unavailable)
     }
 }
@@ -153,7 +145,7 @@ impl ClientService for Client {
         }
         let (outbox, answers) = mpsc::channel(OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
-        let requests = self.injector.heard(from, request.into_inner());
+        let requests = self.node.injector.heard(from, request.into_inner());
         let is_own_task = access::is_own_task();
         spawn(async move {
             let _permit = permit;
@@ -176,7 +168,7 @@ impl ClientService for Client {
         }
         let (outbox, answers) = mpsc::channel(OUTCOMES_OUTBOX);
         let (streams, from) = (self.streams.clone(), forward::origin(request.metadata()));
-        let requests = self.injector.heard(from, request.into_inner());
+        let requests = self.node.injector.heard(from, request.into_inner());
         spawn(async move {
             let _permit = permit;
             streams.read_subscriptions(requests, outbox).await;
@@ -197,7 +189,9 @@ impl ClientService for Client {
         {
             stream_service::free_slot(&self.items, &pool, &request);
         }
-        stream_service::pull(&self.items, &self.config.limits, request).await.map(Response::new)
+        stream_service::pull(&self.items, &self.node.config.limits, request)
+            .await
+            .map(Response::new)
     }
 
     async fn cancel(&self, request: Request<pb::CancelRequest>) -> Reply<pb::CancelResponse> {
@@ -220,7 +214,7 @@ impl ClientService for Client {
         if wait_ms > 0 {
             let _permit = self.streams.take_permit()?;
             let patience = Duration::from_millis(wait_ms.into()).min(MAX_WAIT);
-            self.leader.wait_newer_leader(after_term, patience).await;
+            self.node.leader.wait_newer_leader(after_term, patience).await;
             return Ok(Response::new(self.status.current().await?));
         }
         Ok(Response::new(self.status.confirmed().await?))
@@ -228,9 +222,9 @@ impl ClientService for Client {
 
     async fn requeue(&self, request: Request<pb::RequeueRequest>) -> Reply<pb::RequeueResponse> {
         let (from, request) = on_leader!(self.requeue(request));
-        let state = leading(&self.consensus)?.state();
+        let state = self.leading()?.state();
         self.confirm().await?;
-        let response = super::requeue::requeue(&state, &self.driver, request).await?;
+        let response = super::requeue::requeue(&state, &self.node.driver, request).await?;
         self.answer(from, response).await
     }
 
@@ -251,12 +245,12 @@ impl ClientService for Client {
             after => Order::ById(after.map(|task| (task, request.after_finished))),
         };
         self.confirm().await?;
-        let state = leading(&self.consensus)?.state();
+        let state = self.leading()?.state();
         let listed = match request.latest {
-            true => listing::latest(&state, &self.driver, limit).await,
+            true => listing::latest(&state, &self.node.driver, limit).await,
             false => {
                 let query = TaskQuery { filter, only: request, order, limit };
-                listing::tasks(&state, &self.driver, &query).await
+                listing::tasks(&state, &self.node.driver, &query).await
             }
         };
         let listed = listed.map_err(unavailable)?;
@@ -269,8 +263,9 @@ impl ClientService for Client {
     ) -> Reply<pb::ListFailedResponse> {
         let (from, request) = on_leader!(self.list_failed(request));
         self.confirm().await?;
-        let state = leading(&self.consensus)?.state();
-        let listed = failed::list(&state, &self.driver, &self.config.limits, request).await?;
+        let state = self.leading()?.state();
+        let listed =
+            failed::list(&state, &self.node.driver, &self.node.config.limits, request).await?;
         self.answer(from, listed).await
     }
 
@@ -278,8 +273,8 @@ impl ClientService for Client {
         self.streams.refuse_when_stopping()?;
         let (from, request) = on_leader!(self.retry(request));
         self.confirm().await?;
-        let state = leading(&self.consensus)?.state();
-        let retried = failed::retry(&state, &self.driver, request).await?;
+        let state = self.leading()?.state();
+        let retried = failed::retry(&state, &self.node.driver, request).await?;
         self.answer(from, retried).await
     }
 
@@ -303,7 +298,7 @@ impl ClientService for Client {
         request: Request<pb::SummarizeRequest>,
     ) -> Reply<pb::SummarizeResponse> {
         let (from, _) = on_leader!(self.summarize(request));
-        self.answer(from, self.summary.get(&leading(&self.consensus)?.state()).await).await
+        self.answer(from, self.summary.get(&self.leading()?.state()).await).await
     }
 
     async fn inspect(&self, request: Request<pb::InspectRequest>) -> Reply<pb::InspectResponse> {
@@ -321,7 +316,7 @@ impl ClientService for Client {
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Reply<Answers<pb::WatchResponse>> {
         let permit = self.streams.take_permit()?;
         let (outbox, answers) = mpsc::channel(4);
-        let history = self.history.clone();
+        let history = self.node.history.clone();
         // A client counts anew with each incarnation, and would get earlier records twice.
         let pb::WatchRequest { after_seq, without_loads, history_id } = request.into_inner();
         let mut after = match history_id {
@@ -384,7 +379,7 @@ impl ClientService for Client {
     ) -> Reply<pb::PauseFunctionResponse> {
         let (from, request) = on_leader!(self.pause_function(request), route_admin);
         self.confirm().await?;
-        pausing::change(&leading(&self.consensus)?.state(), &self.driver, request).await?;
+        pausing::change(&self.leading()?.state(), &self.node.driver, request).await?;
         self.answer(from, pb::PauseFunctionResponse {}).await
     }
 
@@ -398,7 +393,7 @@ impl ClientService for Client {
 
     async fn handover(&self, request: Request<pb::HandoverRequest>) -> Reply<pb::HandoverResponse> {
         let (from, request) = on_leader!(self.handover(request), route_admin);
-        let Some(consensus) = self.consensus.clone() else {
+        let Some(consensus) = self.node.consensus.clone() else {
             return Err(Status::failed_precondition("this node is a worker, it cannot lead"));
         };
         let pb::HandoverRequest { to_node, callbacks_ms } = request;
@@ -416,10 +411,10 @@ impl ClientService for Client {
     ) -> Reply<pb::RemoveMemberResponse> {
         let (from, request) = on_leader!(self.remove_member(request), route_admin);
         let node = NodeId(request.node);
-        let consensus = leading(&self.consensus)?;
+        let consensus = self.leading()?;
         let warning = match request.check_only {
             true => removal::check(consensus, node).await,
-            false => removal::remove(consensus, (&self.driver, &self.values), node).await,
+            false => removal::remove(consensus, (&self.node.driver, &self.node.values), node).await,
         };
         let warning = warning.map_err(status::of_change)?;
         let warning = warning.unwrap_or_default();
@@ -435,8 +430,7 @@ impl ClientService for Client {
         let position = Position { x, y };
         position.check().map_err(Status::invalid_argument)?;
         let moved =
-            relocation::relocate(leading(&self.consensus)?, &self.driver, NodeId(node), position)
-                .await;
+            relocation::relocate(self.leading()?, &self.node.driver, NodeId(node), position).await;
         moved.map_err(status::of_change)?;
         self.answer(from, pb::MoveMemberResponse {}).await
     }
@@ -446,8 +440,9 @@ impl ClientService for Client {
         request: Request<pb::ChangeScheduleRequest>,
     ) -> Reply<pb::ChangeScheduleResponse> {
         let (from, request) = on_leader!(self.change_schedule(request));
-        let change = schedules::change_in(request, &self.config.limits, self.allow_pickle)?;
-        schedules::change(&leading(&self.consensus)?.state(), &self.driver, change).await?;
+        let Handles { config, functions, driver, .. } = &*self.node;
+        let change = schedules::change_in(request, &config.limits, functions.allows_pickle())?;
+        schedules::change(&self.leading()?.state(), driver, change).await?;
         self.answer(from, pb::ChangeScheduleResponse {}).await
     }
 
@@ -468,7 +463,7 @@ impl ClientService for Client {
         let (from, request) = on_leader!(self.list_cache(request));
         self.confirm().await?;
         let (_, clock) = self.ask(driver::Request::LogClock).await?;
-        let cache = leading(&self.consensus)?.state().lock().cache().clone();
+        let cache = self.leading()?.state().lock().cache().clone();
         let listed = super::cache::list(&cache, &clock, &request)?;
         self.answer(from, listed).await
     }
@@ -479,8 +474,8 @@ impl ClientService for Client {
     ) -> Reply<pb::HoldCallsResponse> {
         let (from, request) = on_leader!(self.hold_calls(request));
         self.confirm().await?;
-        let state = leading(&self.consensus)?.state();
-        let functions = super::cache::hold(&state, &self.driver, &request).await?;
+        let state = self.leading()?.state();
+        let functions = super::cache::hold(&state, &self.node.driver, &request).await?;
         self.answer(from, pb::HoldCallsResponse { functions }).await
     }
 
@@ -490,20 +485,21 @@ impl ClientService for Client {
     ) -> Reply<pb::ClearCacheResponse> {
         let (from, request) = on_leader!(self.clear_cache(request));
         self.confirm().await?;
-        let (state, name) = (leading(&self.consensus)?.state(), request.function_name);
-        let entries = super::cache::clear(&state, &self.driver, name).await?;
+        let (state, name) = (self.leading()?.state(), request.function_name);
+        let entries = super::cache::clear(&state, &self.node.driver, name).await?;
         self.answer(from, pb::ClearCacheResponse { entries }).await
     }
 
     async fn steps(&self, request: Request<pb::StepsRequest>) -> Reply<pb::StepsResponse> {
         let on_leader = async {
             let (from, request) = on_leader!(self.steps(request), forwarder.route_frequent);
-            let (consensus, limits) = (leading(&self.consensus)?, &self.config.limits);
-            self.answer(from, journal::serve(consensus, &self.driver, limits, request).await?).await
+            let (consensus, limits) = (self.leading()?, &self.node.config.limits);
+            self.answer(from, journal::serve(consensus, &self.node.driver, limits, request).await?)
+                .await
         };
         // The node of the attempt gets the answer last, so its values stay.
         Ok(on_leader.await?.map(|answer| pb::StepsResponse {
-            code_version: self.functions.code_version(),
+            code_version: self.node.functions.code_version(),
             is_stopping: self.shutdown.leaves_work_to_others(),
             ..answer
         }))
@@ -515,8 +511,8 @@ impl ClientService for Client {
     ) -> Reply<pb::SendSignalResponse> {
         let (from, request) = on_leader!(self.send_signal(request));
         let (consensus, terms) =
-            (leading(&self.consensus)?, (&self.config.limits, self.allow_pickle));
-        let answer = journal::signal(consensus, &self.driver, terms, request).await?;
+            (self.leading()?, (&self.node.config.limits, self.node.functions.allows_pickle()));
+        let answer = journal::signal(consensus, &self.node.driver, terms, request).await?;
         self.answer(from, answer).await
     }
 
@@ -540,10 +536,11 @@ impl ClientService for Client {
     type BackupStream = Answers<pb::BackupRecord>;
 
     async fn backup(&self, _: Request<pb::BackupRequest>) -> Reply<Answers<pb::BackupRecord>> {
-        let (permit, consensus) = (self.streams.take_permit()?, leading(&self.consensus)?);
+        let (permit, consensus) = (self.streams.take_permit()?, self.leading()?);
         self.confirm().await?;
-        let cluster = self.status.view.cluster().unwrap_or_default();
-        let records = ReceiverStream::new(backup::start(cluster, consensus, self.values.clone()));
+        let cluster = self.node.view.cluster().unwrap_or_default();
+        let records =
+            ReceiverStream::new(backup::start(cluster, consensus, self.node.values.clone()));
         Ok(Response::new(Box::pin(records.inspect(move |_| {
             let _held = &permit;
         }))))

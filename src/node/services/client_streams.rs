@@ -2,14 +2,13 @@
 
 use crate::conditions::Callers;
 use crate::driver::sessions::{OutcomesOutbox, SubmitOutbox};
-use crate::driver::{DriverHandle, Input, Request, intake};
-use crate::membership::Lifecycle;
+use crate::driver::{Input, Request, intake};
+use crate::membership::Handles;
 use crate::net::delayed_stream::DelayedStream;
 use crate::net::{access, wire};
 use crate::proto as pb;
 use crate::tls::Identity;
 use futures::StreamExt;
-use hustings_core::config::Config;
 use hustings_core::ids::SessionId;
 use hustings_core::messages::{Event, FromClient};
 use std::sync::Arc;
@@ -30,33 +29,22 @@ pub(crate) struct StreamPermit {
 
 /// The streams of all clients of this node.
 pub struct ClientStreams {
-    /// The name of this node.
-    name: String,
-    config: Arc<Config>,
-    allow_pickle: bool,
-    driver: DriverHandle,
-    pub(super) lifecycle: Arc<Lifecycle>,
+    pub(crate) node: Arc<Handles>,
     /// Permits for submissions on their way to the task loop, in KiB.
     intake: Arc<Semaphore>,
     pub(crate) callers: Arc<Callers>,
 }
 
 impl ClientStreams {
-    pub fn new(
-        name: String,
-        config: Arc<Config>,
-        allow_pickle: bool,
-        driver: DriverHandle,
-        lifecycle: Arc<Lifecycle>,
-    ) -> Self {
+    pub(crate) fn new(node: Arc<Handles>) -> Self {
         let intake = Arc::new(Semaphore::new(INTAKE_KIB));
-        let callers = Callers::new(config.limits.sessions);
-        ClientStreams { name, config, allow_pickle, driver, lifecycle, intake, callers }
+        let callers = Callers::new(node.config.limits.sessions);
+        ClientStreams { node, intake, callers }
     }
 
     pub(super) fn take_permit(&self) -> Result<StreamPermit, Status> {
         let place = self.callers.streams.clone().try_acquire_owned().map_err(|_| {
-            let most = self.config.limits.sessions;
+            let most = self.node.config.limits.sessions;
             let text = format!("this node serves {most} sessions, its limit (limits.sessions)");
             Status::resource_exhausted(text)
         })?;
@@ -78,14 +66,14 @@ impl ClientStreams {
     /// Returns an error if this node takes no new work. Its own tasks need their children to finish, and reach no other
     /// node.
     pub(super) fn refuse_when_stopping(&self) -> Result<(), Status> {
-        match self.lifecycle.stopping.initialized() && !access::is_own_task() {
+        match self.node.lifecycle.stopping.initialized() && !access::is_own_task() {
             true => Err(Status::unavailable(self.stopping())),
             false => Ok(()),
         }
     }
 
     fn stopping(&self) -> String {
-        format!("node {} is stopping; use another", self.name)
+        format!("node {} is stopping; use another", self.node.me.name)
     }
 
     /// Converts valid tasks to an event for the leader, and rejects the others.
@@ -95,8 +83,9 @@ impl ClientStreams {
         request: pb::SubmitRequest,
         is_own_task: bool,
     ) -> (Event, Vec<pb::Rejection>) {
-        if is_own_task || !self.lifecycle.refusing.load(Ordering::Acquire) {
-            return intake::check(&self.config.limits, self.allow_pickle, session, request);
+        if is_own_task || !self.node.lifecycle.refusing.load(Ordering::Acquire) {
+            let Handles { config, functions, .. } = &*self.node;
+            return intake::check(&config.limits, functions.allows_pickle(), session, request);
         }
         let reject = |task: pb::TaskSpec| pb::Rejection {
             task_id: task.task_id,
@@ -116,13 +105,13 @@ impl ClientStreams {
         outbox: SubmitOutbox,
         is_own_task: bool,
     ) {
-        let stream = self.driver.number_stream();
+        let stream = self.node.driver.number_stream();
         let mut open: Option<SessionId> = None;
         loop {
             let Some(request) = requests.next().await else {
                 // The client sends no more tasks. The task loop ends the stream after the last answer.
                 if let Some(session) = open {
-                    self.driver.tell(Input::SubmitHalfClosed(session, stream));
+                    self.node.driver.tell(Input::SubmitHalfClosed(session, stream));
                 }
                 return;
             };
@@ -136,7 +125,7 @@ impl ClientStreams {
             };
             if open != Some(session) {
                 open = Some(session);
-                self.driver.tell(Input::SubmitOpened(session, stream, outbox.clone()));
+                self.node.driver.tell(Input::SubmitOpened(session, stream, outbox.clone()));
             }
             let kib = (request.tasks.iter().map(|t| t.payload.len() + 256).sum::<usize>() >> 10)
                 as u32
@@ -150,11 +139,11 @@ impl ClientStreams {
                     break;
                 }
             }
-            self.driver.tell(Input::Submitted(stream, event));
-            self.driver.tell(Input::Permit(permit));
+            self.node.driver.tell(Input::Submitted(stream, event));
+            self.node.driver.tell(Input::Permit(permit));
         }
         if let Some(session) = open {
-            self.driver.tell(Input::StreamClosed(session, stream));
+            self.node.driver.tell(Input::StreamClosed(session, stream));
         }
     }
 
@@ -164,7 +153,7 @@ impl ClientStreams {
         mut requests: DelayedStream<Streaming<pb::OutcomesRequest>>,
         outbox: OutcomesOutbox,
     ) {
-        let stream = self.driver.number_stream();
+        let stream = self.node.driver.number_stream();
         let mut open: Option<SessionId> = None;
         while let Ok(request) = requests.next().await.transpose() {
             let Some(request) = request else {
@@ -181,20 +170,20 @@ impl ClientStreams {
             };
             if open != Some(session) {
                 open = Some(session);
-                self.driver.tell(Input::OutcomesOpened(session, stream, outbox.clone()));
+                self.node.driver.tell(Input::OutcomesOpened(session, stream, outbox.clone()));
             }
             for message in messages {
-                self.driver.handle(Event::FromClient { session, message });
+                self.node.driver.handle(Event::FromClient { session, message });
             }
             // A client that connects again follows all its tasks. One message in a step lets others be served.
             if request.follow.len() >= MANY_FOLLOWED
-                && self.driver.ask(Request::LogTime).await.is_err()
+                && self.node.driver.ask(Request::LogTime).await.is_err()
             {
                 break;
             }
         }
         if let Some(session) = open {
-            self.driver.tell(Input::StreamClosed(session, stream));
+            self.node.driver.tell(Input::StreamClosed(session, stream));
         }
     }
 }

@@ -1,32 +1,27 @@
 //! Sets and removes faults on this node when a client calls `InjectFaults`, and records them in the history.
 
-use crate::clock::{Clock, RATES};
-use crate::log::history::History;
-use crate::net::fault_injector::FaultInjector;
+use crate::clock::RATES;
+use crate::membership::Handles;
 use crate::net::faults::{LinkFault, check_delay};
 use crate::proto as pb;
 use hustings_core::error::{Error, Result, within};
 use hustings_core::ids::NodeId;
 use hustings_core::record::{Cause, Fields};
 use hustings_core::record::{Record, RecordKind};
-use hustings_core::state::command::Member;
 use std::sync::Arc;
 use tonic::Status;
 
 pub struct FaultService {
-    pub me: Member,
+    pub(crate) node: Arc<Handles>,
     /// True if clients may set faults on this node.
     pub(crate) is_allowed: bool,
-    pub(crate) injector: FaultInjector,
-    pub clock: Clock,
-    pub history: Arc<History>,
 }
 
 impl FaultService {
     /// Applies the faults that a client requests, if clients may.
     pub(crate) fn inject(&self, request: pb::InjectFaultsRequest) -> Result<(), Status> {
         if !self.is_allowed {
-            let error = Error::FaultInjectionDisabled { node: self.me.name.clone() };
+            let error = Error::FaultInjectionDisabled { node: self.node.me.name.clone() };
             return Err(Status::permission_denied(error.to_string()));
         }
         self.apply(request).map_err(|error| Status::invalid_argument(error.to_string()))
@@ -34,19 +29,19 @@ impl FaultService {
 
     /// Applies all requested faults, or none if one is invalid.
     pub(crate) fn apply(&self, request: pb::InjectFaultsRequest) -> Result<()> {
-        let links = request.links.iter().map(|link| link_in(link, self.me.id));
+        let links = request.links.iter().map(|link| link_in(link, self.node.me.id));
         let links = links.collect::<Result<Vec<_>>>()?;
         let rate = request.clock_rate.map(check_rate).transpose()?;
         let mut rows = Vec::new();
         if request.heal {
-            self.injector.table().heal();
+            self.node.injector.table().heal();
             rows.extend(self.set_clock(1.0));
         }
         for (from, to, fault) in links {
-            let before = self.injector.table().fault(from, to);
-            self.injector.table().set(from, to, fault)?;
+            let before = self.node.injector.table().fault(from, to);
+            self.node.injector.table().set(from, to, fault)?;
             // Only the sender's node records a link fault, so that the cluster's history has it once.
-            if from == self.me.id {
+            if from == self.node.me.id {
                 rows.extend(changes(before, fault, to));
             }
         }
@@ -60,9 +55,9 @@ impl FaultService {
             let fields = Fields::from_text(RecordKind::Fault.into_str(), &request.note);
             rows.push(Record { fields, ..Record::new(RecordKind::Fault).detail(request.note) });
         }
-        request.records.into_iter().for_each(|row| self.history.adopt(row));
+        request.records.into_iter().for_each(|row| self.node.history.adopt(row));
         for row in rows {
-            self.history.push(row);
+            self.node.history.push(row);
         }
         Ok(())
     }
@@ -77,15 +72,15 @@ impl FaultService {
             delay_s: fault.delay.as_secs_f64(),
             jitter_s: fault.jitter.as_secs_f64(),
         };
-        self.injector.table().faults().into_iter().map(out).collect()
+        self.node.injector.table().faults().into_iter().map(out).collect()
     }
 
     fn set_clock(&self, rate: f64) -> Option<Record> {
-        if self.clock.rate() == rate {
+        if self.node.clock.rate() == rate {
             return None;
         }
-        self.clock.set_rate(rate);
-        Some(Record::fault(Cause::CLOCK).subject(self.me.id).value(rate))
+        self.node.clock.set_rate(rate);
+        Some(Record::fault(Cause::CLOCK).subject(self.node.me.id).value(rate))
     }
 }
 

@@ -2,20 +2,16 @@
 
 use super::client_streams::StreamPermit;
 use super::{Answers, Reply};
-use crate::driver::leadership::LeaderTracker;
-use crate::driver::{self, DriverHandle};
+use crate::membership::Handles;
 use crate::net::access::FORWARDED;
 use crate::net::delayed_stream::DelayedStream;
-use crate::net::dialling::{self, Dialler, tune};
-use crate::net::fault_injector::FaultInjector;
+use crate::net::dialling::{self, tune};
 use crate::net::succession::{self, LeaderHint};
 use crate::net::{describe, is_closed_for_resets};
 use crate::platform::lock;
 use crate::proto::client_service_client::ClientServiceClient;
-use crate::raft::Replica;
 use futures::{Stream, StreamExt};
 use hustings_core::ids::NodeId;
-use hustings_core::state::command::Member;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -56,34 +52,8 @@ pub(crate) fn origin(metadata: &MetadataMap) -> NodeId {
     NodeId(text.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0))
 }
 
-/// The members as this node knows them.
-#[derive(Clone)]
-pub(crate) struct Members {
-    /// The replicated state; empty on non-voters.
-    pub state: Replica,
-    pub driver: DriverHandle,
-}
-
-impl Members {
-    /// The member that has this address, for nodes or for clients.
-    pub(crate) async fn at(&self, address: &str) -> Option<Member> {
-        let is_meant = |m: &&Member| m.address == address || m.address_for_clients() == address;
-        let known = self.state.lock().members().values().find(is_meant).cloned();
-        if known.is_some() {
-            return known;
-        }
-        self.driver.ask(driver::Request::Members).await.ok()?.iter().find(is_meant).cloned()
-    }
-}
-
 pub(crate) struct Forwarder {
-    pub me: Member,
-    /// Maximum size of a client's message.
-    pub(crate) message_bytes: usize,
-    pub members: Members,
-    pub leader: Arc<LeaderTracker>,
-    pub dialler: Dialler,
-    pub(crate) injector: FaultInjector,
+    pub node: Arc<Handles>,
     /// The connection that frequent calls share, with the leader's address.
     pub(crate) kept: Mutex<Option<(String, Way)>>,
 }
@@ -92,7 +62,7 @@ impl Forwarder {
     /// Decides which node serves a call. Waits for a leader if there is none.
     pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
         let Some(leader) = self.other_leader(metadata).await? else { return Ok(Route::Here) };
-        let channel = self.dialler.lazily(&self.endpoint(&leader)?);
+        let channel = self.node.dialler.lazily(&self.endpoint(&leader)?);
         Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
     }
 
@@ -105,7 +75,8 @@ impl Forwarder {
         {
             return Ok(Route::Leader(way.clone()));
         }
-        let channel = self.dialler.between_nodes(tune(self.endpoint(&leader)?, WINDOW)).lazily();
+        let channel =
+            self.node.dialler.between_nodes(tune(self.endpoint(&leader)?, WINDOW)).lazily();
         let way = Way { node: leader.node, term: leader.term, channel };
         *kept = Some((leader.address, way.clone()));
         Ok(Route::Leader(way))
@@ -113,46 +84,47 @@ impl Forwarder {
 
     /// `None`: this node leads.
     async fn other_leader(&self, metadata: &MetadataMap) -> Result<Option<LeaderHint>, Status> {
-        self.injector.hear(origin(metadata)).await;
+        self.node.injector.hear(origin(metadata)).await;
         if let Some(term) = succession::expected_in(metadata) {
-            self.leader.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
+            self.node.leader.wait_newer_leader(term.saturating_sub(1), EXPECTED).await;
         }
-        if self.leader.leads() {
+        if self.node.leader.leads() {
             return Ok(None);
         }
+        let name = &self.node.me.name;
         if metadata.contains_key(FORWARDED) {
-            return Err(Status::unavailable(format!("{} does not lead (any more)", self.me.name)));
+            return Err(Status::unavailable(format!("{name} does not lead (any more)")));
         }
-        let Some(leader) = self.leader.wait_leader(PATIENCE).await else {
-            let text =
-                format!("{} knows no leader; a majority of the voters may be down", self.me.name);
+        let Some(leader) = self.node.leader.wait_leader(PATIENCE).await else {
+            let text = format!("{name} knows no leader; a majority of the voters may be down");
             return Err(Status::unavailable(text));
         };
-        Ok((leader.node != self.me.id).then_some(leader))
+        Ok((leader.node != self.node.me.id).then_some(leader))
     }
 
     fn endpoint(&self, leader: &LeaderHint) -> Result<Endpoint, Status> {
         let endpoint =
             dialling::endpoint(&leader.address).map_err(|e| Status::internal(e.to_string()))?;
-        Ok(endpoint.connect_timeout(CONNECT + self.dialler.way(&leader.address)))
+        Ok(endpoint.connect_timeout(CONNECT + self.node.dialler.way(&leader.address)))
     }
 
     /// Connects to the member with this client address. `None` if it is this node or no known member.
     pub(crate) async fn way_to(&self, address: &str) -> Option<Way> {
-        if address.is_empty() || address == self.me.address_for_clients() {
+        if address.is_empty() || address == self.node.me.address_for_clients() {
             return None;
         }
-        let member = self.members.at(address).await.filter(|member| member.id != self.me.id)?;
+        let member =
+            self.node.member_at(address).await.filter(|member| member.id != self.node.me.id)?;
         let endpoint = dialling::endpoint(&member.address).ok()?;
-        let within = CONNECT + self.dialler.way(&member.address);
-        let dialler = self.dialler.to_member(Some(&member.name));
+        let within = CONNECT + self.node.dialler.way(&member.address);
+        let dialler = self.node.dialler.to_member(Some(&member.name));
         let channel = dialler.lazily(&endpoint.connect_timeout(within));
         Some(Way { node: member.id, term: 0, channel })
     }
 
     /// A client for the leader, with this node's message limits.
     fn client(&self, channel: Channel) -> ClientServiceClient<Channel> {
-        let bytes = self.message_bytes;
+        let bytes = self.node.config.limits.message_bytes as usize;
         ClientServiceClient::new(channel)
             .max_decoding_message_size(bytes)
             .max_encoding_message_size(bytes)
@@ -161,7 +133,7 @@ impl Forwarder {
     /// Marks a request as forwarded by this node.
     fn mark<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        if let Ok(me) = MetadataValue::try_from(self.me.id.to_string()) {
+        if let Ok(me) = MetadataValue::try_from(self.node.me.id.to_string()) {
             request.metadata_mut().insert(FORWARDED, me);
         }
         request
@@ -177,13 +149,13 @@ impl Forwarder {
     where
         F: Future<Output = Reply<T>>,
     {
-        if !self.injector.speak(way.node).await {
+        if !self.node.injector.speak(way.node).await {
             return Err(unreachable(&way).await);
         }
         // A frozen leader never answers, and the client sees only that this node is well. Term 0: the way leads to
         // another node than the leader.
         let replaced = async {
-            self.leader.wait_newer_leader(way.term, FOR_EVER).await;
+            self.node.leader.wait_newer_leader(way.term, FOR_EVER).await;
             tokio::time::sleep(LAST_ANSWER).await;
         };
         tokio::select! { biased;
@@ -210,13 +182,13 @@ impl Forwarder {
     where
         F: Future<Output = Reply<Streaming<T>>>,
     {
-        if self.injector.is_cut(way.node) {
+        if self.node.injector.is_cut(way.node) {
             return Err(unreachable(&way).await);
         }
-        let (term, requests) = (way.term, self.injector.spoken(way.node, requests));
+        let (term, requests) = (way.term, self.node.injector.spoken(way.node, requests));
         let answers = call(self.client(way.channel), self.mark(requests)).await?.into_inner();
         // A frozen leader does not end its stream, so this also ends the stream when there is a newer leader.
-        let leader = self.leader.clone();
+        let leader = self.node.leader.clone();
         let replaced = Box::pin(async move { leader.wait_newer_leader(term, FOR_EVER).await });
         let moved = |status: Status| match status.code() {
             tonic::Code::InvalidArgument | tonic::Code::ResourceExhausted => status,

@@ -26,13 +26,11 @@ mod stream_service;
 pub(crate) mod summary;
 
 use crate::driver::{DriverHandle, Input, Request};
-use crate::raft::Consensus;
 use crate::raft::Replica;
 use futures::future::ready;
 use futures::{Stream, StreamExt};
 use hustings_core::error::Error;
 use hustings_core::state::ClusterState;
-use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Response, Status};
 
@@ -62,9 +60,4 @@ fn unavailable(error: Error) -> Status {
 /// The caller's messages until the stream ends or fails.
 fn until_broken<T>(requests: impl Stream<Item = Result<T, Status>>) -> impl Stream<Item = T> {
     requests.take_while(|r| ready(r.is_ok())).filter_map(|r| ready(r.ok()))
-}
-
-/// Raft on a node that is asked to act as the leader.
-fn leading(consensus: &Option<Arc<Consensus>>) -> Result<&Arc<Consensus>, Status> {
-    consensus.as_ref().ok_or_else(|| Status::unavailable("this node cannot lead"))
 }

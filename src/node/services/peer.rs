@@ -2,18 +2,17 @@
 
 use super::{Answers, Reply, unavailable, until_broken};
 use crate::conditions::Leaving;
-use crate::driver::leadership::LeaderTracker;
-use crate::driver::{self, DriverHandle, upstream};
+use crate::driver::{self, upstream};
 use crate::log::names;
-use crate::membership::ClusterView;
+use crate::membership::Handles;
 use crate::membership::admission::{self, AdmissionCalls, PROBE};
 use crate::membership::envelope::EnvelopeCheck;
 use crate::membership::renewal;
 use crate::membership::seats::Seats;
 use crate::net::address::{relayed, relayed_node};
 use crate::net::delayed_stream::DelayedStream;
-use crate::net::dialling::{self, Dialler};
-use crate::net::fault_injector::{FaultInjector, HELD};
+use crate::net::dialling;
+use crate::net::fault_injector::HELD;
 use crate::net::padding::Padding;
 use crate::net::raft_transport::Lane;
 use crate::net::worker_transport::GrpcLeaderTransport;
@@ -25,7 +24,6 @@ use crate::raft::{Consensus, State};
 use crate::tls::authority::Authority;
 use futures::StreamExt;
 use hustings_core::Convert;
-use hustings_core::config::Config;
 use hustings_core::election::founding::Introduction;
 use hustings_core::error::Error;
 use hustings_core::ids::{ClusterId, NodeId};
@@ -43,23 +41,18 @@ const ADMITTED: Duration = Duration::from_millis(700);
 
 /// The service for other nodes.
 pub struct Peer {
-    pub config: Arc<Config>,
-    pub view: Arc<ClusterView>,
+    pub(crate) node: Arc<Handles>,
     pub(crate) envelopes: Arc<EnvelopeCheck>,
     /// Set if this node renews certificates.
     pub authority: Option<Arc<Authority>>,
     pub admission: Arc<AdmissionCalls>,
     pub(crate) seats: Arc<Seats>,
     pub(crate) leaving: Arc<Leaving>,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub dialler: Dialler,
-    pub(crate) injector: FaultInjector,
 }
 
 impl Peer {
     fn consensus(&self) -> Result<&Arc<Consensus>, Status> {
-        self.view
+        self.node
             .consensus
             .as_ref()
             .ok_or_else(|| Status::failed_precondition("this node is a worker, it does not vote"))
@@ -102,12 +95,12 @@ impl Peer {
         work: impl Future<Output = Result<T, Status>>,
     ) -> Reply<T> {
         let from = sender(envelope.as_ref());
-        self.injector.hear(from).await;
+        self.node.injector.hear(from).await;
         let answer = match checked {
             Ok(()) => work.await,
             Err(refused) => Err(refused),
         };
-        if !self.injector.answer(from).await {
+        if !self.node.injector.answer(from).await {
             // The answer is lost. The caller must not notice that, so nothing is sent until it has given up.
             tokio::time::sleep(HELD).await;
             return Err(Status::unavailable("the answer was lost"));
@@ -125,9 +118,9 @@ impl Peer {
         let first = first.ok_or_else(|| Status::invalid_argument("empty stream"))?;
         let envelope = envelope(&first);
         let from = sender(envelope.as_ref());
-        self.injector.hear(from).await;
+        self.node.injector.hear(from).await;
         self.envelopes.check_member(envelope.as_ref())?;
-        Ok((first, from, self.injector.heard(from, requests)))
+        Ok((first, from, self.node.injector.heard(from, requests)))
     }
 }
 
@@ -179,7 +172,7 @@ impl PeerService for Peer {
             let answer = answer.map(|result| pb::AppendResponse { result: Some(result) });
             answer.map_err(internal)
         });
-        Ok(Response::new(Box::pin(self.injector.spoken(from, answers))))
+        Ok(Response::new(Box::pin(self.node.injector.spoken(from, answers))))
     }
 
     async fn install_snapshot(
@@ -228,7 +221,7 @@ impl PeerService for Peer {
         request: Request<pb::TetherRequest>,
     ) -> Reply<Answers<pb::TetherResponse>> {
         let envelope = request.into_inner().envelope;
-        self.injector.hear(sender(envelope.as_ref())).await;
+        self.node.injector.hear(sender(envelope.as_ref())).await;
         self.envelopes.check_member(envelope.as_ref())?;
         // A tether carries no messages, so link faults do not apply.
         Ok(Response::new(self.consensus()?.on_tether()))
@@ -248,8 +241,8 @@ impl PeerService for Peer {
         let envelope = request.envelope.take();
         let cluster = envelope.as_ref().and_then(|e| ClusterId::from_bytes(&e.cluster_id));
         // The caller may be of another cluster, so this comes before the check of its envelope.
-        if let Some(cluster) = cluster.filter(|_| request.seat_name == self.view.me.name) {
-            self.injector.hear(sender(envelope.as_ref())).await;
+        if let Some(cluster) = cluster.filter(|_| request.seat_name == self.node.me.name) {
+            self.node.injector.hear(sender(envelope.as_ref())).await;
             let caller = wire::member_in(request.me.clone().unwrap_or_default())?;
             access::check_name(&caller.name)?;
             self.seats.on_listed(&caller, cluster);
@@ -266,7 +259,7 @@ impl PeerService for Peer {
     async fn leave(&self, request: Request<pb::LeaveRequest>) -> Reply<pb::LeaveResponse> {
         let node = self.envelopes.check_sender(request.get_ref().envelope.as_ref())?;
         self.leaving.add(node);
-        self.seats.history.push(Record::new(RecordKind::PeerStopping).subject(node));
+        self.node.history.push(Record::new(RecordKind::PeerStopping).subject(node));
         Ok(Response::new(pb::LeaveResponse {}))
     }
 
@@ -276,7 +269,7 @@ impl PeerService for Peer {
             return Err(Status::failed_precondition("this node has no authority (--ca)"));
         };
         // Otherwise the key of a node that was removed would never lose its use.
-        if self.view.holder_of(&them.name).is_none() {
+        if self.node.view.holder_of(&them.name).is_none() {
             return Err(Status::not_found(format!("{:?} is no member", them.name)));
         }
         let certificate = renewal::issue_again(authority, &them, &request.into_inner());
@@ -295,12 +288,13 @@ impl PeerService for Peer {
             self.open(request.into_inner(), |hello| hello.envelope.clone()).await?;
         let back = dialling::endpoint(&hello.leader_address)
             .map_err(|e| Status::invalid_argument(format!("leader_address: {e}")))?;
-        let back = self.dialler.lazily(&back);
-        let back = Arc::new(GrpcLeaderTransport { channel: back, injector: self.injector.clone() });
+        let back = self.node.dialler.lazily(&back);
+        let back =
+            Arc::new(GrpcLeaderTransport { channel: back, injector: self.node.injector.clone() });
         // A broken stream ends here.
         let requests = until_broken(requests);
         let answers = upstream::follow(
-            (self.driver.clone(), self.config.limits.clone()),
+            (self.node.driver.clone(), self.node.config.limits.clone()),
             &hello,
             requests,
             back,
@@ -310,7 +304,7 @@ impl PeerService for Peer {
             let padding = padding.as_mut().map(Padding::of_next_message).unwrap_or_default();
             Ok(pb::AssignTaskResponse { padding, ..answer? })
         });
-        Ok(Response::new(Box::pin(self.injector.spoken(leader, answers))))
+        Ok(Response::new(Box::pin(self.node.injector.spoken(leader, answers))))
     }
 
     async fn work_request(
@@ -320,7 +314,7 @@ impl PeerService for Peer {
         let request = request.into_inner();
         let thief = sender(request.envelope.as_ref());
         let work = async {
-            let asked = self.leader.leads();
+            let asked = self.node.leader.leads();
             if asked {
                 let cpu = request.cpu_available;
                 let cpu_available = if cpu.is_finite() { cpu.clamp(0.0, 1.0) } else { 0.0 };
@@ -329,7 +323,7 @@ impl PeerService for Peer {
                     node: thief,
                     message: ToLeader::AskForWork { free_slots, cpu_available },
                 };
-                self.driver.handle(asked);
+                self.node.driver.handle(asked);
             }
             Ok(pb::WorkRequestResponse { asked })
         };
@@ -349,13 +343,13 @@ impl Peer {
         access::check_name(&member.name)?;
         names::learn(member.id, &member.name);
         self.hear_address(&member);
-        let is_founded = self.view.cluster().is_some();
+        let is_founded = self.node.view.cluster().is_some();
         let ours = self.admission.founding.lock().addresses().to_vec();
         let differ = !ours.is_empty() && ours != request.founders;
         if differ && !(is_founded && self.may_differ(&ours, &request.founders, &member)) {
             return Err(Status::failed_precondition(format!(
                 "founders differ: {} was given [{}], {} was given [{}]; give every founder the same --join list",
-                self.view.me.address,
+                self.node.me.address,
                 ours.join(", "),
                 member.address,
                 request.founders.join(", "),
@@ -365,7 +359,7 @@ impl Peer {
             let (score, addresses) = (request.score, request.founders);
             let them =
                 Introduction { member, score, addresses, cluster, ..Introduction::default() };
-            self.admission.founding.on_called(&self.view.me, &them);
+            self.admission.founding.on_called(&self.node.me, &them);
         }
         let me = self.admission.introduce();
         let known = |id: &NodeId| pb::Member { id: id.0, ..Default::default() };
@@ -385,7 +379,7 @@ impl Peer {
     /// a voter, or the cluster began with one node. Any other founder would become one more voter, and a mistyped list
     /// could cost the cluster its quorum.
     fn may_differ(&self, ours: &[String], theirs: &[String], member: &Member) -> bool {
-        let has_seat = self.view.voters().iter().any(|(id, voter)| {
+        let has_seat = self.node.view.voters().iter().any(|(id, voter)| {
             *id == member.id || voter.name == member.name || voter.address == member.address
         });
         ours.len() == 1 || theirs.is_empty() || has_seat
@@ -399,15 +393,15 @@ impl Peer {
         self.check_worker(&member)?;
         self.hear_address(&member);
         let mut response = pb::JoinResponse {
-            cluster_id: self.view.cluster_bytes(),
-            node: self.view.me.id.0,
-            address: self.view.me.address.clone(),
+            cluster_id: self.node.view.cluster_bytes(),
+            node: self.node.me.id.0,
+            address: self.node.me.address.clone(),
             ..Default::default()
         };
-        if !self.leader.leads() {
-            let leader = self.leader.other();
-            let address =
-                leader.map(|leader| self.view.address_of(leader.node).unwrap_or(leader.address));
+        if !self.node.leader.leads() {
+            let leader = self.node.leader.other();
+            let address = leader
+                .map(|leader| self.node.view.address_of(leader.node).unwrap_or(leader.address));
             response.leader_address = address.unwrap_or_default();
             return Ok(response);
         }
@@ -427,7 +421,7 @@ impl Peer {
             response.unreachable = true;
             return Ok(response);
         }
-        self.driver.handle(Event::JoinAsked { member: member.clone() });
+        self.node.driver.handle(Event::JoinAsked { member: member.clone() });
         if member.voter {
             let (consensus, member) = (self.consensus()?.clone(), member.clone());
             // After a failure, the node's next Join asks for the change again.
@@ -441,12 +435,12 @@ impl Peer {
     /// Notes where a voter is now, if it speaks for itself.
     fn hear_address(&self, member: &Member) {
         let is_own = match access::caller() {
-            access::Caller::Known(_) => self.view.holder_of(&member.name) == Some(member.id),
+            access::Caller::Known(_) => self.node.view.holder_of(&member.name) == Some(member.id),
             access::Caller::Local => true,
             access::Caller::Stranger(_) | access::Caller::Nobody => false,
         };
         if is_own {
-            self.view.hear_address(member.id, &member.address);
+            self.node.view.hear_address(member.id, &member.address);
         }
     }
 
@@ -457,7 +451,7 @@ impl Peer {
         }
         self.envelopes.check_id(member.id)?;
         let name = &member.name;
-        let is_voter = self.view.voters().values().any(|voter| voter.name == *name);
+        let is_voter = self.node.view.voters().values().any(|voter| voter.name == *name);
         let problem = if member.voter || is_voter {
             "may have neither the seat nor the name of a voter"
         } else if !member.client_address.is_empty() {
@@ -477,7 +471,7 @@ impl Peer {
         if relayed_node(&member.address).is_some() {
             return true;
         }
-        let dialler = self.dialler.to_member(Some(&member.name)).directly();
+        let dialler = self.node.dialler.to_member(Some(&member.name)).directly();
         let head = pb::TunnelRequest { to_node: member.id.0, ..Default::default() };
         let most = PROBE + extra.min(LONGEST_EXCHANGE);
         let opened = tokio::time::timeout(most, tunnel::open(&dialler, &member.address, head));
@@ -504,7 +498,7 @@ impl Peer {
             seat.map_err(|e| Status::failed_precondition(e.to_string()))?;
         }
         let request = |answer| driver::Request::CheckNewcomer(member.clone(), answer);
-        self.driver.ask(request).await.map_err(unavailable)
+        self.node.driver.ask(request).await.map_err(unavailable)
     }
 }
 

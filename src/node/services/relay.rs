@@ -1,13 +1,11 @@
 //! Serves `relay.proto`: connects a tunnel to this node's own services, or to a member. It leads nowhere else.
 
 use super::Reply;
-use super::forward::Members;
-use crate::driver::leadership::LeaderTracker;
+use crate::membership::Handles;
 use crate::membership::envelope::EnvelopeCheck;
 use crate::net::address::relayed_node;
 use crate::net::callbacks::Requests;
 use crate::net::describe;
-use crate::net::dialling::Dialler;
 use crate::net::tunnel::{self, Answers, Pipe};
 use crate::net::worker_transport::was_refused;
 use crate::proto as pb;
@@ -18,10 +16,7 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 pub struct Relay {
-    pub me: NodeId,
-    pub(crate) members: Members,
-    pub leader: Arc<LeaderTracker>,
-    pub dialler: Dialler,
+    pub(crate) node: Arc<Handles>,
     pub(crate) envelopes: Arc<EnvelopeCheck>,
     /// Takes connections for this node's services.
     pub(crate) inlet: mpsc::Sender<Pipe>,
@@ -30,8 +25,8 @@ pub struct Relay {
 impl Relay {
     /// Connects to this node, or to a worker that listens here.
     async fn end_here(&self, node: NodeId) -> Option<Pipe> {
-        if node != self.me {
-            return self.dialler.callbacks.connect(node).await;
+        if node != self.node.me.id {
+            return self.node.dialler.callbacks.connect(node).await;
         }
         let (callers, mine) = tunnel::pipes();
         self.inlet.send(mine).await.ok().map(|()| callers)
@@ -39,13 +34,15 @@ impl Relay {
 
     async fn connect(&self, address: &str) -> Result<Pipe, Status> {
         let unknown = || Status::not_found(format!("no member has the address {address}"));
-        let member = self.members.at(address).await.ok_or_else(unknown)?;
+        let member = self.node.member_at(address).await.ok_or_else(unknown)?;
         if let Some(pipe) = self.end_here(member.id).await {
             return Ok(pipe);
         }
         let (dialler, next) = match relayed_node(&member.address) {
-            None => (self.dialler.to_member(Some(&member.name)), member.address),
-            Some(_) => (self.dialler.clone(), self.leader.other().ok_or_else(unknown)?.address),
+            None => (self.node.dialler.to_member(Some(&member.name)), member.address),
+            Some(_) => {
+                (self.node.dialler.clone(), self.node.leader.other().ok_or_else(unknown)?.address)
+            }
         };
         let head = pb::TunnelRequest { to_node: member.id.0, ..Default::default() };
         tunnel::open(&dialler.directly(), &next, head).await.map_err(|status| {
@@ -84,14 +81,14 @@ impl RelayService for Relay {
     async fn listen(&self, request: Request<pb::ListenRequest>) -> Reply<Requests> {
         let envelope = request.into_inner().envelope;
         let node = self.envelopes.check_sender(envelope.as_ref())?;
-        self.dialler.callbacks.listen(node).map(Response::new)
+        self.node.dialler.callbacks.listen(node).map(Response::new)
     }
 
     type AcceptStream = Answers;
 
     async fn accept(&self, request: Request<Streaming<pb::TunnelRequest>>) -> Reply<Answers> {
         let mut requests = request.into_inner();
-        let pipe = self.dialler.callbacks.accept(head_of(&mut requests).await?.connection);
+        let pipe = self.node.dialler.callbacks.accept(head_of(&mut requests).await?.connection);
         let pipe = pipe.ok_or_else(|| Status::not_found("nobody waits for this connection"))?;
         Ok(Response::new(tunnel::serve(requests, pipe)))
     }

@@ -113,7 +113,7 @@ async fn serve_journal(stream: LocalStream, client: &Client) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let length = stream.read_u32().await?;
-        if u64::from(length) > client.config.limits.message_bytes {
+        if u64::from(length) > client.node.config.limits.message_bytes {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let mut body = vec![0; length as usize];

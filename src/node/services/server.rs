@@ -92,9 +92,9 @@ pub(crate) fn serve_all(
 async fn run(services: Services, incoming: ReceiverStream<io::Result<Socket>>, entrance: Entrance) {
     let count = Arc::downgrade(&services.client.streams.callers.connections);
     let count = move || count.upgrade().unwrap_or_default();
-    let lifecycle = services.client.streams.lifecycle.clone();
-    let bytes = services.client.config.limits.message_bytes as usize;
-    let peer_bytes = crate::net::peer_message_bytes(&services.client.config.limits);
+    let lifecycle = services.client.node.lifecycle.clone();
+    let bytes = services.client.node.config.limits.message_bytes as usize;
+    let peer_bytes = crate::net::peer_message_bytes(&services.client.node.config.limits);
     let peer = PeerServiceServer::from_arc(services.peer)
         .max_decoding_message_size(peer_bytes)
         .max_encoding_message_size(peer_bytes);

@@ -2,21 +2,17 @@
 
 use super::fault_service::FaultService;
 use super::unavailable;
-use crate::blobs::Values;
-use crate::clock::{Clock, START};
-use crate::driver::leadership::LeaderTracker;
-use crate::driver::{DriverHandle, Request};
+use crate::clock::START;
+use crate::driver::Request;
 use crate::log::history::Stamped;
 use crate::membership::admission::AdmissionCalls;
 use crate::membership::envelope::Refusals;
-use crate::membership::{ClusterView, Lifecycle, Restart};
+use crate::membership::{Handles, Restart};
 use crate::net::succession::LeaderHint;
 use crate::net::wire;
 use crate::platform::{lock, spawn};
 use crate::proto as pb;
 use crate::raft::{Consensus, Voter};
-use crate::registry::OwnFunctions;
-use hustings_core::config::Config;
 use hustings_core::election::RaftRole;
 use hustings_core::election::membership::VoterInfo;
 use hustings_core::election::ranking::RankEntry;
@@ -35,15 +31,8 @@ const ANSWER_FIRST: Duration = Duration::from_millis(100);
 
 /// Assembles the status of this node.
 pub struct StatusService {
+    pub(crate) node: Arc<Handles>,
     pub(crate) admission: Arc<AdmissionCalls>,
-    pub config: Arc<Config>,
-    pub clock: Clock,
-    pub view: Arc<ClusterView>,
-    pub driver: DriverHandle,
-    pub leader: Arc<LeaderTracker>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub functions: Arc<OwnFunctions>,
-    pub values: Arc<Values>,
     pub faults: Arc<FaultService>,
     pub refusals: Arc<Refusals>,
     pub(crate) callback_error: Mutex<String>,
@@ -52,8 +41,8 @@ pub struct StatusService {
 impl StatusService {
     /// The status for callers over the network. A leader first confirms its leadership with a quorum.
     pub async fn confirmed(&self) -> Result<pb::StatusResponse, Status> {
-        if self.leader.leads()
-            && let Some(consensus) = &self.view.consensus
+        if self.node.leader.leads()
+            && let Some(consensus) = &self.node.consensus
             && consensus.confirm().await.is_err()
         {
             return self.assemble(false).await;
@@ -63,45 +52,45 @@ impl StatusService {
 
     /// The status as this node sees it. A leader relies on its lease here.
     pub async fn current(&self) -> Result<pb::StatusResponse, Status> {
-        self.assemble(self.leader.leads()).await
+        self.assemble(self.node.leader.leads()).await
     }
 
     async fn assemble(&self, leads: bool) -> Result<pb::StatusResponse, Status> {
-        let seen = self.driver.ask(Request::Status).await.map_err(unavailable)?;
+        let seen = self.node.driver.ask(Request::Status).await.map_err(unavailable)?;
         let mut response = pb::StatusResponse {
-            me: Some(wire::member_for_clients(&self.view.member())),
-            cluster_id: self.view.cluster_bytes(),
+            me: Some(wire::member_for_clients(&self.node.view.member())),
+            cluster_id: self.node.view.cluster_bytes(),
             role: pb::Role::Worker as i32,
             leader_ready: leads,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            draining: seen.draining || self.lifecycle.stopping.initialized(),
-            uptime_ms: self.clock.now().since(START).as_millis() as u64,
-            allow_pickle: self.functions.allows_pickle(),
+            draining: seen.draining || self.node.lifecycle.stopping.initialized(),
+            uptime_ms: self.node.clock.now().since(START).as_millis() as u64,
+            allow_pickle: self.node.functions.allows_pickle(),
             allow_faults: self.faults.is_allowed,
             faults: self.faults.links_out(),
-            clock_rate: self.clock.rate(),
-            removed: self.lifecycle.removed.load(Ordering::Acquire),
-            problem: self.view.refusal().as_ref().map(Error::to_string).unwrap_or_default(),
+            clock_rate: self.node.clock.rate(),
+            removed: self.node.lifecycle.removed.load(Ordering::Acquire),
+            problem: self.node.view.refusal().as_ref().map(Error::to_string).unwrap_or_default(),
             refusals: Some(refusals(&self.refusals)),
-            external_store: self.config.external_store.clone(),
-            payload_bytes: self.config.limits.payload_bytes,
-            wants_receipts: self.config.limits.expires_by_time(),
-            feature_level: self.view.consensus.as_ref().map_or(0, |c| c.state().lock().level()),
-            history_id: self.faults.history.id(),
-            last_seq: self.faults.history.last_seq(),
-            assign_reach: Some(self.config.assign_reach).filter(|it| it.is_finite()),
-            steal_reach: Some(self.config.steal.reach).filter(|it| it.is_finite()),
+            external_store: self.node.config.external_store.clone(),
+            payload_bytes: self.node.config.limits.payload_bytes,
+            wants_receipts: self.node.config.limits.expires_by_time(),
+            feature_level: self.node.consensus.as_ref().map_or(0, |c| c.state().lock().level()),
+            history_id: self.node.history.id(),
+            last_seq: self.node.history.last_seq(),
+            assign_reach: Some(self.node.config.assign_reach).filter(|it| it.is_finite()),
+            steal_reach: Some(self.node.config.steal.reach).filter(|it| it.is_finite()),
             callback_error: lock(&self.callback_error).clone(),
             ..seen.response
         };
         // The node's position comes from the cluster once it is known there.
         let mut known = response.members.iter().filter_map(|m| m.member.as_ref());
-        let standing = known.find(|m| m.id == self.view.me.id.0).map(|m| (m.x, m.y));
+        let standing = known.find(|m| m.id == self.node.me.id.0).map(|m| (m.x, m.y));
         if let (Some(me), Some((x, y))) = (response.me.as_mut(), standing) {
             (me.x, me.y) = (x, y);
         }
         let mut leader = seen.leader;
-        if let Some(consensus) = self.view.consensus.as_ref().filter(|_| !response.removed) {
+        if let Some(consensus) = self.node.consensus.as_ref().filter(|_| !response.removed) {
             let view = consensus.view();
             response.role = role_out(view.role, leads) as i32;
             if let Some(missing) =
@@ -114,9 +103,9 @@ impl StatusService {
             response.last_log_index = view.last_log.1;
             response.voters = view.voters.len() as u32;
             response.voters_reachable = consensus.reachable_voters() as u32;
-            response.is_seated = view.voters.contains_key(&self.view.me.id)
-                && !consensus.is_being_seated(self.view.me.id)
-                && self.values.local.with(|copies, _| copies.has_caught_up());
+            response.is_seated = view.voters.contains_key(&self.node.me.id)
+                && !consensus.is_being_seated(self.node.me.id)
+                && self.node.values.local.with(|copies, _| copies.has_caught_up());
             let ranked = |row: RankEntry| pb::RankedVoter {
                 node: row.node.0,
                 score: row.score,
@@ -141,7 +130,7 @@ impl StatusService {
             let gone = self.gone_voters(&view.voters, &response);
             response.members.extend(gone);
             // A voter names the leader that it hears from, or none.
-            if view.voters.contains_key(&self.view.me.id) {
+            if view.voters.contains_key(&self.node.me.id) {
                 let heard = consensus.heard_leader().filter(|_| view.role != RaftRole::Leader);
                 leader = heard.map(|node| LeaderHint {
                     term: view.term,
@@ -153,8 +142,8 @@ impl StatusService {
         if leads {
             leader = Some(LeaderHint {
                 term: response.term,
-                node: self.view.me.id,
-                address: self.view.me.address.clone(),
+                node: self.node.me.id,
+                address: self.node.me.address.clone(),
             });
         }
         if let Some(LeaderHint { term, node, address }) = leader {
@@ -172,21 +161,21 @@ impl StatusService {
             node: delay.node.0,
             part: delay.part.into_str().to_owned(),
             seconds: delay.time.as_secs_f64(),
-            text: delay.describe(&name, &self.view.me.name),
+            text: delay.describe(&name, &self.node.me.name),
             name,
         };
         named.filter(|(_, delay)| delay.is_slow).map(part).collect()
     }
 
     fn standing(&self, has_leader: bool) -> Standing {
-        let me = &self.view.me;
-        let is_removed = self.lifecycle.removed.load(Ordering::Acquire);
-        let consensus = self.view.consensus.as_ref().filter(|_| !is_removed);
+        let me = &self.node.me;
+        let is_removed = self.node.lifecycle.removed.load(Ordering::Acquire);
+        let consensus = self.node.consensus.as_ref().filter(|_| !is_removed);
         let of_raft = consensus.map(|consensus| consensus.standing()).unwrap_or_default();
         Standing {
             node: me.id,
             info: VoterInfo { name: me.name.clone(), address: me.address.clone() },
-            cluster: self.view.cluster(),
+            cluster: self.node.view.cluster(),
             has_leader: has_leader || of_raft.has_leader,
             witnesses: self.admission.founding.lock().witnesses().iter().cloned().collect(),
             ..of_raft
@@ -201,7 +190,7 @@ impl StatusService {
             let text = "the cluster has changed meanwhile; see `hustings status`";
             return Err(Status::failed_precondition(text));
         }
-        let lifecycle = self.lifecycle.clone();
+        let lifecycle = self.node.lifecycle.clone();
         spawn(async move {
             tokio::time::sleep(ANSWER_FIRST).await;
             let _ = lifecycle.restart.set(Restart::Alone);
@@ -222,7 +211,7 @@ impl StatusService {
         // The voter of a restored backup has no address in its first entries.
         let told = gone.filter(|(_, voter)| !voter.address.is_empty()).map(|(id, voter)| {
             // If clients have separate listeners, this address is not for them.
-            let address = if self.view.me.client_address.is_empty() {
+            let address = if self.node.me.client_address.is_empty() {
                 voter.address.clone()
             } else {
                 String::new()
@@ -244,7 +233,7 @@ impl StatusService {
         let mut known =
             response.members.iter().filter_map(|m| m.member.as_ref()).chain(&response.me);
         let told = known.find(|member| member.id == node.0).map(|member| member.address.clone());
-        told.or_else(|| (!self.view.me.client_address.is_empty()).then(String::new))
+        told.or_else(|| (!self.node.me.client_address.is_empty()).then(String::new))
     }
 }
 
