@@ -23,7 +23,6 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::TaskId;
 use hustings_core::state::command::{Codec, Payload};
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -176,8 +175,7 @@ impl Reader {
         let inner = self.inner.clone();
         async move {
             loop {
-                let mut news = pin!(inner.news.notified());
-                news.as_mut().enable();
+                let news = inner.news.notified();
                 if inner.has_news(&lock(&inner.queue)) {
                     return;
                 }

@@ -17,11 +17,9 @@ use crate::platform::spawn;
 use hustings_core::error::{Error, Result};
 use serde_json::{Value, json};
 use std::path::PathBuf;
-use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of viewers of one node.
 pub(crate) const VIEWERS: usize = 16;
@@ -56,8 +54,8 @@ pub(crate) struct Feed {
     rung: Notify,
     /// Notified when there is a viewer or a request.
     wanted: Notify,
-    viewers: AtomicUsize,
-    asking: AtomicUsize,
+    viewers: Arc<Semaphore>,
+    asking: Semaphore,
 }
 
 #[derive(Default)]
@@ -81,8 +79,8 @@ impl Feed {
             kept: Mutex::new(Kept { status: "null".into(), ..Kept::default() }),
             rung: Notify::new(),
             wanted: Notify::new(),
-            viewers: AtomicUsize::new(0),
-            asking: AtomicUsize::new(0),
+            viewers: Arc::new(Semaphore::new(VIEWERS)),
+            asking: Semaphore::new(ASKING),
         });
         spawn(feed.clone().run());
         feed
@@ -90,10 +88,10 @@ impl Feed {
 
     /// Adds a viewer, unless there are too many.
     pub(crate) fn seat(self: &Arc<Self>) -> Option<Viewer> {
-        take_place(&self.viewers, VIEWERS)?;
+        let _seat = self.viewers.clone().try_acquire_owned().ok()?;
         self.wanted.notify_one();
         let begin = lock(&self.kept).rows.begin();
-        Some(Viewer { feed: self.clone(), told: None, at: begin })
+        Some(Viewer { feed: self.clone(), told: None, at: begin, _seat })
     }
 
     /// Asks the cluster; connects the client first if necessary.
@@ -101,17 +99,15 @@ impl Feed {
     where
         A: Future<Output = Result<T>>,
     {
-        let busy = || Error::QueueFull {
+        let busy = |_| Error::QueueFull {
             detail: format!("{ASKING} questions are under way on this page"),
             retry_after: TICK,
         };
-        take_place(&self.asking, ASKING).ok_or_else(busy)?;
-        let _place = Place(&self.asking);
+        let _place = self.asking.try_acquire().map_err(busy)?;
         self.wanted.notify_one();
         let there = async {
             loop {
-                let mut rung = pin!(self.rung.notified());
-                rung.as_mut().enable();
+                let rung = self.rung.notified();
                 if let Some(client) = &lock(&self.kept).client {
                     return client.clone();
                 }
@@ -128,7 +124,7 @@ impl Feed {
     }
 
     fn is_wanted(&self) -> bool {
-        self.viewers.load(Ordering::Acquire) + self.asking.load(Ordering::Acquire) > 0
+        self.viewers.available_permits() < VIEWERS || self.asking.available_permits() < ASKING
     }
 
     async fn run(self: Arc<Self>) {
@@ -222,31 +218,13 @@ impl Feed {
     }
 }
 
-fn take_place(taken: &AtomicUsize, most: usize) -> Option<()> {
-    let more = |taken: usize| (taken < most).then_some(taken + 1);
-    taken.try_update(Ordering::AcqRel, Ordering::Acquire, more).ok().map(drop)
-}
-
-struct Place<'a>(&'a AtomicUsize);
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
 /// One viewer and its position. A slow viewer misses records, which are counted; it does not delay others.
 pub(crate) struct Viewer {
     feed: Arc<Feed>,
     /// The number of the last status it received; `None` if it received none.
     told: Option<u64>,
     at: u64,
-}
-
-impl Drop for Viewer {
-    fn drop(&mut self) {
-        self.feed.viewers.fetch_sub(1, Ordering::AcqRel);
-    }
+    _seat: OwnedSemaphorePermit,
 }
 
 impl Viewer {
@@ -255,8 +233,7 @@ impl Viewer {
         let feed = self.feed.clone();
         loop {
             // Registered before the check, so that no notification is missed.
-            let mut rung = pin!(feed.rung.notified());
-            rung.as_mut().enable();
+            let rung = feed.rung.notified();
             if let Some(message) = self.take() {
                 return message;
             }
@@ -280,20 +257,5 @@ impl Viewer {
         (self.at, self.told) = (at + count, Some(kept.told));
         let rows = rows.join(",");
         Some(format!(r#"{{"first":{first},"missed":{missed},"status":{status},"rows":[{rows}]}}"#))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn places_are_bounded_and_given_back() {
-        let taken = AtomicUsize::new(0);
-        assert!(take_place(&taken, 1).is_some());
-        let place = Place(&taken);
-        assert!(take_place(&taken, 1).is_none());
-        drop(place);
-        assert!(take_place(&taken, 1).is_some());
     }
 }

@@ -121,9 +121,8 @@ impl LeaderTracker {
         let newer = async {
             let mut acks = self.acks();
             loop {
-                let mut moved = pin!(self.moved.notified());
                 // Registered before the check, so that no notification is missed.
-                moved.as_mut().enable();
+                let moved = pin!(self.moved.notified());
                 let elsewhere = self.hint().is_some_and(|l| l.term > term && l.node != self.me);
                 if self.leads() || elsewhere {
                     return;
@@ -160,8 +159,7 @@ impl LeaderTracker {
         let waiting = async {
             let mut acks = self.acks();
             loop {
-                let mut moved = pin!(self.moved.notified());
-                moved.as_mut().enable();
+                let moved = pin!(self.moved.notified());
                 if self.leads() {
                     let address = self.address.clone();
                     return LeaderHint { term: 0, node: self.me, address };

@@ -11,7 +11,6 @@ use crate::platform::random::random_u64;
 use hustings_core::ids::NodeId;
 use hustings_core::proto as pb;
 use hustings_core::record::{Cause, Fields, Record, RecordKind};
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -163,8 +162,7 @@ impl History {
     pub async fn grown(&self, after: u64) {
         loop {
             // Registered before the check, so that no notification is missed.
-            let mut grown = pin!(self.grown.notified());
-            grown.as_mut().enable();
+            let grown = self.grown.notified();
             if self.last_seq() > after {
                 return;
             }

@@ -9,7 +9,6 @@ use hustings_core::ids::{NodeId, Term};
 use hustings_core::leadership::{Actions, Leadership, LeaseRecord, Situation};
 use hustings_core::round_trips::Limit;
 use hustings_core::state::command::{Batch, Command};
-use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -57,8 +56,7 @@ impl Consensus {
 
     /// Waits a moment for [`Consensus::held_leadership`] to differ from `known`. It may run in any runtime.
     pub async fn leadership_change(&self, known: Option<u64>) {
-        let mut changed = pin!(self.leadership.changed.notified());
-        changed.as_mut().enable();
+        let changed = self.leadership.changed.notified();
         if self.held_leadership() == known {
             let _ = tokio::time::timeout(CHECK_EVERY, changed).await;
         }

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use hustings_core::ids::{FencingToken, TaskId};
 use hustings_core::state::command::Codec;
 use std::collections::{BTreeMap, VecDeque};
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -138,9 +137,8 @@ impl Streams {
         let mut seen = false;
         let wait = async {
             loop {
-                let mut opened = pin!(self.opened.notified());
                 // Registered before the check, so that no notification is missed.
-                opened.as_mut().enable();
+                let opened = self.opened.notified();
                 match self.look(&pull)? {
                     Look::Found(pulled) => return Ok(pulled),
                     // The stream existed and has ended.
