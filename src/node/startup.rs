@@ -315,7 +315,6 @@ fn services(
         streams: Arc::new(ClientStreams::new(node.clone())),
         forwarder: Forwarder { node: node.clone(), kept: Default::default() },
         status: status.clone(),
-        faults: status.faults.clone(),
         shutdown: parts.shutdown.clone(),
     };
     let (identities, refusals) = (Default::default(), status.refusals.clone());

@@ -102,7 +102,7 @@ mod _core {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         System::chosen().map_err(PyImportError::new_err)?;
-        module.add("SYSTEM", System::current().name())?;
+        module.add("SYSTEM", System::current().into_str())?;
         module.add("OPTIMISED", hustings_node::OPTIMISED)?;
         super::runtime::watch_forks();
         module.add("VIEW_MODULE", hustings_node::dashboard::MODULE)?;

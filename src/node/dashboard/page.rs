@@ -64,10 +64,14 @@ pub(super) fn routes(question: MethodRouter) -> Router {
 }
 
 async fn question(State(page): State<Arc<Page>>, uri: Uri) -> Answer {
-    told_answer(match (&uri.path()[1..], uri.query().unwrap_or("")) {
+    let told = match (&uri.path()[1..], uri.query().unwrap_or("")) {
         ("trouble", "") => page.trouble.ask(&page.feed, page.texts).await,
         (what, query) => ask(&page.feed, what, query, page.texts).await,
-    })
+    };
+    match told {
+        Ok(json) => answer::whole(JSON, json),
+        Err((status, problem)) => answer::sentence(status, problem),
+    }
 }
 
 async fn stream(State(page): State<Arc<Page>>, Extension(line): Extension<Arc<Line>>) -> Answer {
@@ -120,13 +124,6 @@ async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result
             let (given, terms) = (&parameters(query), (texts, ASK_TTL));
             feed.ask(async |client| trouble::answer(&client, what, given, terms).await).await
         }
-    }
-}
-
-fn told_answer(told: Told) -> Answer {
-    match told {
-        Ok(json) => answer::whole(JSON, json),
-        Err((status, problem)) => answer::sentence(status, problem),
     }
 }
 

@@ -50,13 +50,8 @@ pub(crate) struct Sessions {
 }
 
 /// How many answers are due for each key.
+#[derive(Default)]
 struct Counts<K>(BTreeMap<K, u32>);
-
-impl<K> Default for Counts<K> {
-    fn default() -> Self {
-        Counts(BTreeMap::new())
-    }
-}
 
 impl<K: Ord> Counts<K> {
     fn add(&mut self, key: K, count: u32) {

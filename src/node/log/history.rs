@@ -39,6 +39,7 @@ pub struct History {
     aloud: bool,
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
     grown: Notify,
+    /// No code panics while it holds the lock, and the records would be valid anyway.
     kept: Mutex<Kept>,
 }
 
@@ -93,13 +94,13 @@ impl History {
 
     /// Begins with the records of `earlier`, which this node had before its restart within its process.
     pub(crate) fn inherit(&self, earlier: &History) {
-        let kept = earlier.kept().clone();
-        *self.kept() = Kept { inherited: kept.records.end(), ..kept };
+        let kept = lock(&earlier.kept).clone();
+        *lock(&self.kept) = Kept { inherited: kept.records.end(), ..kept };
     }
 
     /// The `seq` of the last record that was inherited.
     pub(crate) fn inherited(&self) -> u64 {
-        self.kept().inherited
+        lock(&self.kept).inherited
     }
 
     /// False in a simulation, which logs nothing.
@@ -125,7 +126,7 @@ impl History {
             log(&self.node_name, &record);
         }
         let now = (self.wall_us)();
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         kept.last_at_us = kept.last_at_us.max(now);
         let (node, node_name) = (self.node, self.node_name.clone());
         let at_us = kept.last_at_us;
@@ -141,7 +142,7 @@ impl History {
         let (node, fields) = (NodeId(row.node), Fields::of(&row));
         let record = Record { fields, ..Record::new(kind).subject(node).detail(row.detail) };
         let (at_us, node_name) = (row.at_us, row.node_name.into());
-        self.append(self.kept(), Stamped { seq: 0, at_us, node, node_name, record });
+        self.append(lock(&self.kept), Stamped { seq: 0, at_us, node, node_name, record });
     }
 
     fn append(&self, mut kept: MutexGuard<'_, Kept>, row: Stamped) -> u64 {
@@ -155,7 +156,7 @@ impl History {
     /// The oldest records with a `seq` above `after`, at most `limit` and [`MAX_READ`], and the `after` for the next
     /// read.
     pub fn after(&self, after: u64, limit: usize) -> (Vec<Arc<Stamped>>, u64) {
-        self.kept().records.after(after, limit.min(MAX_READ))
+        lock(&self.kept).records.after(after, limit.min(MAX_READ))
     }
 
     /// Waits for a record with a `seq` above `after`.
@@ -172,17 +173,12 @@ impl History {
 
     /// The `seq` of the newest record; 0 if there is none.
     pub(crate) fn last_seq(&self) -> u64 {
-        self.kept().records.end()
+        lock(&self.kept).records.end()
     }
 
     /// Tells this history from that of another process, whose numbers start again.
     pub(crate) fn id(&self) -> u64 {
-        self.kept().id
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        // No code panics while it holds the lock, and the records would be valid anyway.
-        lock(&self.kept)
+        lock(&self.kept).id
     }
 }
 

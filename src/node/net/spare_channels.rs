@@ -4,7 +4,7 @@
 use super::blob_connection::BlobConnection;
 use crate::platform::lock;
 use crate::platform::spawn;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,6 +14,7 @@ const MAX_IDLE: usize = 32;
 const IDLE: Duration = Duration::from_secs(2);
 
 /// Idle connections, the last used one at the end.
+/// Each value changes in one step, so it is valid even after a panic.
 #[derive(Debug, Default)]
 pub(crate) struct SpareChannels(Mutex<Spares>);
 
@@ -32,14 +33,9 @@ struct Spare {
 }
 
 impl SpareChannels {
-    // Each value changes in one step, so it is valid even after a panic.
-    fn lock(&self) -> MutexGuard<'_, Spares> {
-        lock(&self.0)
-    }
-
     /// Takes an idle connection to `address`.
     pub(crate) fn take(&self, address: &str) -> Option<BlobConnection> {
-        let idle = &mut self.lock().idle;
+        let idle = &mut lock(&self.0).idle;
         let at = idle.iter().rposition(|spare| spare.address == address)?;
         let spare = idle.remove(at);
         (spare.since.elapsed() < IDLE).then_some(spare.connection)
@@ -47,7 +43,7 @@ impl SpareChannels {
 
     /// Keeps a connection that is not used any more.
     pub(crate) fn keep(self: &Arc<Self>, address: &str, connection: BlobConnection) {
-        let mut spares = self.lock();
+        let mut spares = lock(&self.0);
         if spares.idle.len() >= MAX_IDLE {
             spares.idle.remove(0);
         }
@@ -63,7 +59,7 @@ async fn sweep(channels: Weak<SpareChannels>) {
     loop {
         tokio::time::sleep(IDLE).await;
         let Some(channels) = channels.upgrade() else { return };
-        let mut spares = channels.lock();
+        let mut spares = lock(&channels.0);
         spares.idle.retain(|spare| spare.since.elapsed() < IDLE);
         if spares.idle.is_empty() {
             spares.is_swept = false;
@@ -90,10 +86,10 @@ mod tests {
         assert!(spare.take("there:1").is_none(), "another transfer has it");
         spare.keep("there:1", channel());
         tokio::time::sleep(2 * IDLE).await;
-        assert!(spare.lock().idle.is_empty());
+        assert!(lock(&spare.0).idle.is_empty());
         spare.keep("there:1", channel());
         tokio::time::sleep(2 * IDLE).await;
-        assert!(spare.lock().idle.is_empty(), "swept again");
+        assert!(lock(&spare.0).idle.is_empty(), "swept again");
     }
 
     #[tokio::test(start_paused = true)]
@@ -101,7 +97,7 @@ mod tests {
         let spare = Arc::new(SpareChannels::default());
         spare.keep("first:1", channel());
         (0..MAX_IDLE).for_each(|_| spare.keep("there:1", channel()));
-        assert_eq!(spare.lock().idle.len(), MAX_IDLE);
+        assert_eq!(lock(&spare.0).idle.len(), MAX_IDLE);
         assert!(spare.take("first:1").is_none());
     }
 }

@@ -22,23 +22,19 @@ pub struct Seeded {
 #[must_use]
 pub fn seed(seed: u64) -> Seeded {
     let fresh = SmallRng::seed_from_u64(seed);
-    let before = SEEDED.with(|cell| cell.borrow_mut().replace(fresh));
+    let before = SEEDED.replace(Some(fresh));
     Seeded { before, _this_thread: PhantomData }
 }
 
 impl Drop for Seeded {
     fn drop(&mut self) {
-        let before = self.before.take();
-        SEEDED.with(|cell| *cell.borrow_mut() = before);
+        SEEDED.set(self.before.take());
     }
 }
 
 /// 64 random bits: from this thread's seed if there is one, otherwise from the operating system.
 pub fn random_u64() -> u64 {
-    SEEDED.with(|cell| match cell.borrow_mut().as_mut() {
-        Some(seeded) => seeded.next_u64(),
-        None => unseeded(),
-    })
+    SEEDED.with_borrow_mut(|seeded| seeded.as_mut().map_or_else(unseeded, SmallRng::next_u64))
 }
 
 pub fn random_range(range: RangeInclusive<u64>) -> u64 {

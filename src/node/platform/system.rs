@@ -7,10 +7,12 @@ use std::sync::LazyLock;
 const VARIABLE: &str = "HUSTINGS_PLATFORM";
 
 /// An operating system. Each can run the implementations of the later ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum System {
     Linux,
     /// Also every other Unix.
+    #[strum(serialize = "macos")]
     Mac,
     Windows,
 }
@@ -41,18 +43,10 @@ impl System {
         };
         let possible = [System::Linux, System::Mac, System::Windows].into_iter();
         let possible = possible.filter(|system| *system >= NATIVE);
-        possible.clone().find(|system| name == system.name()).ok_or_else(|| {
-            let names: Vec<_> = possible.map(System::name).collect();
+        possible.clone().find(|system| name == system.into_str()).ok_or_else(|| {
+            let names: Vec<_> = possible.map(|system| system.into_str()).collect();
             format!("{VARIABLE}={name:?}: give one of {}, or leave it unset", names.join(", "))
         })
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            System::Linux => "linux",
-            System::Mac => "macos",
-            System::Windows => "windows",
-        }
     }
 }
 
@@ -64,6 +58,6 @@ pub(super) fn is_linux() -> bool {
 pub(super) fn lacks(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::Unsupported,
-        format!("{} has no {what}", System::current().name()),
+        format!("{} has no {what}", System::current().into_str()),
     )
 }

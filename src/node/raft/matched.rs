@@ -15,12 +15,13 @@ use crate::storage::raft_types::{LogId, TypeConfig};
 use hustings_core::ids::{NodeId, Term};
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 /// Maximum number of voters to remember; more than a group has.
 const MAX_VOTERS: usize = 64;
 
 /// The last log entry of each voter when it voted for this node.
+/// Plain values are valid even after a panic.
 #[derive(Debug, Default)]
 pub(crate) struct Matched(Mutex<Told>);
 
@@ -35,7 +36,7 @@ impl Matched {
     /// Stores the last log entry from a voter's answer, if it granted its vote.
     pub(crate) fn on_vote(&self, voter: NodeId, response: &VoteResponse<TypeConfig>) {
         let Some(held) = response.last_log_id.filter(|_| response.vote_granted) else { return };
-        let mut told = self.lock();
+        let mut told = lock(&self.0);
         if told.held.len() >= MAX_VOTERS {
             told.held.clear();
         }
@@ -44,7 +45,7 @@ impl Matched {
 
     /// Ends the answers from memory for `term`. Called before a quorum confirms anything.
     pub(crate) fn close(&self, term: Term) {
-        let mut told = self.lock();
+        let mut told = lock(&self.0);
         told.closed = told.closed.max(term);
     }
 
@@ -56,15 +57,10 @@ impl Matched {
         log: &LogStore,
     ) -> Option<LogId> {
         let last = request.entries.last()?.log_id;
-        let told = self.lock();
+        let told = lock(&self.0);
         let (term, held) = *told.held.get(&voter)?;
         let leads = term == request.vote.leader_id().term && term > told.closed;
         (leads && last.index() <= held.index() && log.holds(&held)).then_some(last)
-    }
-
-    // Plain values are valid even after a panic.
-    fn lock(&self) -> MutexGuard<'_, Told> {
-        lock(&self.0)
     }
 }
 

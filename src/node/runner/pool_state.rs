@@ -460,7 +460,7 @@ impl PoolState {
         };
         self.gpus.take(&job.gpus);
         let send = match host {
-            Host::Thread(seat) => Act::Hand(seat, Work::new(seq, job.clone())),
+            Host::Thread(seat) => Act::Hand(seat, Work { seq, job: job.clone() }),
             Host::Process(runner) => match slot.encode(&job, seq, frame::TO_RUNNER_LIMIT) {
                 Ok(frames) => Act::Send(runner, frames),
                 Err(error) => {

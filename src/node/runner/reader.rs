@@ -46,7 +46,7 @@ impl Inner {
             let words = format!("runner broke its protocol: {problem}");
             self.update(|roster, _| roster.on_broken(id, words));
         }
-        let output = frames.into_source().finish();
+        let output = frames.source.finish();
         drop(outflow);
         self.tell(&mut held);
         output
@@ -100,7 +100,7 @@ impl Inner {
                 Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
                     self.tell(held);
                     self.end_batch(id);
-                    frames.source_mut().set_patience(None);
+                    frames.source.set_patience(None);
                     continue;
                 }
                 // After an error of the socket, the process has ended too, and its exit status explains more.
@@ -139,7 +139,7 @@ impl Inner {
                 Frame::Started { token } => self.note_started(token),
                 Frame::Beat => {
                     self.lock().on_beat(id);
-                    frames.source_mut().expect_calls();
+                    frames.source.expect_calls();
                 }
                 Frame::Paused { seq, paused } => {
                     self.update(|roster, _| roster.pause_call((id, seq), paused));
@@ -166,9 +166,9 @@ impl Inner {
                     Some((_, marks, reads)) => report.marked(marks).with_reads(reads),
                     None => report,
                 };
-                let heard = (report, frames.source_mut().take_output());
+                let heard = (report, frames.source.take_output());
                 let patience = self.finish((id, seq), heard, held);
-                frames.source_mut().set_patience(patience);
+                frames.source.set_patience(patience);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 /// Splits a byte stream into frames. Reads ahead by at most one frame.
 pub struct FrameReader<R> {
-    source: R,
+    pub(super) source: R,
     pub(super) buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -19,15 +19,6 @@ impl<R: Read> FrameReader<R> {
     /// A reader that refuses frames longer than `limit`.
     pub fn new(source: R, limit: usize) -> Self {
         FrameReader { source, buffer: vec![0; Self::CHUNK], start: 0, end: 0, limit }
-    }
-
-    pub(super) fn source_mut(&mut self) -> &mut R {
-        &mut self.source
-    }
-
-    /// Returns the source. Buffered data is lost.
-    pub(super) fn into_source(self) -> R {
-        self.source
     }
 
     /// The body of the next frame; `None` at the end of the stream. Blocks like the source.

@@ -45,8 +45,8 @@ pub enum Interrupt {
 
 /// An attempt on its way to a thread.
 pub struct Work {
-    seq: u64,
-    job: Job,
+    pub(super) seq: u64,
+    pub(super) job: Job,
 }
 
 /// The place of one thread.
@@ -82,10 +82,6 @@ pub struct Control {
 }
 
 impl Work {
-    pub(super) fn new(seq: u64, job: Job) -> Self {
-        Work { seq, job }
-    }
-
     /// The number of the run, unique in this pool.
     pub fn seq(&self) -> u64 {
         self.seq

@@ -2,7 +2,7 @@
 //! If all nodes of a process started theirs together, heartbeats would be late and leaders would be suspected.
 
 use crate::platform::lock;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Longest wait for a permit, so that a start that hangs does not block all others.
@@ -18,7 +18,7 @@ impl Turn {
     /// A permit for a runner without a process, which needs no core.
     #[cfg(test)]
     pub(super) fn at_once() -> Turn {
-        *starting() += 1;
+        *lock(&STARTING) += 1;
         Turn(())
     }
 
@@ -26,7 +26,7 @@ impl Turn {
     pub(super) fn take() -> Turn {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
         let waited =
-            CHANGED.wait_timeout_while(starting(), PATIENCE, |starting| *starting >= cores);
+            CHANGED.wait_timeout_while(lock(&STARTING), PATIENCE, |starting| *starting >= cores);
         let (mut starting, _) = waited.unwrap_or_else(PoisonError::into_inner);
         *starting += 1;
         Turn(())
@@ -35,11 +35,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *starting() -= 1;
+        *lock(&STARTING) -= 1;
         CHANGED.notify_one();
     }
-}
-
-fn starting() -> MutexGuard<'static, usize> {
-    lock(&STARTING)
 }

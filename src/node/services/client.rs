@@ -1,7 +1,6 @@
 //! Serves `client.proto`: answers if this node leads, otherwise forwards the call to the leader.
 
 use super::client_streams::ClientStreams;
-use super::fault_service::FaultService;
 use super::forward::{self, Forwarder, Route};
 use super::status::{self, StatusService};
 use super::{Answers, Reply, until_broken};
@@ -71,7 +70,6 @@ pub struct Client {
     pub(crate) summary: super::summary::Summary,
     pub(crate) forwarder: Forwarder,
     pub status: Arc<StatusService>,
-    pub faults: Arc<FaultService>,
     pub shutdown: Arc<Shutdown>,
 }
 
@@ -520,7 +518,7 @@ impl ClientService for Client {
         &self,
         request: Request<pb::InjectFaultsRequest>,
     ) -> Reply<pb::InjectFaultsResponse> {
-        self.faults.inject(request.into_inner())?;
+        self.status.faults.inject(request.into_inner())?;
         Ok(Response::new(pb::InjectFaultsResponse {}))
     }
 

@@ -31,8 +31,9 @@ use xxhash_rust::xxh3::Xxh3;
 /// Maximum number of spans that wait for the collector. Further ones are dropped.
 pub(crate) const MAX_QUEUED: usize = 2_048;
 
-/// The part of a task's life that a span covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The part of a task's life that a span covers. As a string, the name of the span.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", prefix = "hustings.")]
 pub enum SpanKind {
     /// The task, from its creation to its outcome.
     Task,
@@ -42,18 +43,6 @@ pub enum SpanKind {
     Assign,
     /// One attempt.
     Run,
-}
-
-impl SpanKind {
-    /// The name of the span.
-    pub fn name(self) -> &'static str {
-        match self {
-            SpanKind::Task => "hustings.task",
-            SpanKind::Submit => "hustings.submit",
-            SpanKind::Assign => "hustings.assign",
-            SpanKind::Run => "hustings.run",
-        }
-    }
 }
 
 /// A finished span.

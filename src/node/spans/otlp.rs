@@ -124,7 +124,7 @@ fn data(span: Span, scope: &InstrumentationScope) -> SpanData {
             SpanKind::Run => api::SpanKind::Consumer,
             SpanKind::Task | SpanKind::Assign => api::SpanKind::Internal,
         },
-        name: span.kind.name().into(),
+        name: <&str>::from(span.kind).into(),
         start_time: moment(span.start_us),
         end_time: moment(span.end_us),
         attributes: span.attributes.into_iter().map(attribute).collect(),

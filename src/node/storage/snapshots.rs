@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use hustings_core::state::ClusterState;
 use std::io::{self, BufWriter, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The data of one snapshot; clones share it.
@@ -138,6 +138,7 @@ fn decode_file<T>(
 /// The last snapshot; clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshots {
+    /// The value is always replaced as a whole, so it is valid even after a panic.
     last: Arc<Mutex<Option<(SnapshotMeta, SnapshotData)>>>,
     shelf: Option<SnapshotStore>,
     /// Where the state keeps payloads that do not stay in memory.
@@ -156,12 +157,12 @@ impl Snapshots {
     }
 
     pub fn last(&self) -> Option<(SnapshotMeta, SnapshotData)> {
-        self.lock().clone()
+        lock(&self.last).clone()
     }
 
     /// Bytes that were written for the last snapshot; 0 in memory and without one.
     pub fn written(&self) -> u64 {
-        match &*self.lock() {
+        match &*lock(&self.last) {
             Some((_, SnapshotData::File(file, _))) => file.size(),
             _ => 0,
         }
@@ -214,23 +215,18 @@ impl Snapshots {
             last.as_ref().is_some_and(|(known, _)| known.last_log_id > meta.last_log_id)
         };
         let data = match data {
-            SnapshotData::File(file, shelf) if !newer(&self.lock()) => {
+            SnapshotData::File(file, shelf) if !newer(&lock(&self.last)) => {
                 let about = meta.clone();
                 let placed = shelf.run(move |shelf| shelf.place(&about, file)).await?;
                 SnapshotData::File(placed, shelf)
             }
             other => other,
         };
-        let mut last = self.lock();
+        let mut last = lock(&self.last);
         if !newer(&last) {
             let_go(last.replace((meta.clone(), data.clone())));
         }
         Ok(data)
-    }
-
-    // The value is always replaced as a whole, so it is valid even after a panic.
-    fn lock(&self) -> MutexGuard<'_, Option<(SnapshotMeta, SnapshotData)>> {
-        lock(&self.last)
     }
 }
 
