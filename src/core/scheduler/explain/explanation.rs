@@ -14,7 +14,7 @@ use crate::scheduler::queue::Place;
 use crate::state::ClusterState;
 use crate::state::active::{ActiveTask, Holder};
 use crate::state::command::Outcome;
-use crate::state::history::{StepKind, TaskHistory};
+use crate::state::history::{Step, StepKind, TaskHistory};
 use crate::state::journal_command::Key;
 use crate::state::limits::Gate;
 use crate::state::retention::Done;
@@ -41,6 +41,16 @@ pub struct Explanation {
     /// Number of steps left out of `history`.
     pub skipped: u32,
     pub progress: Option<Progress>,
+}
+
+impl Explanation {
+    pub(super) fn new(kind: &'static str, sentence: impl Into<String>) -> Self {
+        Explanation { kind, sentence: sentence.into(), ..Explanation::default() }
+    }
+
+    pub(super) fn with_facts(self, facts: Vec<(&'static str, Fact)>) -> Self {
+        Explanation { facts, ..self }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -117,17 +127,13 @@ pub(super) fn explain_counting(
             progress: leader.followers.final_progress(task).cloned(),
             ..ask.finished(done)
         },
-        None if state.knows(task) => Explanation {
-            kind: "unknown",
-            sentence: "it has finished; its outcome is not kept any more".to_owned(),
-            ..Explanation::default()
-        },
-        None => Explanation {
-            kind: "unknown",
-            sentence: "the cluster does not know it: it was never accepted, or is long forgotten"
-                .to_owned(),
-            ..Explanation::default()
-        },
+        None if state.knows(task) => {
+            Explanation::new("unknown", "it has finished; its outcome is not kept any more")
+        }
+        None => Explanation::new(
+            "unknown",
+            "the cluster does not know it: it was never accepted, or is long forgotten",
+        ),
     };
     let later = state.receiver_of(task, "");
     if later != task {
@@ -171,7 +177,7 @@ impl Question<'_> {
                  attempt {}; whichever ends first counts",
                 copy.attempt
             );
-            return Explanation { kind: "running", sentence, facts, ..Explanation::default() };
+            return Explanation::new("running", sentence).with_facts(facts);
         }
         if let Some(worker) = worker.filter(|worker| worker.status.running.contains(&task)) {
             let mut sentence =
@@ -187,7 +193,7 @@ impl Question<'_> {
             } else if !problem.is_empty() {
                 sentence += &format!("; large inputs and results may wait there, since {problem}");
             }
-            return Explanation { kind: "running", sentence, facts, ..Explanation::default() };
+            return Explanation::new("running", sentence).with_facts(facts);
         }
         let (queued, busy) = worker.map_or((0, 0), |p| (p.queued(), p.status.running.len()));
         facts.push(("queued_there", Fact::Number(queued as f64)));
@@ -200,7 +206,7 @@ impl Question<'_> {
         let sentence = format!(
             "it was given to {name} {since:.1} s ago, attempt {attempt}, and is not known to run: {state}"
         );
-        Explanation { kind: "assigned", sentence, facts, ..Explanation::default() }
+        Explanation::new("assigned", sentence).with_facts(facts)
     }
 
     /// The task waits for room in the store of large values. `what` starts the sentence.
@@ -213,7 +219,7 @@ impl Question<'_> {
         );
         facts.push(("stored_bytes", Fact::Number(store.bytes() as f64)));
         facts.push(("limit_bytes", Fact::Number(limit as f64)));
-        Explanation { kind: "store_full", sentence, facts, ..Explanation::default() }
+        Explanation::new("store_full", sentence).with_facts(facts)
     }
 
     /// The task waits for other tasks.
@@ -229,7 +235,7 @@ impl Question<'_> {
         }
         let facts = vec![("waits_for", Fact::Number(parents.len() as f64))];
         let sentence = format!("it waits for {shown}");
-        Explanation { kind: "blocked", sentence, facts, ..Explanation::default() }
+        Explanation::new("blocked", sentence).with_facts(facts)
     }
 
     fn waiting(&self, task: TaskId, live: &ActiveTask) -> Explanation {
@@ -238,7 +244,7 @@ impl Question<'_> {
             if let Some(cause) = self.leader.held_up_by(task) {
                 sentence += &format!("; {cause}");
             }
-            return Explanation { kind: "blocked", sentence, ..Explanation::default() };
+            return Explanation::new("blocked", sentence);
         }
         if live.is_blocked() {
             return self.blocked(live);
@@ -246,14 +252,9 @@ impl Question<'_> {
         match self.leader.pending.place(task) {
             Some(Place::Proposed(node, _)) => {
                 let name = self.name(*node);
-                Explanation {
-                    kind: "proposed",
-                    sentence: format!(
-                        "it goes to {name} as soon as a majority has written that down"
-                    ),
-                    facts: vec![("node", Fact::Text(name))],
-                    ..Explanation::default()
-                }
+                let sentence =
+                    format!("it goes to {name} as soon as a majority has written that down");
+                Explanation::new("proposed", sentence).with_facts(vec![("node", Fact::Text(name))])
             }
             Some(Place::Paused | Place::Queued(_) | Place::Limited(_))
                 if self.leader.pending.paused(&live.spec.function.name).is_some() =>
@@ -261,7 +262,7 @@ impl Question<'_> {
                 let name = &live.spec.function.name;
                 let sentence =
                     format!("its function is paused; end that with: hustings resume {name}");
-                Explanation { kind: "paused", sentence, ..Explanation::default() }
+                Explanation::new("paused", sentence)
             }
             Some(Place::Replacing(node)) => {
                 let sentence = format!(
@@ -273,13 +274,12 @@ impl Question<'_> {
                     },
                     self.name(*node)
                 );
-                Explanation { kind: "queued", sentence, ..Explanation::default() }
+                Explanation::new("queued", sentence)
             }
-            Some(Place::Delayed(_)) if live.is_held => Explanation {
-                kind: "delayed",
-                sentence: "an earlier run has left it, and it is held until a call joins it".into(),
-                ..Explanation::default()
-            },
+            Some(Place::Delayed(_)) if live.is_held => Explanation::new(
+                "delayed",
+                "an earlier run has left it, and it is held until a call joins it",
+            ),
             Some(Place::Delayed(due)) => delayed(live, due.since(self.now).as_secs_f64()),
             Some(_) if self.leader.extensions.values.holds_back(&live.spec) => {
                 self.store_full("it does not start while results of its function wait", Vec::new())
@@ -288,18 +288,14 @@ impl Question<'_> {
             Some(Place::Queued(spot)) => {
                 self.queued(live, self.leader.pending.queue().ahead(*spot, self.counted))
             }
-            None | Some(Place::Paused) if self.leader.scan.is_running() => Explanation {
-                kind: "queued",
-                sentence: "the leader goes through the waiting tasks, and has not reached it"
-                    .to_owned(),
-                ..Explanation::default()
-            },
+            None | Some(Place::Paused) if self.leader.scan.is_running() => Explanation::new(
+                "queued",
+                "the leader goes through the waiting tasks, and has not reached it",
+            ),
             // The log is slightly ahead of the leader's queue.
-            None | Some(Place::Paused) => Explanation {
-                kind: "queued",
-                sentence: "it was accepted, or given back, this moment".to_owned(),
-                ..Explanation::default()
-            },
+            None | Some(Place::Paused) => {
+                Explanation::new("queued", "it was accepted, or given back, this moment")
+            }
         }
     }
 
@@ -359,7 +355,7 @@ impl Question<'_> {
             ("per_second", Fact::Number(seconds(known.limit.per_second))),
             ("ahead", Fact::Number(ahead as f64)),
         ];
-        Explanation { kind: "limited", sentence, facts, ..Explanation::default() }
+        Explanation::new("limited", sentence).with_facts(facts)
     }
 
     /// The task waits for a node, with `ahead` others before it.
@@ -415,7 +411,7 @@ impl Question<'_> {
             }
         };
         let facts = facts.into_iter().map(|(name, value)| (name, Fact::Number(value))).collect();
-        let mut answer = Explanation { kind, sentence, facts, ..Explanation::default() };
+        let mut answer = Explanation::new(kind, sentence).with_facts(facts);
         if matches!(kind, "full" | "queued") {
             about_rivals(self.leader, &live.spec, &mut answer);
         }
@@ -501,46 +497,30 @@ impl Question<'_> {
             }
             Outcome::Cancelled | Outcome::Value(_) => String::new(),
         };
-        let mut answer = Explanation {
-            kind: "finished",
-            sentence: format!("{word}{place} {ago:.1} s ago, after {attempts} {tries}{why}"),
-            facts: vec![
-                ("outcome", Fact::Text(word.to_owned())),
-                ("attempts", Fact::Number(attempts.into())),
-                ("ago_s", Fact::Number(ago)),
-            ],
-            ..Explanation::default()
-        };
+        let sentence = format!("{word}{place} {ago:.1} s ago, after {attempts} {tries}{why}");
+        let mut answer = Explanation::new("finished", sentence).with_facts(vec![
+            ("outcome", Fact::Text(word.to_owned())),
+            ("attempts", Fact::Number(attempts.into())),
+            ("ago_s", Fact::Number(ago)),
+        ]);
         let was_there = |node| done.story.steps.iter().any(|step| step.node == node);
         answer.sentence += &self.about_sick_nodes(&done.function, was_there);
         self.tell(&done.story, &mut answer);
-        answer.history.push(Told {
-            at_ms: self.leader.log_clock.on_the_wall(done.finished_ms),
-            kind: word,
-            node: done.finished.node,
-            node_name: node,
-            attempt: done.attempt,
-        });
+        answer.history.push(self.told(done.finished_ms, word, done.finished.node, done.attempt));
         answer
     }
 
     fn tell(&self, story: &TaskHistory, answer: &mut Explanation) {
-        let at = |at_ms| self.leader.log_clock.on_the_wall(at_ms);
-        answer.history.push(Told {
-            at_ms: at(story.submitted_ms),
-            kind: "accepted",
-            node: NodeId(0),
-            node_name: String::new(),
-            attempt: 0,
-        });
-        answer.history.extend(story.steps.iter().map(|step| Told {
-            at_ms: at(step.at_ms),
-            kind: step.kind.into_str(),
-            node: step.node,
-            node_name: self.name(step.node),
-            attempt: step.attempt,
-        }));
+        let told =
+            |step: &Step| self.told(step.at_ms, step.kind.into_str(), step.node, step.attempt);
+        answer.history.push(self.told(story.submitted_ms, "accepted", NodeId(0), 0));
+        answer.history.extend(story.steps.iter().map(told));
         answer.skipped = story.skipped;
+    }
+
+    fn told(&self, log_ms: u64, kind: &'static str, node: NodeId, attempt: u32) -> Told {
+        let at_ms = self.leader.log_clock.on_the_wall(log_ms);
+        Told { at_ms, kind, node, node_name: self.name(node), attempt }
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -590,7 +570,7 @@ fn delayed(live: &ActiveTask, left: f64) -> Explanation {
         ("attempt", Fact::Number(live.attempt.into())),
         ("failures", Fact::Number(failures.into())),
     ];
-    Explanation { kind: "delayed", sentence, facts, ..Explanation::default() }
+    Explanation::new("delayed", sentence).with_facts(facts)
 }
 
 pub(super) fn outcome_word(outcome: &Outcome) -> &'static str {

@@ -55,7 +55,7 @@ impl Survey {
         for worker in workers.values().filter(|worker| worker.member.slots > 0) {
             let case = if !worker.runs(&cost.code) {
                 &mut seen.without
-            } else if !is_met(&cost, &worker.member) {
+            } else if cost.needs.as_ref().is_some_and(|it| !it.is_met_by(&worker.member)) {
                 &mut seen.unmet
             } else if !worker.answers() {
                 &mut seen.silent
@@ -98,18 +98,13 @@ impl Survey {
             format!("{} take no more work", self.draining),
             format!("{} are out of reach", self.out_of_reach),
         ];
-        if self.ending > 0 {
-            parts.push(format!("{} have less time left than its timeout", self.ending));
-        }
-        if self.unmet > 0 {
-            parts.push(format!("{} do not offer what it needs", self.unmet));
-        }
-        if self.without > 0 {
-            parts.push(format!("{} do not have its function", self.without));
-        }
-        if self.failing > 0 {
-            parts.push(format!("{} could not load its function", self.failing));
-        }
+        let rare = [
+            (self.ending, "have less time left than its timeout"),
+            (self.unmet, "do not offer what it needs"),
+            (self.without, "do not have its function"),
+            (self.failing, "could not load its function"),
+        ];
+        parts.extend(rare.iter().filter(|(n, _)| *n > 0).map(|(n, why)| format!("{n} {why}")));
         let mut text =
             format!("no node can take it: of {} members {}", self.members, parts.join(", "));
         if self.out_of_reach > 0 {
@@ -158,10 +153,6 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
         names[MAX_LISTED] = "...";
     }
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
-}
-
-fn is_met(cost: &TaskCost, member: &Member) -> bool {
-    cost.needs.as_ref().is_none_or(|needs| needs.is_met_by(member))
 }
 
 /// The needs that no member meets, in words.

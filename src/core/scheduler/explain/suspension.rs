@@ -13,9 +13,8 @@ const RETRY: &str = "retry ";
 /// `None` unless the task is suspended or paused. `log_ms` is the time of the log's clock.
 pub fn suspension(state: &ClusterState, live: &ActiveTask, log_ms: u64) -> Option<Explanation> {
     let journal = state.journal_of(&live.spec)?;
-    let explained = |kind, sentence, facts| {
-        Some(Explanation { kind, sentence, facts, ..Explanation::default() })
-    };
+    let explained =
+        |kind, text: String, facts| Some(Explanation::new(kind, text).with_facts(facts));
     if let Some(difference) = journal.difference() {
         return explained(
             "paused",
