@@ -444,7 +444,7 @@ async fn end_nodes(world: &World) {
     world.places().iter().for_each(|place| place.instance.end());
     for (_, voter) in world.voters() {
         voter.instance.end();
-        voter.disk.iter().for_each(|(disk, _)| disk.set_hung(false));
+        voter.disk.iter().for_each(|(disk, _)| disk.change_defects(|it| it.hung = false));
         voter.consensus.shutdown().await;
     }
     world.clear();

@@ -109,7 +109,7 @@ impl Nodes {
         for (place, (id, name)) in founders.iter().enumerate() {
             let home = self.new_home();
             if let Home::Disk(disk) = &home {
-                disk.set_slow(self.world.slowness.syncs.get(place).copied());
+                disk.change_defects(|it| it.slow = self.world.slowness.syncs.get(place).copied());
             }
             self.start(name, *id, home).await?;
         }
@@ -292,7 +292,7 @@ impl Nodes {
         self.world.record_fault(id, id, Record::fault(Cause::KILLED), 0.0);
         if let Some(voter) = self.world.voter(name) {
             if let Some((disk, storage)) = &voter.disk {
-                disk.set_hung(false);
+                disk.change_defects(|it| it.hung = false);
                 storage.halt();
             }
             voter.consensus.shutdown().await;
@@ -349,7 +349,7 @@ impl Nodes {
         let newcomer = || (NodeId(NEWCOMERS + self.next_instance()), self.new_home());
         let (mut id, home) = kept.unwrap_or_else(newcomer);
         self.world.record_fault(id, id, Record::fault(Cause::RESTARTED), 0.0);
-        let full = voter.disk.as_ref().is_some_and(|(disk, _)| disk.is_full());
+        let full = voter.disk.as_ref().is_some_and(|(disk, _)| disk.defects().full);
         match self.start(&name, id, home).await {
             // A node does not start with damaged data. Its operator gives it an empty disk and a new id.
             Err(Error::CorruptLog { .. } | Error::Storage { .. }) if !full => {

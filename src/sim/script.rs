@@ -1,6 +1,6 @@
 //! Faults and requests in a simulation, at given times.
 
-use crate::disk::SimulatedDisk;
+use crate::disk::Defects;
 use crate::invariants::{Fact, PaperFact};
 use crate::nodes::Nodes;
 use crate::world::{SimVoter, World};
@@ -251,15 +251,13 @@ impl Director {
                     world.record_fault(id, id, Record::fault(Cause::ROT), 0.0);
                 }
             }
-            Action::Full(who) => self.with_disk(&who, Cause::FULL, 0.0, |disk| disk.set_full(true)),
+            Action::Full(who) => self.with_disk(&who, Cause::FULL, 0.0, |it| it.full = true),
             Action::SyncError(who) => {
-                self.with_disk(&who, Cause::SYNC_ERROR, 0.0, SimulatedDisk::fail_sync);
+                self.with_disk(&who, Cause::SYNC_ERROR, 0.0, |it| it.sync_fails = true);
             }
             Action::SlowDisk(who, slow) => {
-                let value = slow.as_secs_f64();
-                self.with_disk(&who, Cause::SLOW_DISK, value, |disk| {
-                    disk.set_slow((!slow.is_zero()).then_some(slow));
-                });
+                let (value, slow) = (slow.as_secs_f64(), (!slow.is_zero()).then_some(slow));
+                self.with_disk(&who, Cause::SLOW_DISK, value, |it| it.slow = slow);
             }
             Action::HungDisk(who) => self.hang_disk(&self.name(&who)?),
             Action::Rollback(who, age) => self.roll_back_later(self.name(&who)?, age),
@@ -362,10 +360,10 @@ impl Director {
         });
     }
 
-    fn with_disk(&self, who: &Who, what: Cause, value: f64, act: impl FnOnce(&SimulatedDisk)) {
+    fn with_disk(&self, who: &Who, what: Cause, value: f64, act: impl FnOnce(&mut Defects)) {
         let found = self.name(who).and_then(|name| self.nodes.disk(&name));
         if let Some((id, disk)) = found {
-            act(&disk);
+            disk.change_defects(act);
             self.world().record_fault(id, id, Record::fault(what), value);
         }
     }
@@ -385,7 +383,7 @@ impl Director {
 
     pub(super) fn repair_disk(&self, name: &str) {
         if let Some((id, disk)) = self.nodes.disk(name) {
-            disk.repair();
+            disk.change_defects(|it| *it = Defects::default());
             self.world().record_fault(id, id, Record::fault(Cause::DISK_MENDED), 0.0);
         }
     }

@@ -2,7 +2,7 @@
 //! suspended counts, and a leader whose disk hangs hands over.
 
 use crate::bugs::Bug;
-use crate::disk::{Down, SimulatedDisk};
+use crate::disk::{Defects, Down, SimulatedDisk};
 use crate::script::Director;
 use crate::world::{SimVoter, World};
 use hustings_core::ids::{NodeId, Term};
@@ -71,7 +71,7 @@ impl Director {
     /// Lets all writes to the disk of `name` hang until it is repaired.
     pub(super) fn hang_disk(&self, name: &str) {
         let Some((id, disk)) = self.nodes.disk(name) else { return };
-        disk.set_hung(true);
+        disk.change_defects(|it| it.hung = true);
         self.world().record_fault(id, id, Record::fault(Cause::HUNG_DISK), 0.0);
         let limit = self.nodes.config.limits.disk_timeout + HANDOVER;
         if let Some(voter) = self.world().voter(name) {
@@ -116,7 +116,7 @@ impl World {
     /// lease although it cannot commit.
     pub(crate) fn has_unnoticed_hung_disk(&self) -> bool {
         let mut disks = self.living().into_iter().filter_map(|(_, voter)| voter.disk);
-        disks.any(|(disk, storage)| disk.is_hung() && !storage.health().is_hung())
+        disks.any(|(disk, storage)| disk.defects().hung && !storage.health().is_hung())
     }
 }
 
@@ -125,7 +125,7 @@ fn is_well(world: &World, voter: &SimVoter) -> bool {
     voter.instance.is_running()
         && !voter.clock.is_wrong()
         && lock(&world.obstructed).iter().all(|(node, _)| *node != voter.id)
-        && voter.disk.as_ref().is_none_or(|(disk, _)| disk.is_sound())
+        && voter.disk.as_ref().is_none_or(|(disk, _)| disk.defects() == Defects::default())
         && voter.consensus.voters().contains_key(&voter.id)
         && world.place_of(voter.id).is_none_or(|place| place.has_caught_up())
         && world.voters().iter().all(|(_, other)| world.is_link_sound(voter.id, other.id))
@@ -151,7 +151,7 @@ async fn log_lag_ms(world: &World) -> Option<i64> {
 async fn expect_handover(world: Arc<World>, voter: SimVoter, disk: SimulatedDisk, limit: Duration) {
     let Some((_, storage)) = &voter.disk else { return };
     let mut stayed = Duration::ZERO;
-    while disk.is_hung() && !voter.instance.has_ended() {
+    while disk.defects().hung && !voter.instance.has_ended() {
         world.clock.sleep(LOOK_EVERY).await;
         let voters = world.voters();
         let others = voters.iter().filter(|(_, other)| other.id != voter.id);

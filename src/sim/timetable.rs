@@ -30,10 +30,6 @@ const SCHEDULES: &[Wanted] = &[
     ("minutes", Err("* * * * *"), CatchUp::Once, Overlap::Skip),
 ];
 
-fn schedule(wanted: &Wanted) -> Schedule {
-    schedule_of(FunctionRef { name: "work".to_owned(), hash: FunctionHash(0) }, wanted)
-}
-
 pub(crate) fn schedule_of(function: FunctionRef, wanted: &Wanted) -> Schedule {
     let (name, pace, catch_up, overlap) = wanted;
     let task = TaskSpec::new(TaskId(1), SessionId::default(), function);
@@ -100,10 +96,11 @@ pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
 /// Changes what must be changed. Returns the leader's term and the time of its log.
 async fn look(leader: &Place, is_over: bool) -> Option<(Term, u64)> {
     let state = leader.consensus.as_ref()?.state();
+    let work = || FunctionRef { name: "work".to_owned(), hash: FunctionHash(0) };
     for wanted in SCHEDULES {
         let is_known = state.lock().schedules().contains_key(wanted.0);
         let change = match is_known {
-            false if !is_over => ScheduleChange::Put(schedule(wanted), Vec::new()),
+            false if !is_over => ScheduleChange::Put(schedule_of(work(), wanted), Vec::new()),
             true if is_over => ScheduleChange::Remove(wanted.0.to_owned()),
             _ => continue,
         };

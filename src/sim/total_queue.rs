@@ -109,7 +109,6 @@ struct Seen<'r, Who> {
     cancelled: bool,
     /// The nodes on which each attempt started.
     starts: BTreeMap<u64, Vec<&'r Who>>,
-    begun: u64,
     outcomes: BTreeSet<String>,
     /// The first event that happened before its cause.
     early: Option<&'static str>,
@@ -128,10 +127,7 @@ impl<'r, Who: Ord> Seen<'r, Who> {
                 self.accepted.get_or_insert(row.at_us);
             }
             Kind::Cancelled => self.cancelled = true,
-            Kind::Started => {
-                self.starts.entry(row.token).or_default().push(&row.who);
-                self.begun += 1;
-            }
+            Kind::Started => self.starts.entry(row.token).or_default().push(&row.who),
             Kind::Outcome => {
                 if row.token != 0 && !self.starts.contains_key(&row.token) {
                     self.unstarted.get_or_insert(row.token);
@@ -188,7 +184,7 @@ where
         verdict.submitted += u64::from(seen.submitted);
         verdict.accepted += u64::from(seen.accepted.is_some());
         verdict.outcomes += u64::from(!seen.outcomes.is_empty());
-        verdict.attempts += seen.begun;
+        verdict.attempts += seen.starts.values().map(Vec::len).sum::<usize>() as u64;
         verdict.findings.extend(seen.flaws(whole).into_iter().map(|(flaw, problem)| Finding {
             flaw,
             task: task.to_string(),

@@ -8,6 +8,7 @@ mod values;
 
 use crate::loads::exponential;
 use crate::places::Place;
+use crate::total_queue::Kind;
 use crate::work::{self, Work};
 use crate::world::World;
 use hustings_core::Convert;
@@ -108,7 +109,8 @@ impl Client {
             streams.send_ids(self.session.hello());
             let breaks = self.world.elapsed() + exponential(&mut self.chance, self.work.connection);
             while self.world.elapsed() < breaks && self.step(&mut streams, breaks).await {}
-            streams.close().for_each(|task| self.program.on_unanswered(task));
+            // The connection has ended before the answers to these tasks came.
+            streams.close().for_each(|task| self.program.saw(Kind::Unknown, task));
             let control = self.handle(Event::Disconnected { has_successor: false });
             if let Some(Control::Reconnect { after }) = control {
                 self.world.clock.sleep(after).await;
@@ -138,7 +140,7 @@ impl Client {
     /// Sends what is queued, and handles the next event. Returns false if the connection is over.
     async fn step(&mut self, streams: &mut Streams, until: Duration) -> bool {
         while let Some(request) = self.session.flush_tasks() {
-            streams.send_tasks(request).for_each(|task| self.program.on_sent(task));
+            streams.send_tasks(request).for_each(|task| self.program.saw(Kind::Submitted, task));
         }
         while let Some(request) = self.session.flush_ids() {
             streams.send_ids(request);

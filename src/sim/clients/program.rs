@@ -205,15 +205,6 @@ impl Program {
         }
     }
 
-    pub(super) fn on_sent(&self, task: TaskId) {
-        self.saw(Kind::Submitted, task);
-    }
-
-    /// The connection has ended before the answer came.
-    pub(super) fn on_unanswered(&self, task: TaskId) {
-        self.saw(Kind::Unknown, task);
-    }
-
     pub(super) fn on_accepted(&self, task: TaskId) {
         let Some(open) = self.open.get(&task) else { return };
         self.saw(Kind::Accepted, task);
@@ -267,7 +258,7 @@ impl Program {
         Some(open)
     }
 
-    fn saw(&self, kind: Kind, task: TaskId) {
+    pub(super) fn saw(&self, kind: Kind, task: TaskId) {
         let at = self.world.elapsed();
         self.world.diary(|diary| diary.client_saw(at, kind, task, &self.name));
     }

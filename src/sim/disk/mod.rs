@@ -36,6 +36,18 @@ pub(crate) enum Down {
     Power(u64),
 }
 
+/// The faults that can be repaired. A sound disk has the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Defects {
+    pub full: bool,
+    /// The next sync fails. Later ones report success.
+    pub sync_fails: bool,
+    /// The time of a durable write; `None`: the normal time.
+    pub slow: Option<Duration>,
+    /// While a disk hangs, no durable write returns.
+    pub hung: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Inner {
     /// Copies of a disk share what neither of them has changed.
@@ -43,10 +55,7 @@ struct Inner {
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     next: u64,
-    full: bool,
-    sync_fails: bool,
-    slow: Option<Duration>,
-    hung: bool,
+    defects: Defects,
     /// Planted bug: syncs are reported but do not happen.
     forgets: bool,
     operations: u64,
@@ -78,7 +87,8 @@ impl SimulatedDisk {
 
     /// The disk as the node finds it at its next start.
     pub(crate) fn reopened(&self, down: Down) -> SimulatedDisk {
-        let mut left = Inner { hung: false, ..self.lock_inner().clone() };
+        let mut left = self.lock_inner().clone();
+        left.defects.hung = false;
         if let Down::Power(seed) = down {
             left.lose_power(seed);
         }
@@ -103,44 +113,12 @@ impl SimulatedDisk {
         }
     }
 
-    /// Sets whether the disk is full.
-    pub(crate) fn set_full(&self, full: bool) {
-        self.lock_inner().full = full;
+    pub(crate) fn defects(&self) -> Defects {
+        self.lock_inner().defects
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.lock_inner().full
-    }
-
-    /// The next sync fails. Later ones report success.
-    pub(crate) fn fail_sync(&self) {
-        self.lock_inner().sync_fails = true;
-    }
-
-    /// Sets the time of a durable write; `None`: the normal time.
-    pub(crate) fn set_slow(&self, slow: Option<Duration>) {
-        self.lock_inner().slow = slow;
-    }
-
-    /// While a disk hangs, no durable write returns.
-    pub(crate) fn set_hung(&self, hung: bool) {
-        self.lock_inner().hung = hung;
-    }
-
-    pub(crate) fn is_hung(&self) -> bool {
-        self.lock_inner().hung
-    }
-
-    /// True if it has no fault.
-    pub(crate) fn is_sound(&self) -> bool {
-        let inner = self.lock_inner();
-        !inner.full && !inner.sync_fails && !inner.hung && inner.slow.is_none()
-    }
-
-    /// Ends all faults that can be repaired.
-    pub(crate) fn repair(&self) {
-        let mut inner = self.lock_inner();
-        (inner.full, inner.sync_fails, inner.hung, inner.slow) = (false, false, false, None);
+    pub(crate) fn change_defects(&self, change: impl FnOnce(&mut Defects)) {
+        change(&mut self.lock_inner().defects);
     }
 
     // Every change is complete before anything can panic, so a poisoned lock is harmless.
@@ -181,11 +159,11 @@ impl Inner {
     }
 
     fn check_room(&self) -> io::Result<()> {
-        if self.full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if self.defects.full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn sync(&mut self, file: u64) -> io::Result<()> {
-        if std::mem::take(&mut self.sync_fails) {
+        if std::mem::take(&mut self.defects.sync_fails) {
             return Err(io::Error::from_raw_os_error(EIO));
         }
         self.operate(true, Inner::total)?;
@@ -258,11 +236,11 @@ impl Disk for SimulatedDisk {
     }
 
     fn pace(&self) -> Pace {
-        Pace::Virtual(self.lock_inner().slow.unwrap_or(QUICK) * STRETCH)
+        Pace::Virtual(self.defects().slow.unwrap_or(QUICK) * STRETCH)
     }
 
     fn stall(&self) -> Option<Duration> {
-        self.is_hung().then_some(STALL * STRETCH)
+        self.defects().hung.then_some(STALL * STRETCH)
     }
 }
 
@@ -363,13 +341,13 @@ mod tests {
     fn it_fills_up_fails_one_sync_slows_down_and_rots() {
         let disk = SimulatedDisk::new(false);
         let file = written(&disk, &[0; 100]);
-        disk.set_full(true);
+        disk.change_defects(|it| it.full = true);
         assert_eq!(file.write(0, &[1]).unwrap_err().kind(), io::ErrorKind::StorageFull);
-        disk.fail_sync();
+        disk.change_defects(|it| it.sync_fails = true);
         assert!(file.sync().is_err() && file.sync().is_ok());
-        disk.set_slow(Some(Duration::from_secs(1)));
+        disk.change_defects(|it| it.slow = Some(Duration::from_secs(1)));
         assert_eq!(disk.pace(), Pace::Virtual(Duration::from_secs(1) * STRETCH));
-        disk.repair();
+        disk.change_defects(|it| *it = Defects::default());
         assert!(file.write(0, &[0]).is_ok());
         disk.rot(7);
         assert_eq!(content(&disk).iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
