@@ -449,7 +449,6 @@ pub enum Change {
     LateCompletion {
         task: TaskId,
         node: NodeId,
-        token: FencingToken,
     },
     /// A report that was already applied, sent again after a change of leader. It only needs to be settled.
     Repeated {

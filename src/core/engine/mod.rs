@@ -107,6 +107,12 @@ pub struct EngineOptions {
     pub policies: CustomPolicies,
 }
 
+impl Default for EngineOptions {
+    fn default() -> Self {
+        EngineOptions::new(Arc::default())
+    }
+}
+
 impl EngineOptions {
     pub fn new(config: Arc<Config>) -> Self {
         let (intervals, time_zones, policies) = Default::default();
@@ -163,7 +169,6 @@ impl Engine {
             worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
             intervals: *intervals,
             worker_lease: config.limits.worker_lease,
-            measured: (Load::default(), 0.0),
             me: (me.id, me.incarnation),
             ..Engine::default()
         }
@@ -415,7 +420,7 @@ impl Engine {
         lease: Lease,
         holders: &Holders,
     ) -> Option<ValueCommand> {
-        self.scheduler.finish_upload(stamp, lease, holders)
+        self.scheduler.uploads().finish(stamp, lease, holders, &self.voters)
     }
 
     /// The bytes of an upload will not pass this node.

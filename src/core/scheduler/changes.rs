@@ -85,7 +85,7 @@ impl Scheduler {
                 }
                 record_requeue(step.out, spec.id, (from, attempt), reason);
             }
-            Change::LateCompletion { task, node, token: _ } => {
+            Change::LateCompletion { task, node } => {
                 self.to_workers.settle_outdated(node, task);
                 let record = Record::new(RecordKind::LateCompletion).subject(node).task(task, 0);
                 step.out.record(record);

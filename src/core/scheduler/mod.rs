@@ -48,7 +48,7 @@ use crate::state::notes::Note;
 use assign::{Durations, HeldParents, Kind, Pools, Reach, Reservations};
 use custom::CustomPolicies;
 use explain::Diagnoses;
-use extensions::{Extensions, Schedules, TimeZones};
+use extensions::{Extensions, TimeZones};
 use nodes::{FailingNodes, Leases, LoadRecords, Refusals, Voters, WorkerOutbox, Workers};
 use proposals::Proposals;
 use queue::{Cancellations, ClientFunctions, Deadlines, Followers, PendingTasks, Scan, TimeLimits};
@@ -165,7 +165,7 @@ impl Scheduler {
     }
 
     pub(crate) fn with_time_zones(mut self, time_zones: TimeZones) -> Self {
-        self.extensions.schedules = Schedules::new(time_zones);
+        self.extensions.schedules.time_zones = time_zones;
         self
     }
 
@@ -235,18 +235,11 @@ impl Scheduler {
             FromClient::Deferred(tasks) => {
                 self.extensions.values.on_deferred(session, tasks, step.out)
             }
-            FromClient::Closed => self.on_session_closed(step.now, session),
+            FromClient::Closed => {
+                self.extensions.values.on_session_closed(step.now, session);
+                self.followers.on_closed(session);
+            }
         }
-    }
-
-    pub(crate) fn on_cancel(
-        &mut self,
-        step: &mut Step,
-        request: u64,
-        tasks: Vec<TaskId>,
-        kill: bool,
-    ) {
-        self.cancellations.on_request(step, request, tasks, kill);
     }
 
     pub(crate) fn on_worker(&mut self, step: &mut Step, node: NodeId, message: ToLeader) {

@@ -1,6 +1,6 @@
 //! What drivers, operators and autoscalers read of the scheduler.
 
-use super::extensions::{Limited, ScheduleRow};
+use super::extensions::Limited;
 use super::nodes::{Ban, TaskCost, Workers};
 use super::queue::PRIORITIES;
 use super::steal::PendingSteals;
@@ -109,11 +109,6 @@ impl Scheduler {
     /// Number of tasks that wait because this function is paused.
     pub fn paused_tasks(&self, function: &str) -> usize {
         self.pending.paused(function).map_or(0, |tasks| tasks.len())
-    }
-
-    /// The schedule of this name; all for an empty one.
-    pub fn schedule_rows(&self, state: &ClusterState, name: &str) -> Vec<ScheduleRow> {
-        self.extensions.schedules.rows(state, name, &self.workers, &self.log_clock)
     }
 
     /// The waiting tasks by function and by the labels that they need, as `name=value,...`. Tasks behind a limit count

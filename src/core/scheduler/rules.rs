@@ -6,8 +6,6 @@
 
 use super::{Scheduler, Step};
 use crate::config::{Config, Limits};
-use crate::outbox::Outbox;
-use crate::state::ClusterState;
 use crate::state::command::{Command, Rules};
 use crate::values::capacity::Capacity;
 use crate::values::external::STORE_BYTES;
@@ -44,31 +42,6 @@ impl FittedLimits {
     /// Members, voters or their room have changed, so the feature level or the limits may change.
     pub(super) fn outdate(&mut self) {
         self.is_outdated = true;
-    }
-
-    /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
-    pub(super) fn adopt(
-        &mut self,
-        state: &ClusterState,
-        capacity: Capacity,
-        raise: Option<u32>,
-        out: &mut Outbox,
-    ) {
-        let is_external = self.has_store;
-        self.limits = self.fit(capacity, is_external);
-        let mut rules = self.rules(capacity, is_external);
-        let logged = state.rules().map_or(0, |rules| rules.capacity.storage);
-        let falls = logged > capacity.storage || (state.uses_store() && !is_external);
-        self.is_overfull = falls && state.exceeds(&rules);
-        if self.is_overfull {
-            rules = self
-                .rules(Capacity { storage: logged, ..capacity }, is_external || state.uses_store());
-        }
-        // Unchanged limits are not written again, because the first tasks would wait for that entry.
-        if self.adopted.replace(rules) != Some(rules) || raise.is_some() {
-            let raise = raise.map(|level| Command::Raise { level });
-            out.propose(raise.into_iter().chain([Command::Adopt(rules)]));
-        }
     }
 
     /// True while more is stored than the fallen limits allow.
@@ -119,15 +92,30 @@ impl FittedLimits {
 }
 
 impl Scheduler {
+    /// Fits the limits to the voters and proposes them, after raising the feature level to `raise`, if it is given.
+    pub(super) fn adopt_limits(&mut self, step: &mut Step, raise: Option<u32>) {
+        let (state, fitted) = (step.state, &mut self.limits);
+        let capacity = self.voters.capacity(state, &self.workers);
+        let is_external = fitted.has_store;
+        fitted.limits = fitted.fit(capacity, is_external);
+        let mut rules = fitted.rules(capacity, is_external);
+        let logged = state.rules().map_or(0, |rules| rules.capacity.storage);
+        let falls = logged > capacity.storage || (state.uses_store() && !is_external);
+        fitted.is_overfull = falls && state.exceeds(&rules);
+        if fitted.is_overfull {
+            rules = fitted
+                .rules(Capacity { storage: logged, ..capacity }, is_external || state.uses_store());
+        }
+        // Unchanged limits are not written again, because the first tasks would wait for that entry.
+        if fitted.adopted.replace(rules) != Some(rules) || raise.is_some() {
+            let raise = raise.map(|level| Command::Raise { level });
+            step.out.propose(raise.into_iter().chain([Command::Adopt(rules)]));
+        }
+    }
+
     pub(super) fn refit_limits(&mut self, step: &mut Step) {
         if std::mem::take(&mut self.limits.is_outdated) {
-            let capacity = self.voters.capacity(step.state, &self.workers);
-            self.limits.adopt(
-                step.state,
-                capacity,
-                step.state.next_level(self.voters.ids()),
-                step.out,
-            );
+            self.adopt_limits(step, step.state.next_level(self.voters.ids()));
         }
     }
 }

@@ -7,10 +7,10 @@
 use super::nodes::{LoadRecords, Voters, WorkerOutbox, WorkerState};
 use super::rules::FittedLimits;
 use super::{Scheduler, Step};
-use crate::ids::{FencingToken, NodeId, TaskId, Term};
+use crate::ids::{NodeId, Term};
 use crate::messages::Effect;
 use crate::outbox::Outbox;
-use crate::state::command::{Command, ReleaseCause};
+use crate::state::command::Command;
 use std::collections::BTreeSet;
 
 impl Scheduler {
@@ -48,7 +48,7 @@ impl Scheduler {
             for holder in live.holder.into_iter().chain(live.copy) {
                 self.hold(now, &live.spec, (holder.node, holder.token), live.copy == Some(holder));
                 if !self.workers.contains_key(&holder.node) {
-                    self.release_from_former_member(live.spec.id, holder.token, step.out);
+                    step.out.propose([Command::release_lost(live.spec.id, holder.token)]);
                 }
             }
             self.watch_attempt(step, live.spec.id);
@@ -57,18 +57,7 @@ impl Scheduler {
             self.give_up_former_members(step, recovery);
         }
         self.limits = FittedLimits::new(&self.config, state.rules().copied());
-        self.limits.adopt(state, self.voters.capacity(state, &self.workers), None, step.out);
-    }
-
-    /// Queues a task again that the log still assigns to a node that is no longer a member.
-    pub(crate) fn release_from_former_member(
-        &mut self,
-        task: TaskId,
-        token: FencingToken,
-        out: &mut Outbox,
-    ) {
-        let cause = ReleaseCause::NodeLost { started: false };
-        out.propose([Command::Release { task, replaces: token, cause }]);
+        self.adopt_limits(step, None);
     }
 
     /// Closes the sessions, so that the nodes look for another leader. All else stays for [`Self::on_lease_renewed`].
@@ -104,7 +93,7 @@ impl Scheduler {
         let fresh =
             Scheduler::new(self.me, self.config.clone(), takes_code, interval, self.slice, 0);
         Scheduler { rng: self.rng.clone(), log_clock: self.log_clock, ..fresh }
-            .with_time_zones(self.extensions.schedules.time_zones())
+            .with_time_zones(self.extensions.schedules.time_zones)
             .with_policies(self.custom.clone())
     }
 }

@@ -54,8 +54,7 @@ timers! { |s, step|
     LoadRecord: due Some(s.load_records.next()) => s.load_records.check(step, s.term, &s.workers);
     Limits: due NO_TIME => s.refit_limits(step);
     /// A node does not answer whether a task has started.
-    Cancellation: due s.cancellations.next()
-        => s.cancellations.check(step, &mut s.workers, &mut s.to_workers);
+    Cancellation: due s.cancellations.next() => s.check_cancellations(step);
     Replacement: due NO_TIME => s.enqueue_replacements(step);
     /// Assignment. It goes on at once if the last step has placed a whole slice.
     Placement: due s.has_more_to_place.then_some(AT_ONCE) => s.place_waiting(step);

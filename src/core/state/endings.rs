@@ -29,6 +29,11 @@ impl Command {
     pub(crate) fn release_unstarted(task: TaskId, replaces: FencingToken) -> Command {
         Command::Release { task, replaces, cause: ReleaseCause::Unstarted }
     }
+
+    /// Queues a task again that the log still assigns to a node that is no longer a member.
+    pub(crate) fn release_lost(task: TaskId, replaces: FencingToken) -> Command {
+        Command::Release { task, replaces, cause: ReleaseCause::NodeLost { started: false } }
+    }
 }
 
 impl ClusterState {
@@ -85,11 +90,11 @@ impl ClusterState {
         let Some(live) = self.live.get_mut(&task) else {
             let repeated = self.retention.get(task).is_some_and(|done| done.reported == token);
             self.end_finishing(task, token, out);
-            return out.push(self.stale(repeated, task, node, token));
+            return out.push(self.stale(repeated, task, node));
         };
         if live.attempt_of(token).is_none() {
             let repeated = live.reported == token;
-            return out.push(self.stale(repeated, task, node, token));
+            return out.push(self.stale(repeated, task, node));
         }
         live.reported = token;
         let (_, attempt) = whose(live, token);
@@ -186,12 +191,12 @@ impl ClusterState {
         }
     }
 
-    fn stale(&mut self, repeated: bool, task: TaskId, node: NodeId, token: FencingToken) -> Change {
+    fn stale(&mut self, repeated: bool, task: TaskId, node: NodeId) -> Change {
         if repeated {
             return Change::Repeated { task, node };
         }
         self.counters.late_completions += 1;
-        Change::LateCompletion { task, node, token }
+        Change::LateCompletion { task, node }
     }
 
     /// Ends a task whose time limit has passed by the clock of the log. On `Change::Finished` the leader stops an

@@ -19,17 +19,11 @@ const SCHEDULES_PER_CHECK: usize = 32;
 const STOPPED_MS: u64 = 30_000;
 
 /// What the next check reads of one collection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Slice<K> {
     /// `None`: it begins at the start.
     next: Option<K>,
     found: BTreeSet<K>,
-}
-
-impl<K> Default for Slice<K> {
-    fn default() -> Self {
-        Slice { next: None, found: BTreeSet::new() }
-    }
 }
 
 impl<K: Ord + Clone> Slice<K> {
@@ -116,7 +110,7 @@ impl Scheduler {
             return None;
         }
         // The log does not tell since when runs are skipped, and the count must outlast a leader.
-        let plan = Plan::new(&schedule.pace, self.extensions.schedules.time_zones()).ok()?;
+        let plan = Plan::new(&schedule.pace, self.extensions.schedules.time_zones).ok()?;
         let began_ms = wall_ms.saturating_sub(age_ms);
         let second_ms = plan.next(began_ms, plan.next(began_ms, began_ms)?)?;
         (second_ms <= wall_ms).then(|| {

@@ -18,7 +18,6 @@ mod values;
 
 pub(super) use calendar::TimeZones;
 pub(super) use limited::{Limited, Lot};
-pub(super) use schedules::{ScheduleRow, Schedules};
 pub(super) use shared_machine::fit_to_nodes;
 pub(super) use shares::node_for_share;
 
@@ -32,6 +31,7 @@ use crate::state::active::ActiveTask;
 use crate::state::command::{AssignCause, Command, OnDuplicate, TaskSpec};
 use crate::values::uploads::HEADROOM;
 use replacements::Replacements;
+use schedules::Schedules;
 use speculation::Copies;
 use std::collections::BTreeSet;
 use values::ValueTracker;

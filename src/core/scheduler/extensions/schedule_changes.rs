@@ -31,7 +31,7 @@ impl Scheduler {
         match change {
             ScheduleChange::Put(schedule, functions) => {
                 schedule.check()?;
-                Plan::new(&schedule.pace, self.extensions.schedules.time_zones())?;
+                Plan::new(&schedule.pace, self.extensions.schedules.time_zones)?;
                 check_timeout(self.limits.get(), &schedule.task)
                     .map_err(|_| "its timeout is over limits.longest_timeout_s")?;
                 if schedule.task.blobs().any(|blob| state.lacks(blob)) {
@@ -93,13 +93,13 @@ impl Scheduler {
         task: &TaskSpec,
     ) -> Result<(Vec<Command>, FunctionHash), String> {
         let brought = self.functions.brought(state, functions);
-        let hash =
-            self.bind(now, state, &brought, &task.function).map_err(|refusal| match refusal {
-                Refusal::UnknownFunction { name, hint } => {
-                    format!("no node knows a function {name:?}{hint}")
-                }
-                other => format!("function {:?}: {other:?}", task.function.name),
-            })?;
+        let hash = self.bind(state, &brought, &task.function);
+        let hash = hash.ok_or_else(|| match self.unknown_function(now, state, &task.function) {
+            Refusal::UnknownFunction { name, hint } => {
+                format!("no node knows a function {name:?}{hint}")
+            }
+            other => format!("function {:?}: {other:?}", task.function.name),
+        })?;
         let kept = brought.into_iter().filter(|(known, _)| *known == hash);
         Ok((kept.map(|(_, function)| self.functions.register(function)).collect(), hash))
     }

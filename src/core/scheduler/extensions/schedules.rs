@@ -3,6 +3,7 @@
 //! `every` uses the clock of the log. `cron` uses the wall clock, which is read before each run and at least once a
 //! minute. If the wall clock is set back, nothing runs twice. If it is set forward, the skipped runs count as missed.
 
+use super::Extensions;
 use super::calendar::{Plan, TimeZones};
 use crate::MonotonicTime;
 use crate::ids::{TaskId, Term};
@@ -30,7 +31,7 @@ const LATE_MS: u64 = 1_000;
 /// The leader's data about schedules that is not in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
-    time_zones: TimeZones,
+    pub(crate) time_zones: TimeZones,
     plans: BTreeMap<String, (Arc<Schedule>, Plan)>,
     /// `due_ms` of the runs that are proposed but not committed.
     proposed: BTreeMap<String, u64>,
@@ -85,10 +86,6 @@ pub struct ScheduleRow {
 }
 
 impl Schedules {
-    pub(crate) fn new(time_zones: TimeZones) -> Self {
-        Schedules { time_zones, ..Schedules::default() }
-    }
-
     /// What a new leader finds is no news.
     pub(crate) fn take_over(&mut self, state: &ClusterState) {
         let told = state.schedules().iter().map(|(name, s)| (name.clone(), Told::of(s)));
@@ -99,10 +96,6 @@ impl Schedules {
         if self.awaited.remove(&task) {
             self.next = Some(MonotonicTime(0));
         }
-    }
-
-    pub(crate) fn time_zones(&self) -> TimeZones {
-        self.time_zones
     }
 
     pub(crate) fn next(&self) -> Option<MonotonicTime> {
@@ -340,14 +333,12 @@ impl Schedules {
             Plan::Cron(..) => plan.next(clock_ms, clock_ms),
         }
     }
+}
 
-    pub(crate) fn rows(
-        &self,
-        state: &ClusterState,
-        name: &str,
-        workers: &Workers,
-        log_clock: &LogClock,
-    ) -> Vec<ScheduleRow> {
+impl Scheduler {
+    /// The schedule of this name; all for an empty one.
+    pub fn schedule_rows(&self, state: &ClusterState, name: &str) -> Vec<ScheduleRow> {
+        let Scheduler { workers, log_clock, extensions: Extensions { schedules, .. }, .. } = self;
         let row = |scheduled: &Scheduled| {
             let due_ms = scheduled.due_ms;
             let next_ms = match scheduled.schedule.pace {
@@ -356,13 +347,13 @@ impl Schedules {
             };
             let last = (scheduled.last_ms > 0).then_some(scheduled.last_ms);
             // The clocks of two leaders may differ a little.
-            let soon = self.wall.map(|(read, _)| read.after(Duration::from_millis(GRACE_MS)));
-            let first_ms =
-                soon.and_then(|soon| self.first_due(soon, log_clock, &scheduled.schedule.pace));
+            let soon = schedules.wall.map(|(read, _)| read.after(Duration::from_millis(GRACE_MS)));
+            let first_ms = soon
+                .and_then(|soon| schedules.first_due(soon, log_clock, &scheduled.schedule.pace));
             ScheduleRow {
                 is_ahead: !scheduled.paused && first_ms.is_some_and(|first_ms| first_ms < due_ms),
                 next_ms,
-                undeclared: !Self::is_declared(workers, scheduled),
+                undeclared: !Schedules::is_declared(workers, scheduled),
                 last_ms: last.map_or(0, |ms| log_clock.on_the_wall(ms)),
                 scheduled: scheduled.clone(),
             }
@@ -372,9 +363,7 @@ impl Schedules {
             name => state.schedules().get(name).into_iter().map(row).collect(),
         }
     }
-}
 
-impl Scheduler {
     pub(crate) fn has_room_for_runs(&self, state: &ClusterState) -> bool {
         let (tasks, bytes) = self.proposals.unfinished(state);
         tasks < self.config.limits.queued_tasks && bytes < self.config.limits.queued_bytes

@@ -8,13 +8,12 @@ use crate::messages::{Finished, ToClient};
 use crate::outbox::Outbox;
 use crate::scheduler::nodes::Workers;
 use crate::scheduler::queue::PendingTasks;
-use crate::scheduler::rules::FittedLimits;
 use crate::scheduler::{Scheduler, Step, View};
 use crate::state::ClusterState;
 use crate::state::command::{Command, FunctionRef, Outcome, TaskSpec};
 use crate::state::values::distinct_bytes;
-use crate::values::uploads::{Denial, HEADROOM, Holders, Purpose, StoreView, Uploads};
-use crate::values::{Lease, Stamp, ValueCommand};
+use crate::values::uploads::{Denial, HEADROOM, Purpose, StoreView, Uploads};
+use crate::values::{Stamp, ValueCommand};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,7 @@ const CHECK_AFTER_BYTES: u64 = 8 << 20;
 /// Time between sweeps, and between checks for a deadlock.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// A result whose download no client will confirm is protected from eviction for this long. Its client may be
-/// reconnecting, or be of a release that does not confirm.
+/// reconnecting, or may not confirm downloads at all.
 const UNCONFIRMED: Duration = Duration::from_secs(5);
 /// Tasks in one command.
 const DELIVERED_PER_COMMAND: usize = 4_096;
@@ -149,64 +148,6 @@ impl ValueTracker {
         std::mem::take(&mut self.was_full)
     }
 
-    fn check(
-        &mut self,
-        view: View<'_>,
-        limits: &mut FittedLimits,
-        pending: &mut PendingTasks,
-        out: &mut Outbox,
-    ) {
-        let (View { now, state, workers, log_clock }, limit) = (view, limits.get().blobs_bytes);
-        if now < self.next_check {
-            return;
-        }
-        (self.next_check, self.delivered_bytes) = (now.after(CHECK_EVERY), 0);
-        self.throttle(state, workers, limits.for_waiting_results(), pending);
-        self.recall(view, limits.get().expires_by_time(), out);
-        let delivered = self.take_delivered(now, state);
-        let delivered = delivered.chunks(DELIVERED_PER_COMMAND).map(<[TaskId]>::to_vec);
-        let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
-        if now >= self.next_sweep {
-            self.next_sweep = now.after(SWEEP_EVERY);
-            if limits.is_overfull() {
-                limits.outdate();
-            }
-            let is_asked = workers.values().any(|worker| worker.status.values.needs_sweep);
-            if is_asked || state.is_overdue(log_clock.log_ms(now)) {
-                let floor = self.uploads.floor(state.applied());
-                commands.push(ValueCommand::Sweep { floor });
-            }
-            if !state.uses_store() {
-                // This leader cannot look for objects.
-                let tasks = state.awaited_objects().map(|(task, _)| task);
-                let tasks = Vec::from_iter(tasks.take(DELIVERED_PER_COMMAND));
-                commands.extend((!tasks.is_empty()).then_some(ValueCommand::Checked(tasks)));
-            }
-            commands.extend(self.break_deadlock(view, pending, limit));
-        }
-        out.propose(commands.into_iter().map(Command::Value));
-    }
-
-    /// A waiting result takes no slot. So that they do not fill the memory of the nodes, their functions are not
-    /// started again while too many wait.
-    pub(crate) fn throttle(
-        &mut self,
-        state: &ClusterState,
-        workers: &Workers,
-        limit: u64,
-        pending: &mut PendingTasks,
-    ) {
-        let bytes: u64 = waiting_results(workers).map(|(_, size)| size).sum();
-        let is_many = bytes > limit / HEADROOM;
-        let tasks = waiting_results(workers).filter(|_| is_many);
-        let live = tasks.filter_map(|(task, _)| state.live().get(&task));
-        let throttled: BTreeSet<_> = live.map(|live| live.spec.function.clone()).collect();
-        if throttled != self.throttled {
-            self.throttled = throttled;
-            pending.unpark(false);
-        }
-    }
-
     /// Fails the task with the most values if no waiting result can ever get room, because the tasks that hold the
     /// store cannot end before those results.
     fn break_deadlock(
@@ -269,25 +210,58 @@ impl Scheduler {
         begun.map(|()| stamp)
     }
 
-    /// The command that lists an uploaded value; `None` if the upload must be repeated.
-    pub(crate) fn finish_upload(
-        &mut self,
-        stamp: Stamp,
-        lease: Lease,
-        holders: &Holders,
-    ) -> Option<ValueCommand> {
-        self.extensions.values.uploads.finish(stamp, lease, holders, self.voters.ids())
-    }
-
     pub(crate) fn uploads(&mut self) -> &mut Uploads {
         &mut self.extensions.values.uploads
     }
 
     /// Proposes what has become due. Nothing here is urgent, so it needs no timer of its own.
     pub(crate) fn check_values(&mut self, step: &mut Step) {
+        let (now, state) = (step.now, step.state);
+        if now < self.extensions.values.next_check {
+            return;
+        }
+        self.throttle(state);
         let Scheduler { workers, log_clock, limits, pending, extensions, .. } = self;
-        let view = View { now: step.now, state: step.state, workers, log_clock };
-        extensions.values.check(view, limits, pending, step.out);
+        let (values, limit) = (&mut extensions.values, limits.get().blobs_bytes);
+        let view = View { now, state, workers, log_clock };
+        (values.next_check, values.delivered_bytes) = (now.after(CHECK_EVERY), 0);
+        values.recall(view, limits.get().expires_by_time(), step.out);
+        let delivered = values.take_delivered(now, state);
+        let delivered = delivered.chunks(DELIVERED_PER_COMMAND).map(<[TaskId]>::to_vec);
+        let mut commands: Vec<ValueCommand> = delivered.map(ValueCommand::Delivered).collect();
+        if now >= values.next_sweep {
+            values.next_sweep = now.after(SWEEP_EVERY);
+            if limits.is_overfull() {
+                limits.outdate();
+            }
+            let is_asked = workers.values().any(|worker| worker.status.values.needs_sweep);
+            if is_asked || state.is_overdue(log_clock.log_ms(now)) {
+                let floor = values.uploads.floor(state.applied());
+                commands.push(ValueCommand::Sweep { floor });
+            }
+            if !state.uses_store() {
+                // This leader cannot look for objects.
+                let tasks = state.awaited_objects().map(|(task, _)| task);
+                let tasks = Vec::from_iter(tasks.take(DELIVERED_PER_COMMAND));
+                commands.extend((!tasks.is_empty()).then_some(ValueCommand::Checked(tasks)));
+            }
+            commands.extend(values.break_deadlock(view, pending, limit));
+        }
+        step.out.propose(commands.into_iter().map(Command::Value));
+    }
+
+    /// A waiting result takes no slot. So that they do not fill the memory of the nodes, their functions are not
+    /// started again while too many wait.
+    pub(crate) fn throttle(&mut self, state: &ClusterState) {
+        let bytes: u64 = waiting_results(&self.workers).map(|(_, size)| size).sum();
+        let is_many = bytes > self.limits.for_waiting_results() / HEADROOM;
+        let tasks = waiting_results(&self.workers).filter(|_| is_many);
+        let live = tasks.filter_map(|(task, _)| state.live().get(&task));
+        let throttled: BTreeSet<_> = live.map(|live| live.spec.function.clone()).collect();
+        if throttled != self.extensions.values.throttled {
+            self.extensions.values.throttled = throttled;
+            self.pending.unpark(false);
+        }
     }
 }
 

@@ -156,9 +156,8 @@ impl Scheduler {
             self.steals.forget_revocations(&mut worker);
             self.idle_workers.forget(node);
             self.failing_nodes.forget_node(node);
-            for (task, token) in worker.holds.tokens() {
-                self.release_from_former_member(task, token, out);
-            }
+            let held = worker.holds.tokens();
+            out.propose(held.map(|(task, token)| Command::release_lost(task, token)));
             worker.holds.clear();
             for (account, charge) in worker.holds.take_charges() {
                 self.pending.accounts.charge(step.now, account, charge);

@@ -113,8 +113,7 @@ impl Scheduler {
             self.pending.unpark(false);
         }
         if waiting_changed {
-            let limit = self.limits.for_waiting_results();
-            self.extensions.values.throttle(step.state, &self.workers, limit, &mut self.pending);
+            self.throttle(step.state);
         }
         for task in begun {
             self.watch_attempt(step, task);

@@ -3,6 +3,7 @@
 use super::workers::Workers;
 use crate::MonotonicTime;
 use crate::ids::NodeId;
+use crate::scheduler::Scheduler;
 use crate::state::ClusterState;
 use crate::state::command::Member;
 use crate::values::capacity::Capacity;
@@ -42,30 +43,6 @@ impl Voters {
         !self.were_known && now < self.awaited_until && !self.are_members(state)
     }
 
-    /// True while the leader waits for the session of a voter. It waits for the first session without a limit, since
-    /// a slow start may delay even its own.
-    pub(crate) fn are_connecting(
-        &self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        workers: &Workers,
-    ) -> bool {
-        let is_here =
-            |id| workers.get(id).is_some_and(|worker| worker.open) || state.is_expelled(*id);
-        (now < self.awaited_until && !self.ids.iter().all(is_here))
-            || !workers.values().any(|worker| worker.open)
-    }
-
-    /// True while a voter may register its functions for the first time.
-    pub(crate) fn are_new(
-        &self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        workers: &Workers,
-    ) -> bool {
-        !self.were_known && self.are_connecting(now, state, workers)
-    }
-
     fn are_members(&self, state: &ClusterState) -> bool {
         self.ids.iter().all(|voter| state.members().contains_key(voter))
     }
@@ -97,5 +74,21 @@ impl Voters {
         };
         let Capacity { memory, storage } = logged.capacity;
         present.min(Capacity { memory, storage: if storage == memory { storage } else { 0 } })
+    }
+}
+
+impl Scheduler {
+    /// True while the leader waits for the session of a voter. It waits for the first session without a limit, since
+    /// a slow start may delay even its own.
+    pub(crate) fn are_voters_connecting(&self, now: MonotonicTime, state: &ClusterState) -> bool {
+        let is_here =
+            |id| self.workers.get(id).is_some_and(|worker| worker.open) || state.is_expelled(*id);
+        (now < self.voters.awaited_until && !self.voters.ids.iter().all(is_here))
+            || !self.workers.values().any(|worker| worker.open)
+    }
+
+    /// True while a voter may register its functions for the first time.
+    pub(crate) fn are_voters_new(&self, now: MonotonicTime, state: &ClusterState) -> bool {
+        !self.voters.were_known && self.are_voters_connecting(now, state)
     }
 }

@@ -5,8 +5,8 @@ use crate::MonotonicTime;
 use crate::ids::TaskId;
 use crate::messages::Effect;
 use crate::outbox::Outbox;
-use crate::scheduler::Step;
-use crate::scheduler::nodes::{WorkerOutbox, Workers};
+use crate::scheduler::nodes::Workers;
+use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
 use crate::state::active::ActiveTask;
 use crate::state::command::Command;
@@ -75,8 +75,10 @@ impl Cancellations {
             }
         }
     }
+}
 
-    pub(crate) fn on_request(
+impl Scheduler {
+    pub(crate) fn on_cancel(
         &mut self,
         step: &mut Step,
         request: u64,
@@ -87,39 +89,38 @@ impl Cancellations {
         if tasks.is_empty() {
             return step.out.push(Effect::AnswerCancel { request, cancelled: Vec::new() });
         }
-        self.requests.insert(request, Request { open: tasks.len(), cancelled: Vec::new() });
+        let cancellations = &mut self.cancellations;
+        cancellations
+            .requests
+            .insert(request, Request { open: tasks.len(), cancelled: Vec::new() });
         let mut commands = Vec::new();
         for task in tasks {
-            let requests = self.tasks.entry(task).or_default();
+            let requests = cancellations.tasks.entry(task).or_default();
             if requests.is_empty() {
-                self.undecided.insert(task, step.now.after(NODE_WAIT));
+                cancellations.undecided.insert(task, step.now.after(NODE_WAIT));
             }
             requests.push(request);
             if kill {
-                commands.extend(self.decide(task));
+                commands.extend(cancellations.decide(task));
             }
         }
         step.out.propose(commands);
     }
 
     /// Cancels the tasks that have not started, spares those that have, and asks the nodes about the rest.
-    pub(crate) fn check(
-        &mut self,
-        step: &mut Step,
-        workers: &mut Workers,
-        to_workers: &mut WorkerOutbox,
-    ) {
-        if self.undecided.is_empty() {
+    pub(crate) fn check_cancellations(&mut self, step: &mut Step) {
+        let Scheduler { cancellations, workers, to_workers, .. } = self;
+        if cancellations.undecided.is_empty() {
             return;
         }
         let mut commands = Vec::new();
-        for (task, until) in self.undecided.clone() {
+        for (task, until) in cancellations.undecided.clone() {
             match start_of(workers, step.state, task) {
-                Start::NotStarted => commands.extend(self.decide(task)),
+                Start::NotStarted => commands.extend(cancellations.decide(task)),
                 Start::Unknown if step.now < until => {
                     to_workers.ask_back(workers, step.state, task)
                 }
-                Start::Started | Start::Unknown => self.end(task, false, step.out),
+                Start::Started | Start::Unknown => cancellations.end(task, false, step.out),
             }
         }
         step.out.propose(commands);

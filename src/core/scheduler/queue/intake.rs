@@ -140,7 +140,7 @@ impl Scheduler {
             );
             return Err(Refusal::QueueFull { detail, retry_after: RETRY_AFTER });
         }
-        let Some(hash) = self.find(step.state, brought, &spec.function) else {
+        let Some(hash) = self.bind(step.state, brought, &spec.function) else {
             let Some(function) =
                 self.with_full_name(step.now, step.state, &spec.function).map(Arc::new)
             else {
@@ -203,19 +203,6 @@ impl Scheduler {
         Arc::new(call)
     }
 
-    /// Resolves the function of a task. Returns the hash of a function that a client sent, or 0 for the function that
-    /// nodes registered under the name.
-    pub(crate) fn bind(
-        &self,
-        now: MonotonicTime,
-        state: &ClusterState,
-        brought: &BTreeMap<FunctionHash, Arc<Function>>,
-        function: &FunctionRef,
-    ) -> Result<FunctionHash, Refusal> {
-        self.find(state, brought, function)
-            .ok_or_else(|| self.unknown_function(now, state, function))
-    }
-
     /// For `work`, the only function that nodes registered as `__main__.work` or in another module.
     fn with_full_name(
         &self,
@@ -229,12 +216,13 @@ impl Scheduler {
                 && state.meaning(known) == Some(hash)
         });
         let name = matches.next()?.to_owned();
-        let is_only =
-            matches.all(|other| other == name) && !self.voters.are_new(now, state, &self.workers);
+        let is_only = matches.all(|other| other == name) && !self.are_voters_new(now, state);
         (is_only && short.hash == hash).then_some(FunctionRef { name, hash })
     }
 
-    fn find(
+    /// Resolves the function of a task. Returns the hash of a function that a client sent, or 0 for the function that
+    /// nodes registered under the name.
+    pub(crate) fn bind(
         &self,
         state: &ClusterState,
         brought: &BTreeMap<FunctionHash, Arc<Function>>,
@@ -263,14 +251,14 @@ impl Scheduler {
 
     /// The refusal for an unknown function. In a new cluster it is temporary, because each voter sends its registered
     /// functions only once its session is open.
-    fn unknown_function(
+    pub(crate) fn unknown_function(
         &self,
         now: MonotonicTime,
         state: &ClusterState,
         function: &FunctionRef,
     ) -> Refusal {
         let FunctionRef { name, hash } = function;
-        if self.voters.are_connecting(now, state, &self.workers) {
+        if self.are_voters_connecting(now, state) {
             return Refusal::Gathering;
         }
         let registered = state.meaning(name) == Some(FunctionHash(0));
@@ -426,10 +414,5 @@ impl Scheduler {
         let stored =
             || state.journal_of(&state.live().get(&task)?.spec)?.workflow()?.progress.as_ref();
         self.followers.progress(task).or_else(stored).cloned()
-    }
-
-    pub(crate) fn on_session_closed(&mut self, now: MonotonicTime, session: SessionId) {
-        self.extensions.values.on_session_closed(now, session);
-        self.followers.on_closed(session);
     }
 }
