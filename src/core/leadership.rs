@@ -235,7 +235,9 @@ impl Leadership {
             tenure.ask_at = now.after(period);
         }
         actions.next = tenure.ask_at.since(now);
-        let confirmed = tenure.confirmed(self.me, now, situation.voters);
+        let answered = |voter| tenure.answered.get(&voter).copied();
+        // The latest time since which a majority of each set has answered.
+        let confirmed = majority_time(situation.voters, (self.me, now), answered);
         let end = |length| confirmed.map(|at| at.after(length)).filter(|end| *end > now);
         match (tenure.phase, situation.logged) {
             (Phase::Held { record, until }, _) => {
@@ -271,21 +273,6 @@ impl Leadership {
             (Phase::Waiting | Phase::Released, _) => {}
         }
         Some(actions)
-    }
-}
-
-impl Tenure {
-    /// The latest time since which a majority of each set has answered.
-    fn confirmed(
-        &self,
-        me: NodeId,
-        now: MonotonicTime,
-        voters: &[Vec<NodeId>],
-    ) -> Option<MonotonicTime> {
-        majority_time(voters, |voter| match voter == me {
-            true => Some(now),
-            false => self.answered.get(&voter).copied(),
-        })
     }
 }
 

@@ -152,17 +152,11 @@ impl Samples {
 }
 
 /// Measurements by peer, for a bounded number of peers.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ByPeer<K, T = Samples> {
     /// Each entry has the number of its last change.
     peers: BTreeMap<K, (u64, T)>,
     changes: u64,
-}
-
-impl<K, T> Default for ByPeer<K, T> {
-    fn default() -> Self {
-        ByPeer { peers: BTreeMap::new(), changes: 0 }
-    }
 }
 
 impl<K: Ord, T: Default> ByPeer<K, T> {

@@ -39,6 +39,7 @@ pub struct Attempt {
     pub function: Arc<Function>,
 }
 
+#[derive(Default)]
 pub struct InlineCluster {
     cluster: TestCluster,
     limits: Limits,
@@ -77,11 +78,7 @@ impl InlineCluster {
             registered: functions.into_iter().map(|f| (f.hash, f)).collect(),
             by_name,
             project: Project { code_version: 0, signatures },
-            waiting: VecDeque::new(),
-            running: Vec::new(),
-            blobs: BTreeMap::new(),
-            answer: pb::SubmitResponse::default(),
-            outcomes: pb::OutcomesResponse::default(),
+            ..InlineCluster::default()
         };
         let (name, address) = ("inline".to_owned(), "inline:1".to_owned());
         let member = Member { id: NODE, name, address, slots: SLOTS, level, ..Member::default() };

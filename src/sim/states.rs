@@ -1,7 +1,6 @@
 //! Records the state of every node at chosen times.
 
 use crate::world::{Instance, SimVoter, World};
-use hustings_core::election::RaftRole;
 use hustings_core::ids::{LogIndex, Term};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,12 +77,6 @@ fn status(instance: &Instance) -> &'static str {
 
 fn voter_state(voter: &SimVoter) -> VoterState {
     let view = voter.consensus.view();
-    let role = match view.role {
-        RaftRole::Follower => "follower",
-        RaftRole::Candidate => "candidate",
-        RaftRole::Leader => "leader",
-        RaftRole::Learner => "learner",
-    };
-    let (score, commit) = (voter.consensus.own_score(), view.applied.1);
+    let (role, score, commit) = (view.role.into_str(), voter.consensus.own_score(), view.applied.1);
     VoterState { role, term: view.term, score, last_log: view.last_log, commit }
 }

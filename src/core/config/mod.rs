@@ -5,7 +5,7 @@ mod declaration;
 mod distances;
 mod settings;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, within};
 use std::time::Duration;
 
 pub(crate) use choices::OutOfReach;
@@ -106,16 +106,7 @@ impl Config {
                 format!("unknown setting{}", did_you_mean(name, known)),
             ));
         };
-        if value.is_nan() || value < setting.min || value > setting.max {
-            return Err(Error::config(
-                name,
-                format!(
-                    "{value} is out of bounds; it must lie in [{}, {}]",
-                    setting.min, setting.max
-                ),
-            ));
-        }
-        (setting.set)(self, value);
+        (setting.set)(self, within(name, value, setting.min..=setting.max)?);
         Ok(())
     }
 

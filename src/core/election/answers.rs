@@ -52,18 +52,18 @@ impl Answers {
         term: Term,
         sets: &[Vec<NodeId>],
     ) -> Option<MonotonicTime> {
-        majority_time(sets, |voter| match voter == me {
-            true => Some(now),
-            false => self.voters.get(&voter).filter(|_| term == self.term).map(|known| known.sent),
-        })
+        let known = |voter| self.voters.get(&voter).filter(|_| term == self.term);
+        majority_time(sets, (me, now), |voter| known(voter).map(|known| known.sent))
     }
 }
 
-/// The latest time that a majority of each set has reached.
+/// The latest time that a majority of each set has reached. This node, `me`, has reached `now`.
 pub(crate) fn majority_time(
     sets: &[Vec<NodeId>],
+    (me, now): (NodeId, MonotonicTime),
     time_of: impl Fn(NodeId) -> Option<MonotonicTime>,
 ) -> Option<MonotonicTime> {
+    let time_of = |voter| if voter == me { Some(now) } else { time_of(voter) };
     let of_set = |set: &Vec<NodeId>| {
         let mut times: Vec<_> = set.iter().map(|voter| time_of(*voter)).collect();
         times.sort_unstable_by(|a, b| b.cmp(a));

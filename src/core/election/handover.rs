@@ -61,11 +61,7 @@ pub fn plan_handover(table: &Ranking, me: NodeId, live: impl Fn(NodeId) -> bool)
 /// Prevents a handover after every short peak of load.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stabiliser {
-    margin: f64,
-    floor: f64,
-    dwell: Duration,
-    cooldown: Duration,
-    doublings: usize,
+    config: ElectionConfig,
     led_since: Option<MonotonicTime>,
     worse_since: Option<MonotonicTime>,
     /// An early handover may go to any voter except these; `None`: no early handover.
@@ -77,14 +73,7 @@ pub(crate) struct Stabiliser {
 
 impl Stabiliser {
     pub(crate) fn new(config: &ElectionConfig) -> Self {
-        Stabiliser {
-            margin: config.handover_margin,
-            floor: config.handover_floor,
-            dwell: config.handover_dwell,
-            cooldown: config.handover_cooldown,
-            doublings: config.handover_doublings as usize,
-            ..Stabiliser::default()
-        }
+        Stabiliser { config: config.clone(), ..Stabiliser::default() }
     }
 
     pub(crate) fn on_leading(&mut self, now: MonotonicTime) {
@@ -95,7 +84,7 @@ impl Stabiliser {
     /// time, but neither a bad score of this leader nor a cool-down.
     pub(crate) fn allow_early_except(&mut self, these: BTreeSet<NodeId>) {
         // Without a floor a leader hands over soon anyway, because such a configuration has a short cool-down.
-        self.early_except = self.floor.is_finite().then_some(these);
+        self.early_except = self.config.handover_floor.is_finite().then_some(these);
     }
 
     pub(crate) fn on_following(&mut self) {
@@ -114,15 +103,15 @@ impl Stabiliser {
         let mine = table.row(me)?.score;
         let best = plan_handover(table, me, live)?;
         let theirs = table.row(best)?.score;
-        let better = theirs > mine && theirs - mine >= self.margin;
+        let better = theirs > mine && theirs - mine >= self.config.handover_margin;
         let may = self.early_except.as_ref().is_some_and(|these| !these.contains(&best));
         let early = may && now.since(led_since) < EARLY;
-        if !better || (mine >= self.floor && !early) {
+        if !better || (mine >= self.config.handover_floor && !early) {
             self.worse_since = None;
             return None;
         }
         let worse_since = *self.worse_since.get_or_insert(now);
-        let long_enough = now.since(worse_since) >= self.dwell;
+        let long_enough = now.since(worse_since) >= self.config.handover_dwell;
         if !long_enough || (!early && now.since(led_since) < self.rest(now)) {
             return None;
         }
@@ -140,11 +129,11 @@ impl Stabiliser {
     }
 
     fn note_yielded(&mut self, now: MonotonicTime) {
-        if self.yielded.len() > self.doublings {
+        if self.yielded.len() > self.config.handover_doublings as usize {
             self.yielded.pop_front();
         }
         self.yielded.push_back(now);
-        debug_assert!(self.yielded.len() <= self.doublings + 1);
+        debug_assert!(self.yielded.len() <= self.config.handover_doublings as usize + 1);
     }
 
     /// This node's handovers that still lengthen the cool-down.
@@ -153,7 +142,9 @@ impl Stabiliser {
     }
 
     fn rest(&self, now: MonotonicTime) -> Duration {
-        self.cooldown * (1 << (self.recent(now) + self.others_yielded).min(self.doublings))
+        let doublings =
+            (self.recent(now) + self.others_yielded).min(self.config.handover_doublings as usize);
+        self.config.handover_cooldown * (1 << doublings)
     }
 }
 

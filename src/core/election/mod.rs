@@ -81,7 +81,8 @@ const IDLE: Duration = Duration::from_millis(250);
 const MAX_PENDING: usize = 1_024;
 
 /// The role of this node, as Raft reports it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
 pub enum RaftRole {
     /// Also if no leader is known.
     #[default]

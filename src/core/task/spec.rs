@@ -249,9 +249,7 @@ impl TaskSpec {
 
     /// The size of the distinct blobs. A node holds them all in memory while it runs the task.
     pub fn blob_bytes(&self) -> u64 {
-        let distinct =
-            std::collections::BTreeMap::from_iter(self.blobs().map(|it| (it.id, it.size)));
-        distinct.into_values().fold(0, u64::saturating_add)
+        crate::state::values::distinct_bytes(self.blobs())
     }
 
     /// The blobs in the order of [`TaskSpec::blobs`], each with the field for its content. A node fills these fields

@@ -73,6 +73,7 @@ pub enum Notice {
     ToPlayedWorker(Effect),
 }
 
+#[derive(Default)]
 pub struct TestCluster {
     /// The scenario advances the time.
     pub now: MonotonicTime,
@@ -95,20 +96,7 @@ pub struct TestCluster {
 
 impl TestCluster {
     pub fn new(now: MonotonicTime, options: EngineOptions) -> Self {
-        TestCluster {
-            now,
-            options,
-            plays_workers: false,
-            nodes: BTreeMap::new(),
-            state: ClusterState::default(),
-            last_commit: now,
-            term: 0,
-            leader: None,
-            orphans: Vec::new(),
-            streams: BTreeMap::new(),
-            opened_streams: 0,
-            notices: VecDeque::new(),
-        }
+        TestCluster { now, options, last_commit: now, ..TestCluster::default() }
     }
 
     /// The scenario plays the workers: it gets their messages, and answers with [`Event::FromWorker`].

@@ -37,7 +37,7 @@ impl Delivery {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Stream {
     term: Term,
     /// `None` is the greeting.
@@ -132,15 +132,8 @@ impl TestCluster {
         self.opened_streams += 1;
         let id = StreamId { worker, leader, number: self.opened_streams };
         let is_linked = self.are_linked(leader, worker);
-        let stream = Stream {
-            term: self.node(leader).engine.scheduler().term(),
-            to_worker: VecDeque::new(),
-            to_leader: VecDeque::new(),
-            is_broken: false,
-            worker_knows: !is_linked,
-            leader_knows: false,
-        };
-        self.streams.insert(id, stream);
+        let term = self.node(leader).engine.scheduler().term();
+        self.streams.insert(id, Stream { term, worker_knows: !is_linked, ..Stream::default() });
         self.node_mut(leader).links.insert(worker, id);
         match is_linked {
             true => self.send_on(id, None),

@@ -4,6 +4,7 @@ use super::table::ValueTable;
 use super::{Stamp, ValueChange, ValueStatus};
 use crate::MonotonicTime;
 use crate::ids::{BlobId, BlobRef, LogIndex};
+use crate::sorted::set_membership;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ pub struct Copies {
     is_verified: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Held {
     size: u64,
     /// Uploads that count on this copy, and whose `Store` was not seen.
@@ -228,11 +229,7 @@ impl Copies {
     /// Compares one value with the table. If it is missing, it is fetched at `due`.
     fn review(&mut self, due: MonotonicTime, table: &ValueTable, id: BlobId) {
         let listed = table.on_voters(id);
-        if self.held.contains_key(&id) && listed.is_none() {
-            self.unlisted.insert(id);
-        } else {
-            self.unlisted.remove(&id);
-        }
+        set_membership(&mut self.unlisted, id, self.held.contains_key(&id) && listed.is_none());
         if let Some(missing) = self.missing.remove(&id) {
             self.missing_since.remove(&(missing.since, id));
             self.due.remove(&(missing.due, id));
@@ -249,11 +246,7 @@ impl Copies {
 
     fn insert(&mut self, blob: BlobRef) -> &mut Held {
         self.bytes += blob.size;
-        self.held.entry(blob.id).or_insert(Held {
-            size: blob.size,
-            promises: Vec::new(),
-            is_inherited: false,
-        })
+        self.held.entry(blob.id).or_insert(Held { size: blob.size, ..Held::default() })
     }
 
     fn remove(&mut self, id: BlobId) {

@@ -407,12 +407,8 @@ impl Worker {
             && let Some(assignment) = self.pop_next()
         {
             let (spec, attempt) = (&assignment.spec, (assignment.spec.id, assignment.token));
-            let running = Running {
-                needs: spec.needs.clone(),
-                share: spec.share(),
-                killed: false,
-                paused: false,
-            };
+            let running =
+                Running { needs: spec.needs.clone(), share: spec.share(), ..Running::plain(false) };
             self.count_slots(attempt, &running, true);
             if let Some(needs) = &running.needs {
                 self.taken.take(needs);

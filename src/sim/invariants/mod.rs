@@ -173,6 +173,7 @@ trait Promise: Send {
 }
 
 /// Passes each fact to all promises, and collects the violations.
+#[derive(Default)]
 pub(crate) struct Observer {
     /// Each with its name: `G1`, `G2` and so on.
     promises: Vec<(&'static str, Box<dyn Promise>)>,
@@ -187,14 +188,7 @@ pub(crate) struct Observer {
 impl Observer {
     /// `voters` is the first group.
     pub(crate) fn new(config: &Config, voters: BTreeSet<NodeId>) -> Self {
-        let mut observer = Observer {
-            promises: Vec::new(),
-            violations: Vec::new(),
-            facts: 0,
-            config: config.clone(),
-            replay: None,
-            has_true_clocks: true,
-        };
+        let mut observer = Observer { config: config.clone(), ..Observer::default() };
         observer.begin(voters, false);
         observer
     }
