@@ -553,7 +553,8 @@ fn check_offer(options: &NodeOptions) -> Result<()> {
     for (field, checked) in checked {
         checked.map_err(|problem| {
             // `Error::config` adds the field name; the problem has it already.
-            let problem = problem.trim_prefix(&format!("{field}: ")).to_owned();
+            let problem =
+                problem.strip_prefix(&format!("{field}: ")).unwrap_or(&problem).to_owned();
             Error::config(field, problem)
         })?;
     }

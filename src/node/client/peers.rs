@@ -129,7 +129,7 @@ impl Peers {
         let text = describe(status);
         let why = match status.code() {
             tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => {
-                Some(text.trim_prefix(NOT_ADMITTED))
+                Some(text.strip_prefix(NOT_ADMITTED).unwrap_or(&text))
             }
             _ => distrust_in(&text),
         };

@@ -89,7 +89,7 @@ pub(super) fn from_status(what: &str, address: &str, status: &tonic::Status) -> 
         }
         Code::DeadlineExceeded => Error::WaitTimeout { what: what.into(), waited: STATUS_TIMEOUT },
         Code::PermissionDenied | Code::Unauthenticated => {
-            let problem = problem.trim_prefix(NOT_ADMITTED);
+            let problem = problem.strip_prefix(NOT_ADMITTED).unwrap_or(&problem);
             Error::Auth { problem: format!("{address}: {problem}") }
         }
         _ => match distrust_in(&problem) {

@@ -9,6 +9,7 @@ use axum::response::sse::{Event, Sse};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use hyper::StatusCode;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -41,5 +42,5 @@ pub(super) fn stream(news: Option<BoxStream<'static, String>>, line: Arc<Line>) 
             }
         }
     });
-    Sse::new(ReceiverStream::new(taken).map(Ok::<_, !>)).into_response()
+    Sse::new(ReceiverStream::new(taken).map(Ok::<_, Infallible>)).into_response()
 }

@@ -15,6 +15,7 @@ use hyper::service::{Service, service_fn};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -105,7 +106,7 @@ async fn converse(socket: TcpStream, site: Site, names: Names) {
                 Ok(answer) => answer.await?,
                 Err(refused) => answer::refusal(refused),
             };
-            Ok::<_, !>((GUARDS, answer).into_response())
+            Ok::<_, Infallible>((GUARDS, answer).into_response())
         }
     });
     let mut http = http1::Builder::new();

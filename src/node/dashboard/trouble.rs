@@ -267,7 +267,9 @@ fn failure(task: &FailedTask) -> Option<&hustings_core::proto::Failure> {
 /// The error in one line; the cluster's own words in any case.
 fn error_of(task: &FailedTask, texts: Texts) -> String {
     match failure(task) {
-        Some(it) if texts == Texts::Classes => it.type_name.trim_prefix("builtins.").to_owned(),
+        Some(it) if texts == Texts::Classes => {
+            it.type_name.trim_start_matches("builtins.").to_owned()
+        }
         // The place of a crash is part of its traceback.
         None if texts == Texts::Classes => {
             task.error.split(" in ").next().unwrap_or_default().to_owned()

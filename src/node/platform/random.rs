@@ -3,6 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
@@ -56,17 +57,17 @@ fn unseeded() -> u64 {
 pub struct Randomness;
 
 impl TryRng for Randomness {
-    type Error = !;
+    type Error = Infallible;
 
-    fn try_next_u32(&mut self) -> Result<u32, !> {
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
         Ok((random_u64() >> 32) as u32)
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, !> {
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
         Ok(random_u64())
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         for chunk in bytes.chunks_mut(8) {
             let random = random_u64().to_le_bytes();
             chunk.copy_from_slice(&random[..chunk.len()]);
