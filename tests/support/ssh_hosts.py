@@ -98,7 +98,11 @@ class SshHosts:
         ]
         sshd = ["/usr/sbin/sshd", "-D", "-e", "-f", "/dev/null", "-h", f"{self.folder}/host_key"]
         sshd += [word for option in options for word in ("-o", option)]
-        hide = "".join(f"mount -t tmpfs none {shlex.quote(str(x))}; " for x in self._hidden)
+        # The Python of .ci/run lies in the checkout, and must stay visible.
+        python, kept = shlex.quote(sys.base_prefix), self.folder / "python"
+        hide = f"mkdir -p {kept}; mount --rbind {python} {kept}; "
+        hide += "".join(f"mount -t tmpfs none {shlex.quote(str(x))}; " for x in self._hidden)
+        hide += f"mkdir -p {python}; mount --move {kept} {python}; "
         hide += f"mount --bind {accounts} /etc/passwd; "
         # The shell stays as the first process, which reaps orphans.
         script = f"cd /; hostname {name}; {hide}{shlex.join(sshd)} & wait"
