@@ -7,6 +7,7 @@ use hustings_core::error::Error;
 use hustings_core::ids::TaskId;
 use hustings_core::state::command::FunctionSource;
 use hustings_node::client::{Client, ClientOptions, Upload};
+use hustings_node::dashboard::Endpoint;
 use hustings_node::tls::{Role, Tls};
 use hustings_node::{Entry, Node, NodeOptions};
 use std::fs;
@@ -145,7 +146,7 @@ async fn a_node_starts_although_the_certificate_of_its_page_has_expired() {
     let page = issue_for(&ca, &place.at("page"), Role::Client, "page", Duration::from_secs(1));
     for_condition("the page's expiry", async || Tls::open(&page).err()).await;
     let mut options = secret(&issue(&ca, &place, Role::Peer, "a"), "a");
-    options.endpoints.page = Some(("127.0.0.1:0".to_owned(), false).into());
+    options.endpoints.page = Some(Endpoint { listen: "127.0.0.1:0".into(), open: false });
     options.endpoints.page_tls = Some(page);
     let node = Node::bind(options).await.unwrap();
     node.enter(Entry { founders: vec![node.address().to_owned()], ..Entry::default() }).unwrap();
@@ -166,7 +167,7 @@ async fn a_voter_is_not_ready_while_its_certificate_has_expired() {
     let ca = authority(&place);
     let short = issue_for(&ca, &place.at("a"), Role::Peer, "a", Duration::from_secs(5));
     let mut options = secret(&short, "a");
-    options.endpoints.metrics = Some(("127.0.0.1:0".to_owned(), false).into());
+    options.endpoints.metrics = Some(Endpoint { listen: "127.0.0.1:0".into(), open: false });
     let node = Node::bind(options).await.unwrap();
     node.enter(Entry { founders: vec![node.address().to_owned()], ..Entry::default() }).unwrap();
     let answers = async |status: &str, text: &str| {
