@@ -40,6 +40,12 @@ struct Pace {
     counted: Duration,
 }
 
+impl Default for Clock {
+    fn default() -> Self {
+        Clock::start()
+    }
+}
+
 impl Clock {
     /// A clock that starts now.
     pub fn start() -> Self {

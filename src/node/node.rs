@@ -404,7 +404,7 @@ impl Node {
     /// Cuts this node's links to `others` in both directions, and repairs all other links.
     pub fn isolate(&self, others: Vec<NodeId>) -> Result<()> {
         let parts = self.parts();
-        let links = parts.node.injector.table();
+        let links = &parts.node.injector.table;
         links.heal();
         links.partition(&[vec![self.id()], others])
     }

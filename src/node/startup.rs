@@ -165,7 +165,7 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     let dialler = Dialler::new(listeners.tls.clone()).allowing(listeners.users.clone());
     let peers = Arc::new(GrpcRaftTransport::new(me.id, message_bytes, dialler.clone()));
     let injector = FaultInjector::new(me.id, Arc::default());
-    let behind = Arc::new(FaultyRaftTransport::new(peers.clone(), injector.clone()));
+    let behind = Arc::new(FaultyRaftTransport { inner: peers.clone(), injector: injector.clone() });
     let consensus = match options.may_vote {
         true => {
             let stores = stores.clone();

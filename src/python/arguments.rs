@@ -16,11 +16,10 @@ use std::time::Duration;
 
 /// Builds a schedule from its task, the encoded arguments and `pace`: the other fields of `Schedule` in `proto/`, as
 /// JSON.
-pub(super) fn parse_schedule(task: TaskSpec, payload: &[u8], pace: &str) -> PyResult<Schedule> {
+pub(super) fn parse_schedule(task: TaskSpec, pace: &str) -> PyResult<Schedule> {
     let schedule: Schedule = serde_json::from_str(pace)
         .map_err(|error| errors::config("schedule", format!("{pace}: {error}")))?;
-    let payload = Bytes::copy_from_slice(payload);
-    Ok(Schedule { task: Some(TaskSpec { payload, ..task }), ..schedule })
+    Ok(Schedule { task: Some(task), ..schedule })
 }
 
 /// Builds a function's source from two keyword arguments, of which exactly one must be given.

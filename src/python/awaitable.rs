@@ -71,7 +71,7 @@ impl Process {
         future: impl Future<Output = Result<T, Error>> + Send + 'static,
         convert: Convert<T>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let _inside = self.handle().enter();
+        let _inside = self.handle.enter();
         generic::future_into_py::<Here, _, _>(py, async move {
             Ok(Answer { result: future.await, convert })
         })

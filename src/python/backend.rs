@@ -92,8 +92,9 @@ impl Backend for Connected {
         };
         match waits {
             true => self.0.ask(cancel),
-            false => Python::attach(process)
-                .map(|it| drop(spawn_on(it.handle(), cancel(self.0.clone())))),
+            false => {
+                Python::attach(process).map(|it| drop(spawn_on(&it.handle, cancel(self.0.clone()))))
+            }
         }
     }
 

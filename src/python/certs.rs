@@ -19,7 +19,7 @@ fn told<T: Send>(py: Python<'_>, work: impl FnOnce() -> Result<T> + Send) -> PyR
 pub(super) fn certs_init(py: Python<'_>, folder: PathBuf) -> PyResult<(String, String)> {
     told(py, || {
         let made = Authority::create(&folder)?;
-        Ok((made.cluster().to_owned(), hex(&made.fingerprint())))
+        Ok((made.cluster.clone(), hex(&made.fingerprint())))
     })
 }
 

@@ -134,15 +134,10 @@ type RetriedTask = (Option<String>, Option<String>, String, Vec<String>, u32, Ve
 /// A connection to a cluster. Follows the leader, reconnects, and sends or follows tasks again after a failure.
 #[pyclass(frozen, weakref, module = "hustings._core")]
 pub(super) struct Client {
-    home: Arc<Home>,
+    pub(super) home: Arc<Home>,
 }
 
 impl Client {
-    /// A client for a cluster in this process.
-    pub(super) fn of(home: Arc<Home>) -> Self {
-        Client { home }
-    }
-
     fn with_home(py: Python<'_>, client: client::Client, allow_pickle: bool) -> PyResult<Self> {
         let process = process(py)?;
         let resolver = process.resolver.clone();
@@ -202,7 +197,7 @@ impl Client {
 
     /// A new client with the same options, which connects in the background. Works in a forked child too.
     fn reopen(&self, py: Python<'_>, addresses: Vec<String>) -> PyResult<Self> {
-        let _inside = process(py)?.handle().enter();
+        let _inside = process(py)?.handle.enter();
         let client = self.home.client.reopen(&addresses).map_err(raise)?;
         Client::with_home(py, client, self.home.allow_pickle)
     }
@@ -901,8 +896,7 @@ impl Call {
             (TaskSpec { checksummed_result: false, ..self.task.clone() }, Attachments::default());
         self.attach(&payload, &mut task, &mut attachments, true)?;
         self.home.backend.upload(&task, &attachments, true)?;
-        let payload = task.payload.clone();
-        let schedule = parse_schedule(task, &payload, pace)?;
+        let schedule = parse_schedule(task, pace)?;
         self.home.backend.change_schedule(ScheduleChange::Put(schedule), timeout.0)
     }
 

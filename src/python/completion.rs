@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// Returns futures as they finish.
 #[pyclass(frozen, module = "hustings._core")]
+#[derive(Default)]
 pub(super) struct CompletionQueue {
     queue: client::CompletionQueue,
     futures: Mutex<BTreeMap<usize, Py<Future>>>,
@@ -29,14 +30,7 @@ pub(super) struct CompletionQueue {
 impl CompletionQueue {
     #[new]
     fn new(futures: &Bound<'_, PyAny>) -> PyResult<Self> {
-        let made = CompletionQueue {
-            queue: client::CompletionQueue::default(),
-            futures: Mutex::default(),
-            added: AtomicUsize::new(0),
-            remaining: AtomicUsize::new(0),
-            generation: generation(),
-            backend: OnceLock::new(),
-        };
+        let made = CompletionQueue { generation: generation(), ..Default::default() };
         futures.try_iter()?.try_for_each(|future| made.add(future?.extract()?))?;
         Ok(made)
     }

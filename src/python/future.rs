@@ -417,13 +417,8 @@ impl Future {
         #[pyo3(from_py_with = seconds)] timeout: f64,
         steps: u32,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let arguments = (
-            Client::of(self.home.clone()),
-            self.known_id(),
-            timeout,
-            steps,
-            self.home.allow_pickle,
-        );
+        let client = Client { home: self.home.clone() };
+        let arguments = (client, self.known_id(), timeout, steps, self.home.allow_pickle);
         py.import("hustings._client.insight.description")?.call_method1("describe", arguments)
     }
 
@@ -433,7 +428,7 @@ impl Future {
         slf: &Bound<'py, Self>,
         #[pyo3(from_py_with = seconds)] timeout: f64,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let client = Client::of(slf.get().home.clone());
+        let client = Client { home: slf.get().home.clone() };
         slf.py().import("hustings._client.latest")?.call_method1("latest", (slf, client, timeout))
     }
 
@@ -456,7 +451,7 @@ impl Future {
             return Err(raise(Error::config("stack", "an inline cluster has no runners")));
         }
         py.import("hustings._client.insight.stack")?
-            .call_method1("take", (Client::of(self.home.clone()), self.known_id(), timeout))
+            .call_method1("take", (Client { home: self.home.clone() }, self.known_id(), timeout))
     }
 
     /// The history of the task: a list of `TaskEvent`.

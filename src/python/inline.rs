@@ -231,7 +231,7 @@ impl InlineCluster {
 
     /// The client of this cluster.
     fn client(&self) -> Client {
-        Client::of(self.home.clone())
+        Client { home: self.home.clone() }
     }
 
     /// Sets the object that runs the tasks. `None`: the cluster is closed and accepts no more tasks.

@@ -30,84 +30,72 @@ pub(super) type Answer = (&'static str, Vec<JournalEntry>, u8);
 /// A step, a sleep or a wait, as the cluster has it.
 #[pyclass(frozen, module = "hustings._core")]
 pub(super) struct JournalEntry {
-    pub(super) home: Arc<Home>,
-    pub(super) task: TaskId,
-    pub(super) entry: pb::StepResult,
+    home: Arc<Home>,
+    task: TaskId,
+    value: Option<pb::Payload>,
+    /// Empty for a step that is known by its number.
+    #[pyo3(get)]
+    key: Bytes,
+    #[pyo3(get)]
+    number: u32,
+    #[pyo3(get)]
+    name: String,
+    #[pyo3(get)]
+    position: u64,
+    #[pyo3(get)]
+    order: u32,
+    #[pyo3(get)]
+    cancelled_ms: u64,
+    #[pyo3(get)]
+    call: Bytes,
+    #[pyo3(get)]
+    child: Bytes,
+    #[pyo3(get)]
+    is_cleaning_up: bool,
+    #[pyo3(get)]
+    code_versions: Vec<u64>,
+    /// The time that is left of an open sleep or wait.
+    #[pyo3(get)]
+    left_ms: Option<u64>,
+    /// Steps that have ended are `returned` or `raised`.
+    #[pyo3(get)]
+    state: &'static str,
 }
 
 impl JournalEntry {
+    pub(super) fn new(home: Arc<Home>, task: TaskId, entry: pb::StepResult) -> Self {
+        let step = if entry.raised { "raised" } else { "returned" };
+        JournalEntry {
+            home,
+            task,
+            state: if entry.state() == EntryState::Unspecified {
+                step
+            } else {
+                entry.state().into()
+            },
+            value: entry.value,
+            key: entry.key,
+            number: entry.number,
+            name: entry.name,
+            position: entry.position,
+            order: entry.order,
+            cancelled_ms: entry.cancelled_ms,
+            call: entry.call,
+            child: entry.child,
+            is_cleaning_up: entry.is_cleaning_up,
+            code_versions: entry.code_versions,
+            left_ms: entry.until_ms,
+        }
+    }
+
     fn value(&self) -> PyResult<&pb::Payload> {
         let missing = || errors::config("step", "the answer has no value");
-        self.entry.value.as_ref().ok_or_else(missing)
+        self.value.as_ref().ok_or_else(missing)
     }
 }
 
 #[pymethods]
 impl JournalEntry {
-    /// Empty for a step that is known by its number.
-    #[getter]
-    fn key(&self) -> &[u8] {
-        &self.entry.key
-    }
-
-    #[getter]
-    fn number(&self) -> u32 {
-        self.entry.number
-    }
-
-    #[getter]
-    fn name(&self) -> &str {
-        &self.entry.name
-    }
-
-    #[getter]
-    fn position(&self) -> u64 {
-        self.entry.position
-    }
-
-    #[getter]
-    fn order(&self) -> u32 {
-        self.entry.order
-    }
-
-    #[getter]
-    fn cancelled_ms(&self) -> u64 {
-        self.entry.cancelled_ms
-    }
-
-    #[getter]
-    fn call(&self) -> &[u8] {
-        &self.entry.call
-    }
-
-    #[getter]
-    fn child(&self) -> &[u8] {
-        &self.entry.child
-    }
-
-    #[getter]
-    fn is_cleaning_up(&self) -> bool {
-        self.entry.is_cleaning_up
-    }
-
-    #[getter]
-    fn code_versions(&self) -> Vec<u64> {
-        self.entry.code_versions.clone()
-    }
-
-    /// The time that is left of an open sleep or wait.
-    #[getter]
-    fn left_ms(&self) -> Option<u64> {
-        self.entry.until_ms
-    }
-
-    /// Steps that have ended are `returned` or `raised`.
-    #[getter]
-    fn state(&self) -> &'static str {
-        let step = if self.entry.raised { "raised" } else { "returned" };
-        if self.entry.state() == EntryState::Unspecified { step } else { self.entry.state().into() }
-    }
-
     #[getter]
     fn codec<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         let codec = Codec::from_proto(self.value()?.codec);
@@ -171,11 +159,11 @@ pub(super) fn send(
             ));
         }
         let stored = std::mem::take(&mut answer.steps).into_iter();
-        entries.extend(stored.map(|entry| JournalEntry { home: home.clone(), task, entry }));
+        entries.extend(stored.map(|entry| JournalEntry::new(home.clone(), task, entry)));
         let Some(last) = entries.last().filter(|_| answer.more) else {
             return Ok(("live", entries, answer));
         };
-        (request.from, request.after_key) = (last.entry.number + 1, last.entry.key.clone());
+        (request.from, request.after_key) = (last.number + 1, last.key.clone());
     }
 }
 

@@ -38,6 +38,7 @@ type Requests = (u64, Vec<String>);
 /// A node: elections, scheduling and runners, all native. `hustings.Node` is its documented interface.
 #[pyclass(frozen, weakref, module = "hustings._core")]
 pub(super) struct Node {
+    #[pyo3(get)]
     name: String,
     generation: u32,
     /// Taken by `bind`.
@@ -140,8 +141,9 @@ impl Node {
         let invalid = |problem: String| errors::config("schedule", problem);
         let task: TaskSpec = serde_json::from_str(options).map_err(|e| invalid(e.to_string()))?;
         let codec = parse_codec(codec)?.to_proto();
-        let task = TaskSpec { function_name: name, codec, ..task };
-        let schedule = Schedule::from_proto(parse_schedule(task, payload, pace)?);
+        let task =
+            TaskSpec { function_name: name, codec, payload: payload.to_vec().into(), ..task };
+        let schedule = Schedule::from_proto(parse_schedule(task, pace)?);
         let schedule = schedule.map_err(invalid)?;
         match self.running.get() {
             Some(running) => running.declare(schedule).map_err(raise),
@@ -473,11 +475,6 @@ impl Node {
     #[getter]
     fn http_address(&self) -> Option<String> {
         self.running.get()?.served().page.clone()
-    }
-
-    #[getter]
-    fn name(&self) -> &str {
-        &self.name
     }
 
     #[getter]

@@ -12,7 +12,6 @@ use hustings_node::storage::backup::{self, Summary};
 use hustings_node::storage::disk::Disk;
 use hustings_node::storage::folder::Folder;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -66,7 +65,6 @@ pub(super) fn summary_dict(py: Python<'_>, summary: Summary) -> PyResult<Dict<'_
 }
 
 pub(super) fn survey_dict(py: Python<'_>, survey: Survey) -> PyResult<Dict<'_>> {
-    let dict = PyDict::new(py);
     let (mut silent, mut chosen) = (Vec::new(), None);
     let word = match survey.diagnosis {
         Diagnosis::Led => "led",
@@ -96,10 +94,8 @@ pub(super) fn survey_dict(py: Python<'_>, survey: Survey) -> PyResult<Dict<'_>> 
             is_survivor: Some(standing.node) == chosen,
         }))
     });
-    dict.set_item("diagnosis", word)?;
-    dict.set_item("silent", silent)?;
-    dict.set_item("nodes", nodes.collect::<PyResult<Vec<_>>>()?)?;
-    Ok(dict)
+    let nodes = nodes.collect::<PyResult<Vec<_>>>()?;
+    Ok(dict!(py, survey => { diagnosis: word, silent: silent, nodes: nodes, }))
 }
 
 fn parse(text: &str) -> Result<ClusterId> {

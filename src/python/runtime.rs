@@ -43,7 +43,8 @@ pub(super) trait Live: Send + Sync {
 /// The native state of this process.
 pub(super) struct Process {
     runtime: Mutex<Option<Runtime>>,
-    handle: Handle,
+    /// The runtime, to spawn async tasks.
+    pub handle: Handle,
     pub resolver: Arc<Resolver>,
     logs: LogThread,
     live: Mutex<Vec<Weak<dyn Live>>>,
@@ -189,11 +190,6 @@ pub(super) fn watch_forks() {
 }
 
 impl Process {
-    /// The runtime, to spawn async tasks.
-    pub(crate) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-
     /// Closes `live` at shutdown, if it still exists.
     pub(crate) fn register(&self, live: Arc<dyn Live>) {
         let mut list = lock(&self.live);

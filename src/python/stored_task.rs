@@ -120,11 +120,8 @@ impl StoredTask {
     /// The id of its workflow's run, whether that has stable digests, the entries, and its feature level.
     fn journal(&self) -> (Bytes, bool, Vec<JournalEntry>, u32) {
         let (stored, task) = (&self.stored, self.assignment.spec.id);
-        let entries = stored.entries.iter().cloned().map(|entry| JournalEntry {
-            home: self.home.clone(),
-            task,
-            entry,
-        });
+        let entries =
+            stored.entries.iter().map(|it| JournalEntry::new(self.home.clone(), task, it.clone()));
         (stored.run.clone(), stored.stable_digests, entries.collect(), stored.run_level)
     }
 }

@@ -32,7 +32,7 @@ impl ItemReader {
         future.check()?;
         let (home, handle) = (future.home.clone(), future.handle.clone());
         let process = process(py)?;
-        let _inside = process.handle().enter();
+        let _inside = process.handle.enter();
         let reader = home.client.read(handle).map_err(raise)?;
         Ok(ItemReader { reader: Resident::new(reader), home, attempt: AtomicU32::new(0) })
     }

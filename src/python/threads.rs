@@ -167,7 +167,7 @@ impl ThreadSeat {
     /// The number of the present attempt; 0 if there is none.
     #[getter]
     fn seq(&self) -> u64 {
-        lock(&self.work).as_ref().map_or(0, |work| work.seq())
+        lock(&self.work).as_ref().map_or(0, |work| work.seq)
     }
 
     /// Registers the calling thread: `thread` is Python's id for it, `native` the system's.
@@ -193,7 +193,7 @@ impl ThreadSeat {
 
     /// The function of the present attempt.
     fn function(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let work = lock(&self.work).as_ref().map(|work| (work.function(), work.seq()));
+        let work = lock(&self.work).as_ref().map(|work| (work.function(), work.seq));
         let (function, seq) = work.ok_or_else(|| PyRuntimeError::new_err("no attempt is here"))?;
         if let Some(known) = self.shared.known(py, &function) {
             return Ok(known);
@@ -241,7 +241,7 @@ impl ThreadSeat {
     /// Ends the attempt.
     fn end(&self, answer: Answer<'_>) -> PyResult<()> {
         let Some(work) = lock(&self.work).take() else { return Ok(()) };
-        let seq = work.seq();
+        let seq = work.seq;
         let loaded = !self.failed_to_load.swap(false, Ordering::Relaxed);
         let limit = self.shared.payload_limit;
         let spec = work.assignment().spec.clone();
@@ -283,7 +283,7 @@ impl ThreadSeat {
         let work = lock(&self.work);
         let work = work.as_ref()?;
         let token = work.assignment().token;
-        fencing_token.is_none_or(|asked| asked == token.0).then_some(work.seq())
+        fencing_token.is_none_or(|asked| asked == token.0).then_some(work.seq)
     }
 
     fn is_unwanted(&self, fencing_token: Option<u64>, why: Interrupt) -> bool {

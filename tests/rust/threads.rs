@@ -58,7 +58,7 @@ impl Stage {
     fn play(&self, seat: &ThreadSlot, work: &Work) {
         let value = match &*work.assignment().spec.payload {
             b"heed" => {
-                self.wait(|state| state.interrupts.iter().any(|(seq, _)| *seq == work.seq()));
+                self.wait(|state| state.interrupts.iter().any(|(seq, _)| *seq == work.seq));
                 b"heeded"
             }
             b"hold" => {
@@ -68,7 +68,7 @@ impl Stage {
             other => other,
         };
         seat.end(
-            work.seq(),
+            work.seq,
             &RunResult::Value { codec: Codec::Json, body: value },
             Default::default(),
         );

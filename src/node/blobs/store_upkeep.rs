@@ -118,9 +118,7 @@ impl Values {
             if given_up > 0 || lost > was_lost || !self.leads() {
                 (list_at, pause) = (now, FIRST_LISTING);
             }
-            let Some((store, cluster)) =
-                self.store.as_ref().zip(self.cluster()).filter(|_| self.leads())
-            else {
+            let Some((store, cluster)) = self.target_as_leader() else {
                 lock(&self.to_review).clear();
                 continue;
             };

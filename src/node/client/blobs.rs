@@ -122,7 +122,7 @@ impl Client {
 
 impl Shared {
     pub(super) fn blob_peer<'a>(&'a self, address: &'a str) -> BlobPeer<'a> {
-        BlobPeer { dialler: self.peers.dialler(), address, cluster: &NO_CLUSTER, node: NodeId(0) }
+        BlobPeer { dialler: &self.peers.dialler, address, cluster: &NO_CLUSTER, node: NodeId(0) }
     }
 
     /// Sends a value to the external store if this process reaches it, and else to the node.
@@ -217,7 +217,7 @@ impl Shared {
                     Err(_) => problem = format!("{address} did not take it"),
                 }
             }
-            self.peers.dialler().check_expiry()?;
+            self.peers.dialler.check_expiry()?;
             if clock.now() >= answered.after(patience) {
                 return Err(Error::NoQuorum {
                     detail: format!("waited for the arguments; {problem}"),
@@ -266,7 +266,7 @@ async fn fetch(shared: &Arc<Shared>, blob: BlobRef, task: &str) -> Result<Bytes>
                     Err(_) => doubted = clock.now(),
                 }
             }
-            shared.peers.dialler().check_expiry()?;
+            shared.peers.dialler.check_expiry()?;
             // No node has had the value for long, so the leader's verdict need not be awaited.
             if clock.now().since(doubted) > PATIENCE {
                 return Err(Error::ValueLost { task: task.into() });

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// Runs until the client closes.
 pub(super) async fn follow(shared: Arc<Shared>) {
-    let Some(tls) = shared.peers.dialler().tls() else { return };
+    let Some(tls) = shared.peers.dialler.tls() else { return };
     let (mut log, mut shown) = (ConditionLog::default(), tls.current().shown.clone());
     loop {
         log.tell(shared.clock.now(), &tls.conditions());
@@ -28,7 +28,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
 impl Shared {
     /// The error when no leader answers. A client whose certificate has expired cannot tell whether there is one.
     pub(super) fn no_quorum(&self, detail: &str) -> Error {
-        let expired = self.peers.dialler().check_expiry().err();
+        let expired = self.peers.dialler.check_expiry().err();
         expired.unwrap_or_else(|| super::refused::no_quorum(detail))
     }
 }

@@ -121,7 +121,7 @@ async fn hear_outcomes(
     mut grpc: Grpc,
     ids: Request<ReceiverStream<OutcomesRequest>>,
 ) -> End {
-    let paths = &shared.peers.dialler().paths;
+    let paths = &shared.peers.dialler.paths;
     match paths.limit(&target.address, OPEN_TIMEOUT, grpc.outcomes(ids)).await {
         Ok(Ok(response)) => hear(shared, "Outcomes", response.into_inner(), Event::Outcomes).await,
         Ok(Err(status)) => ended(shared, &status),

@@ -87,7 +87,7 @@ impl Client {
             let answers = peers.ask_all().await;
             let is_gathering = answers.0.as_ref().is_some_and(|leader| leader.status.is_gathering);
             // The limit for a leader that has never answered may be too short. The others show how slow the paths are.
-            let ways = answers.1.iter().map(|other| peers.dialler().way(&other.address));
+            let ways = answers.1.iter().map(|other| peers.dialler.paths.way(&other.address));
             let most = match answers.0.is_none() && names_leader(&answers.1) {
                 true => ways.max().unwrap_or_default(),
                 false if is_gathering => patience.min(GATHERING),

@@ -29,7 +29,7 @@ impl DropReport {
 impl Client {
     /// The program has read the result, or has given it to another task.
     pub fn note_used(&self, handle: &Handle) {
-        if handle.is_own() && handle.may_be_large() {
+        if handle.own && handle.may_be_large() {
             self.watch_drop(handle);
         }
     }

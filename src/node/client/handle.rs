@@ -109,7 +109,7 @@ struct Details {
 pub struct Handle {
     id: TaskId,
     /// True if this client submitted the task.
-    own: bool,
+    pub(super) own: bool,
     joined: OnceLock<TaskId>,
     accepted: AtomicU8,
     /// The flags above, about the outcome.
@@ -171,10 +171,6 @@ impl Drop for Handle {
 }
 
 impl Handle {
-    pub(super) fn is_own(&self) -> bool {
-        self.own
-    }
-
     /// True if the task has ended and the cluster stores its outcome.
     pub(super) fn has_outcome(&self) -> bool {
         matches!(self.settled(), Some(Settled::Outcome { .. }))

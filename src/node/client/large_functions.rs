@@ -20,17 +20,12 @@ pub const INLINE_FUNCTION: usize = 16 << 10;
 const MAX_KEPT: u64 = 512 << 20;
 
 /// The large functions that a client has uploaded, with the time of their last use.
+#[derive(Default)]
 pub(super) struct LargeFunctions {
     clock: Clock,
     bodies: Mutex<HashMap<FunctionHash, (MonotonicTime, Upload)>>,
     /// False for most clients; then a submit skips the lock.
     any: AtomicBool,
-}
-
-impl Default for LargeFunctions {
-    fn default() -> Self {
-        LargeFunctions { clock: Clock::start(), bodies: Mutex::default(), any: false.into() }
-    }
 }
 
 impl LargeFunctions {

@@ -239,7 +239,7 @@ impl Shared {
         let (trouble, timeout) = (lock(&self.contact).trouble.clone(), self.options.timeout);
         let asked = addresses.join(", ");
         let detail = format!("no node answered within {timeout:?} at {asked}; {trouble}");
-        self.peers.dialler().check_expiry().err().unwrap_or(Error::NoQuorum { detail })
+        self.peers.dialler.check_expiry().err().unwrap_or(Error::NoQuorum { detail })
     }
 }
 
@@ -401,7 +401,7 @@ impl Client {
 
     /// The script reads an outcome. The cluster may drop read outcomes first when it needs space.
     pub fn note_read(&self, handle: &Handle) {
-        if !handle.mark_read() || !handle.is_own() || !handle.has_outcome() {
+        if !handle.mark_read() || !handle.own || !handle.has_outcome() {
             return;
         }
         self.note_used(handle);
@@ -456,7 +456,7 @@ impl Client {
     /// The error of this client's certificate, if that has expired and no leader is in reach.
     pub fn locked_out(&self) -> Option<Error> {
         let is_led = self.connected_to().is_some() && self.leaderless().is_none();
-        self.shared.peers.dialler().check_expiry().err().filter(|_| !is_led)
+        self.shared.peers.dialler.check_expiry().err().filter(|_| !is_led)
     }
 
     /// Replaces the addresses that were given at the start, for a cluster whose nodes move.

@@ -48,10 +48,11 @@ const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
 /// Known addresses and the channels to them.
+#[derive(Default)]
 pub(super) struct Peers {
     /// The addresses that the user gave.
     seeds: Mutex<Vec<String>>,
-    dialler: Dialler,
+    pub(super) dialler: Dialler,
     known: Mutex<Known>,
     channels: Mutex<HashMap<String, Grpc>>,
     /// Nodes that refuse this client, with the reason.
@@ -77,16 +78,7 @@ struct Known {
 impl Peers {
     pub(crate) fn new(seeds: Vec<String>, dialler: Dialler) -> Self {
         dialler.routes().give(&seeds);
-        Peers {
-            seeds: Mutex::new(seeds),
-            dialler,
-            known: Mutex::default(),
-            channels: Mutex::default(),
-            refusals: Mutex::default(),
-            refused: Notify::new(),
-            leader_changes: LeaderChanges::default(),
-            clock: Clock::start(),
-        }
+        Peers { seeds: Mutex::new(seeds), dialler, ..Default::default() }
     }
 
     /// Replaces the addresses that the user gave.
@@ -97,10 +89,6 @@ impl Peers {
 
     pub(crate) fn seeds(&self) -> Vec<String> {
         lock(&self.seeds).clone()
-    }
-
-    pub(crate) fn dialler(&self) -> &Dialler {
-        &self.dialler
     }
 
     /// The error of a node that refuses this client or that this client does not trust.
@@ -246,7 +234,7 @@ impl Peers {
             // If two members claim an address, a voter has it.
             members.sort_by_key(|member| member.voter);
             let names = members.iter().map(|it| (it.address.clone(), it.name.as_str().into()));
-            self.dialler.routes().name(names.collect());
+            self.dialler.routes().names = names.collect();
         }
         if !status.leader_address.is_empty() {
             known.leader = Some(status.leader_address.clone());
@@ -335,15 +323,7 @@ impl Peers {
     }
 
     /// The status of the node at `address`, of whichever cluster it is.
-    pub(crate) async fn any_status(
-        &self,
-        address: &str,
-        most: Duration,
-    ) -> Result<StatusResponse, String> {
-        self.call_status(address, proto::StatusRequest::default(), most).await
-    }
-
-    async fn call_status(
+    pub(super) async fn call_status(
         &self,
         address: &str,
         question: proto::StatusRequest,

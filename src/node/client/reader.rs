@@ -430,8 +430,7 @@ impl Way {
                 peers.grpc(address).map_err(invalid)?
             }
         };
-        if let Ok(answer) =
-            peers.dialler().paths.limit(address, patience, grpc.pull(question)).await
+        if let Ok(answer) = peers.dialler.paths.limit(address, patience, grpc.pull(question)).await
         {
             self.is_connecting &= answer.is_err();
             return answer.map(tonic::Response::into_inner);

@@ -36,8 +36,9 @@ impl Client {
         let mut standings = BTreeMap::<String, Standing>::new();
         while !next.is_empty() {
             asked.extend(next.iter().cloned());
-            let ask =
-                |address: String| async { (peers.any_status(&address, ANSWER).await, address) };
+            let ask = |address: String| async {
+                (peers.call_status(&address, Default::default(), ANSWER).await, address)
+            };
             let answers = futures::future::join_all(std::mem::take(&mut next).into_iter().map(ask));
             for (status, address) in answers.await {
                 let Ok(status) = status else { continue };

@@ -121,7 +121,7 @@ async fn call(id: NodeId, Worker { name, address, .. }: &Worker, dialler: &Diall
     if relayed_node(address).is_some() {
         return Sign::Silent;
     }
-    let most = ANSWER + dialler.way(address);
+    let most = ANSWER + dialler.paths.way(address);
     match tokio::time::timeout(most, refusals::connect(address)).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Sign::Resolved,

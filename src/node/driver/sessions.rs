@@ -127,12 +127,7 @@ impl Sessions {
         }
     }
 
-    pub(crate) fn open_outcomes(
-        &mut self,
-        id: SessionId,
-        stream: u64,
-        outbox: Outbox<pb::OutcomesResponse>,
-    ) {
+    pub(crate) fn open_outcomes(&mut self, id: SessionId, stream: u64, outbox: OutcomesOutbox) {
         let session = self.open.entry(id).or_default();
         let before = session.outcomes.replace((stream, outbox));
         end(before.filter(|(old, _)| *old != stream), replaced());

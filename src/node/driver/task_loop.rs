@@ -330,7 +330,7 @@ impl TaskLoop {
         let follows_voters = matches!(event, Event::VotersChanged { .. });
         if let Event::Applied { index, changes } = &event {
             self.follow_values(*index, changes);
-            if self.history.is_logged() && self.engine.scheduler().leads() {
+            if self.history.aloud && self.engine.scheduler().leads() {
                 crate::log::assignments::log(changes);
             }
         } else if let Event::AttemptEnded(Ended { report: Report::NotLoaded(why), .. }) = &event {
@@ -346,10 +346,6 @@ impl TaskLoop {
         if follows_voters {
             self.follow_membership();
         }
-        self.perform_effects();
-    }
-
-    fn perform_effects(&mut self) {
         while let Some(effect) = self.engine.poll_output() {
             self.perform(effect);
         }
@@ -400,7 +396,7 @@ impl TaskLoop {
                 self.engine.handle(self.host.clock.now(), taken, &self.host);
             }
             Effect::Record(record) => {
-                if record.kind == RecordKind::TaskFailed && self.history.is_logged() {
+                if record.kind == RecordKind::TaskFailed && self.history.aloud {
                     self.log_failure(&record);
                 }
                 self.history.push(record);

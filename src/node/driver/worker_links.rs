@@ -302,34 +302,21 @@ fn encode(
     sent: &mut BTreeSet<FunctionHash>,
 ) -> Vec<pb::AssignTaskRequest> {
     let blank = || pb::AssignTaskRequest { term: speaker.term, ..Default::default() };
+    let (mut requests, mut last) = (Vec::with_capacity(1), blank());
     match message {
         // `serve` adds the committed reports, as to any message.
-        ToWorker::Heartbeat | ToWorker::Settle(_) => {
-            vec![pb::AssignTaskRequest { failed, ..blank() }]
-        }
-        ToWorker::Revoke(tasks) => {
-            vec![pb::AssignTaskRequest { revoked: wire::task_ids_out(&tasks), ..blank() }]
-        }
-        ToWorker::Kill(tasks) => {
-            vec![pb::AssignTaskRequest { killed: wire::task_ids_out(&tasks), ..blank() }]
-        }
-        ToWorker::Abandon(attempts) => {
-            vec![pb::AssignTaskRequest { abandoned: wire::attempts_out(&attempts), ..blank() }]
-        }
-        ToWorker::HoldParents { below } => {
-            vec![pb::AssignTaskRequest { hold_parents_below: Some(below.into()), ..blank() }]
-        }
-        ToWorker::Members(members) => {
-            let members = members.iter().map(Member::to_proto).collect();
-            vec![pb::AssignTaskRequest { members, ..blank() }]
-        }
+        ToWorker::Heartbeat | ToWorker::Settle(_) => last.failed = failed,
+        ToWorker::Revoke(tasks) => last.revoked = wire::task_ids_out(&tasks),
+        ToWorker::Kill(tasks) => last.killed = wire::task_ids_out(&tasks),
+        ToWorker::Abandon(attempts) => last.abandoned = wire::attempts_out(&attempts),
+        ToWorker::HoldParents { below } => last.hold_parents_below = Some(below.into()),
+        ToWorker::Members(members) => last.members = members.iter().map(Member::to_proto).collect(),
         ToWorker::Assign(assignments) => {
-            let forget_functions = sent.len() >= SENT_FUNCTIONS;
-            if forget_functions {
+            last.forget_functions = sent.len() >= SENT_FUNCTIONS;
+            if last.forget_functions {
                 sent.clear();
             }
-            let (mut requests, mut bytes) = (Vec::with_capacity(1), 0);
-            let mut last = pb::AssignTaskRequest { forget_functions, ..blank() };
+            let mut bytes = 0;
             // Half of the maximum size; the envelope and the framing need room too.
             let full = speaker.message_bytes / 2;
             let mut make_room = |last: &mut pb::AssignTaskRequest, size: usize, overhead: usize| {
@@ -348,10 +335,10 @@ fn encode(
                 make_room(&mut last, spec_bytes(&assignment.spec) as usize, 160);
                 last.assignments.push(assignment.to_proto(&mut previous));
             }
-            requests.push(last);
-            requests
         }
     }
+    requests.push(last);
+    requests
 }
 
 /// Passes the parts of a node's answer to the task loop in the required order.

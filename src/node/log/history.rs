@@ -36,7 +36,8 @@ pub struct History {
     node: NodeId,
     node_name: Arc<str>,
     /// True if each record is also logged.
-    aloud: bool,
+    /// False in a simulation, which logs nothing.
+    pub(crate) aloud: bool,
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
     grown: Notify,
     /// No code panics while it holds the lock, and the records would be valid anyway.
@@ -56,7 +57,9 @@ impl History {
     /// The history of `node` within `limit` (`limits.events`).
     pub fn new(node: NodeId, node_name: &str, limit: u64) -> Self {
         names::learn(node, node_name);
-        History::build(node, node_name, limit, true, Box::new(Clock::wall_us))
+        let history = History::with_clock(node, node_name, limit, Clock::wall_us);
+        lock(&history.kept).id = random_u64().max(1);
+        History { aloud: true, ..history }
     }
 
     /// The history of a simulated node. `wall_us` is its clock, in microseconds since 1970. Records are not logged.
@@ -66,25 +69,15 @@ impl History {
         limit: u64,
         wall_us: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        History::build(node, node_name, limit, false, Box::new(wall_us))
-    }
-
-    fn build(
-        node: NodeId,
-        node_name: &str,
-        limit: u64,
-        aloud: bool,
-        wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
-    ) -> Self {
         History {
             node,
             node_name: node_name.into(),
-            aloud,
-            wall_us,
+            aloud: false,
+            wall_us: Box::new(wall_us),
             grown: Notify::new(),
             kept: Mutex::new(Kept {
                 // A simulation must draw no random number for this.
-                id: if aloud { random_u64().max(1) } else { node.0 },
+                id: node.0,
                 records: Retention::new(usize::try_from(limit).unwrap_or(usize::MAX)),
                 last_at_us: 0,
                 inherited: 0,
@@ -101,11 +94,6 @@ impl History {
     /// The `seq` of the last record that was inherited.
     pub(crate) fn inherited(&self) -> u64 {
         lock(&self.kept).inherited
-    }
-
-    /// False in a simulation, which logs nothing.
-    pub(crate) fn is_logged(&self) -> bool {
-        self.aloud
     }
 
     /// Lets log lines call this node by its name.

@@ -254,7 +254,7 @@ impl AdmissionCalls {
         within: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Refused> {
-        let within = within + self.node.dialler.way(address);
+        let within = within + self.node.dialler.paths.way(address);
         match tokio::time::timeout(within, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(refused(address, &status)),

@@ -162,7 +162,7 @@ impl BlobPeer<'_> {
             Some(connection) => connection,
             None => self.dial().await.map_err(|s| error_in(address, &s))?,
         };
-        let (progress, most) = (connection.progress.clone(), patience + dialler.way(address));
+        let (progress, most) = (connection.progress.clone(), patience + dialler.paths.way(address));
         let begun = tokio::time::Instant::now();
         let answer = match progress.limit(most, call(&mut connection)).await {
             Some(answer) => answer.map_err(|status| error_in(address, &status)),
@@ -184,7 +184,7 @@ impl BlobPeer<'_> {
     async fn dial(self) -> Result<BlobConnection, Status> {
         let endpoint = dialling::endpoint(self.address)
             .map_err(|error| Status::invalid_argument(error.to_string()))?
-            .connect_timeout(CONNECT + self.dialler.way(self.address))
+            .connect_timeout(CONNECT + self.dialler.paths.way(self.address))
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
             .max_frame_size(FRAME);

@@ -147,7 +147,7 @@ impl Connector {
     /// Asks one relay after the other, without waiting long for any.
     async fn ask_relays(&self, place: &str) -> io::Result<Pipe> {
         let dialler = &self.dialler.to_member(None).directly();
-        let mut relays = dialler.routes().relays().into_iter();
+        let mut relays = dialler.routes().relays.clone().into_iter();
         let mut calls = FuturesUnordered::new();
         let mut problem = "no node relays to it".to_owned();
         loop {

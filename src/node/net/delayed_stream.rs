@@ -69,14 +69,12 @@ impl<S: Stream + Unpin> DelayedStream<S> {
 
     /// Decides when a message sent now arrives, or when it is sent again because it was lost.
     fn send(&self) -> (MonotonicTime, bool) {
-        let now = self.injector.clock().now();
+        let now = self.injector.clock.now();
         let Direction { from, to, .. } = self.direction;
         match self.injector.draw(self.direction) {
             Passage::After(delay) => (now.after(delay), false),
             // After a cut ends, messages pass at once; a real connection may need longer.
-            Passage::Lost if self.injector.table().fault(from, to).cut => {
-                (now.after(RECHECK), true)
-            }
+            Passage::Lost if self.injector.table.fault(from, to).cut => (now.after(RECHECK), true),
             Passage::Lost => (now.after(RESEND), true),
         }
     }
@@ -84,7 +82,7 @@ impl<S: Stream + Unpin> DelayedStream<S> {
     /// Returns the first delayed message if it is due.
     fn let_out(&mut self) -> Option<S::Item> {
         if !self.injector.is_quiet() {
-            let now = self.injector.clock().now();
+            let now = self.injector.clock.now();
             while let Some(first) = self.held.front().filter(|first| first.due <= now) {
                 if !first.lost {
                     break;
@@ -119,7 +117,7 @@ impl<S: Stream + Unpin> Stream for DelayedStream<S> {
                 return if this.ended { Poll::Ready(None) } else { Poll::Pending };
             };
             // Wakes up at least this often, to notice early that a fault was removed.
-            let wait = first.due.since(this.injector.clock().now()).clamp(MS, RECHECK);
+            let wait = first.due.since(this.injector.clock.now()).clamp(MS, RECHECK);
             let timer = this.timer.insert(Box::pin(tokio::time::sleep(wait)));
             if timer.as_mut().poll(context).is_pending() {
                 return Poll::Pending;
@@ -222,9 +220,9 @@ mod tests {
         assert!(!injector.speak(B).await && injector.hear(B).await && !injector.answer(B).await);
         assert!(injector.is_cut(B));
         board.set(A, B, fault(|f| f.delay = MS * 5)).unwrap();
-        let before = injector.clock().now();
+        let before = injector.clock.now();
         assert!(injector.speak(B).await);
-        assert!(injector.clock().now().since(before) >= MS * 5);
+        assert!(injector.clock.now().since(before) >= MS * 5);
         assert!(!injector.is_cut(B));
     }
 }

@@ -130,11 +130,6 @@ impl Dialler {
         lock(&self.routes)
     }
 
-    /// See [`Paths::way`].
-    pub fn way(&self, address: &str) -> Duration {
-        self.paths.way(address)
-    }
-
     /// True if the node at `address` (`host:port`) runs on this machine, as far as its address tells.
     pub(crate) fn is_near(&self, address: &str) -> bool {
         let parsed = address.parse::<SocketAddr>();

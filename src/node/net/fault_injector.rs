@@ -23,8 +23,8 @@ const LATE: usize = 1_024;
 #[derive(Clone, Debug)]
 pub(crate) struct FaultInjector {
     me: NodeId,
-    table: Arc<FaultTable>,
-    clock: Clock,
+    pub(crate) table: Arc<FaultTable>,
+    pub(super) clock: Clock,
     late: Arc<Semaphore>,
 }
 
@@ -42,10 +42,6 @@ impl FaultInjector {
     pub(crate) fn new(me: NodeId, table: Arc<FaultTable>) -> Self {
         // A separate clock: a fault of the node's clock must not change the network's delays.
         FaultInjector { me, table, clock: Clock::start(), late: Arc::new(Semaphore::new(LATE)) }
-    }
-
-    pub(crate) fn table(&self) -> &FaultTable {
-        &self.table
     }
 
     pub(crate) fn is_quiet(&self) -> bool {
@@ -130,10 +126,6 @@ impl FaultInjector {
             false if !self.is_quiet() && self.table.fault(from, to).cut => Passage::Lost,
             false => Passage::After(Duration::ZERO),
         }
-    }
-
-    pub(super) fn clock(&self) -> &Clock {
-        &self.clock
     }
 
     async fn wait_while_cut(&self, from: NodeId, to: NodeId) -> bool {

@@ -29,15 +29,11 @@ const BROKEN: Duration = Duration::from_secs(2);
 
 /// A Raft transport with faults.
 pub(crate) struct FaultyRaftTransport<P> {
-    inner: Arc<P>,
-    injector: FaultInjector,
+    pub inner: Arc<P>,
+    pub injector: FaultInjector,
 }
 
 impl<P: RaftTransport> FaultyRaftTransport<P> {
-    pub(crate) fn new(inner: Arc<P>, injector: FaultInjector) -> Self {
-        FaultyRaftTransport { inner, injector }
-    }
-
     /// Sends a request and waits at most `ttl` for the answer. A delayed request still arrives after its sender has
     /// given up.
     fn ask<T: Send + 'static>(

@@ -44,6 +44,7 @@ const SNAPSHOT_STALL: Duration = Duration::from_mins(1);
 type Peer = PeerServiceClient<Channel>;
 
 /// Calls the `PeerService` of other nodes.
+#[derive(Default)]
 pub struct GrpcRaftTransport {
     me: NodeId,
     message_bytes: usize,
@@ -57,15 +58,7 @@ pub struct GrpcRaftTransport {
 impl GrpcRaftTransport {
     /// `message_bytes` is the maximum size of a message.
     pub fn new(me: NodeId, message_bytes: usize, dialler: Dialler) -> Self {
-        GrpcRaftTransport {
-            me,
-            message_bytes,
-            dialler,
-            cluster: OnceLock::new(),
-            life: OnceLock::new(),
-            lives: Mutex::default(),
-            channels: Mutex::default(),
-        }
+        GrpcRaftTransport { me, message_bytes, dialler, ..Default::default() }
     }
 
     /// Adds the cluster's id to all envelopes. Only the first call has an effect.

@@ -21,10 +21,10 @@ pub(super) enum Route {
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     /// Nodes that can be reached, the last useful one first.
-    relays: Vec<String>,
+    pub(super) relays: Vec<String>,
     routes: BTreeMap<String, Route>,
-    /// The name of the member at each address.
-    names: BTreeMap<String, Arc<str>>,
+    /// The name of the member at each address. Its certificate must have that name.
+    pub(crate) names: BTreeMap<String, Arc<str>>,
     given: Vec<String>,
 }
 
@@ -33,11 +33,6 @@ impl Routes {
     pub(crate) fn give(&mut self, addresses: &[String]) {
         self.given = addresses.to_vec();
         self.relays = addresses.iter().take(MAX_RELAYS).cloned().collect();
-    }
-
-    /// Sets the names that the certificates at these addresses must have.
-    pub(crate) fn name(&mut self, names: BTreeMap<String, Arc<str>>) {
-        self.names = names;
     }
 
     /// Notes that the member with this address is not the node that answers there. Returns true if that is news.
@@ -71,10 +66,6 @@ impl Routes {
         self.names.get(address).filter(|_| !self.is_given(address)).cloned()
     }
 
-    pub(super) fn relays(&self) -> Vec<String> {
-        self.relays.clone()
-    }
-
     fn is_given(&self, address: &str) -> bool {
         self.given.iter().any(|given| given == address)
     }
@@ -100,7 +91,7 @@ mod tests {
         routes.reach("told:1");
         routes.prefer("told:1");
         assert_eq!(routes.of("told:1"), Route::Direct);
-        assert_eq!(routes.relays(), ["told:1", "given:1"]);
+        assert_eq!(routes.relays, ["told:1", "given:1"]);
         assert!(routes.mislead("given:1") && !routes.mislead("given:1"));
         routes.reach("given:1");
         assert_eq!(routes.of("given:1"), Route::Misleading);

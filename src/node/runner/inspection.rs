@@ -60,7 +60,7 @@ impl Pool {
             }
             answer.runners.push(RunnerInfo {
                 runner,
-                pid: process.map_or_else(std::process::id, |it| it.process()),
+                pid: process.map_or_else(std::process::id, |it| it.pid),
                 is_thread: process.is_none(),
                 attempts: running.iter().take(MAX_ATTEMPTS).map(describe).collect(),
                 attempt_count,

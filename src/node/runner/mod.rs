@@ -342,7 +342,7 @@ impl Inner {
             Act::Kill(Host::Thread(seat)) => {
                 seat.close();
                 let words = ("its thread was given up".to_owned(), Bytes::new());
-                self.update(|roster, now| roster.on_dead(now, seat.id(), words));
+                self.update(|roster, now| roster.on_dead(now, seat.id, words));
             }
             Act::Close(Host::Process(runner)) => runner.close(),
             Act::Close(Host::Thread(seat)) => seat.close(),
@@ -374,7 +374,7 @@ impl Inner {
     /// interpreter.
     fn fill(self: &Arc<Self>, seat: Arc<ThreadSlot>) {
         let inner = Arc::clone(self);
-        let id = seat.id();
+        let id = seat.id;
         let start = move || {
             let Some(threads) = &inner.options.threads else { return };
             if let Err(words) = threads.start(seat) {

@@ -4,7 +4,7 @@ use hustings_core::messages::Progress;
 
 #[derive(Default)]
 pub(super) struct LastProgress {
-    last: Option<Box<Progress>>,
+    pub(super) last: Option<Box<Progress>>,
     is_new: bool,
 }
 
@@ -16,9 +16,5 @@ impl LastProgress {
     /// Returns it if it has changed since the last call.
     pub(super) fn take_new(&mut self) -> Option<Progress> {
         self.last.as_deref().filter(|_| std::mem::take(&mut self.is_new)).cloned()
-    }
-
-    pub(super) fn into_last(self) -> Option<Box<Progress>> {
-        self.last
     }
 }

@@ -132,7 +132,7 @@ impl Inner {
                     values.give(spec.as_deref(), index, in_pieces)?;
                 }
                 Frame::CanBatch { descriptor } => {
-                    let memory = NodeEnd::map(runner.process(), descriptor);
+                    let memory = NodeEnd::map(runner.pid, descriptor);
                     self.lock().on_can_batch(id, memory);
                 }
                 Frame::Loading { seq, is_over } => self.on_loading((id, seq), is_over),

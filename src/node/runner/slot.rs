@@ -175,7 +175,7 @@ impl Job {
             report,
             output,
             took,
-            progress: progress.into_last(),
+            progress: progress.last,
         })
     }
 
@@ -215,7 +215,7 @@ impl Slot {
 
     pub(super) fn process(&self) -> Option<u32> {
         match &self.host {
-            Some(Host::Process(runner)) => Some(runner.process()),
+            Some(Host::Process(runner)) => Some(runner.pid),
             _ => None,
         }
     }

@@ -159,10 +159,7 @@ impl Streams {
 
     /// The process of a generator that waits for its reader.
     pub(crate) fn process_of(&self, token: FencingToken) -> Option<u32> {
-        lock(&self.open)
-            .get(&token)
-            .filter(|stream| stream.waiting)
-            .map(|stream| stream.runner.process())
+        lock(&self.open).get(&token).filter(|stream| stream.waiting).map(|stream| stream.runner.pid)
     }
 
     fn look(&self, pull: &Pull) -> Result<Look, PullRefused> {

@@ -19,7 +19,7 @@ use std::{io, thread};
 pub(super) const STACK: usize = 256 << 10;
 
 pub(super) struct Runner {
-    pid: u32,
+    pub(super) pid: u32,
     /// The node's end. It is close-on-exec, so that no other runner keeps it open.
     pub(super) socket: Channel,
     /// False once the process is reaped; its id may then belong to another process.
@@ -43,10 +43,6 @@ impl Runner {
         let (alive, (unsent, queued)) = (Mutex::new(pid > 0), Default::default());
         let output = Arc::new(Mutex::new(Tail::new(output_limit)));
         Arc::new(Runner { pid, socket, alive, unsent, queued, stack_socket, output })
-    }
-
-    pub(super) fn process(&self) -> u32 {
-        self.pid
     }
 
     /// A runner without a process, at the other end of a socket.

@@ -45,13 +45,14 @@ pub enum Interrupt {
 
 /// An attempt on its way to a thread.
 pub struct Work {
-    pub(super) seq: u64,
+    /// The number of the run, unique in this pool.
+    pub seq: u64,
     pub(super) job: Job,
 }
 
 /// The place of one thread.
 pub struct ThreadSlot {
-    id: RunnerId,
+    pub(super) id: RunnerId,
     inner: Weak<Inner>,
     mailbox: Mutex<Mailbox>,
     wake: Condvar,
@@ -82,11 +83,6 @@ pub struct Control {
 }
 
 impl Work {
-    /// The number of the run, unique in this pool.
-    pub fn seq(&self) -> u64 {
-        self.seq
-    }
-
     pub fn assignment(&self) -> &Assignment {
         &self.job.assignment
     }
@@ -110,10 +106,6 @@ impl ThreadSlot {
     /// The thread's name.
     pub fn name(&self) -> String {
         format!("hustings-task{}", self.id)
-    }
-
-    pub(super) fn id(&self) -> RunnerId {
-        self.id
     }
 
     /// Blocks until there is an attempt to run; `None`: the thread must end.

@@ -126,7 +126,7 @@ impl EnrolmentService for Enroller {
             node = subject.name.as_str(),
             "a node was given its certificate for a join token"
         );
-        let authority = self.authority.pem().to_owned();
+        let authority = self.authority.certificate_pem.clone();
         Ok(Response::new(pb::EnrolResponse { certificate, authority }))
     }
 }

@@ -34,12 +34,12 @@ impl FaultService {
         let rate = request.clock_rate.map(check_rate).transpose()?;
         let mut rows = Vec::new();
         if request.heal {
-            self.node.injector.table().heal();
+            self.node.injector.table.heal();
             rows.extend(self.set_clock(1.0));
         }
         for (from, to, fault) in links {
-            let before = self.node.injector.table().fault(from, to);
-            self.node.injector.table().set(from, to, fault)?;
+            let before = self.node.injector.table.fault(from, to);
+            self.node.injector.table.set(from, to, fault)?;
             // Only the sender's node records a link fault, so that the cluster's history has it once.
             if from == self.node.me.id {
                 rows.extend(changes(before, fault, to));
@@ -72,7 +72,7 @@ impl FaultService {
             delay_s: fault.delay.as_secs_f64(),
             jitter_s: fault.jitter.as_secs_f64(),
         };
-        self.node.injector.table().faults().into_iter().map(out).collect()
+        self.node.injector.table.faults().into_iter().map(out).collect()
     }
 
     fn set_clock(&self, rate: f64) -> Option<Record> {

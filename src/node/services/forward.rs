@@ -105,7 +105,7 @@ impl Forwarder {
     fn endpoint(&self, leader: &LeaderHint) -> Result<Endpoint, Status> {
         let endpoint =
             dialling::endpoint(&leader.address).map_err(|e| Status::internal(e.to_string()))?;
-        Ok(endpoint.connect_timeout(CONNECT + self.node.dialler.way(&leader.address)))
+        Ok(endpoint.connect_timeout(CONNECT + self.node.dialler.paths.way(&leader.address)))
     }
 
     /// Connects to the member with this client address. `None` if it is this node or no known member.
@@ -116,7 +116,7 @@ impl Forwarder {
         let member =
             self.node.member_at(address).await.filter(|member| member.id != self.node.me.id)?;
         let endpoint = dialling::endpoint(&member.address).ok()?;
-        let within = CONNECT + self.node.dialler.way(&member.address);
+        let within = CONNECT + self.node.dialler.paths.way(&member.address);
         let dialler = self.node.dialler.to_member(Some(&member.name));
         let channel = dialler.lazily(&endpoint.connect_timeout(within));
         Some(Way { node: member.id, term: 0, channel })

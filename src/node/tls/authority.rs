@@ -29,10 +29,12 @@ pub(crate) const PUBLIC_KEY: usize = 65;
 
 /// An authority with its key.
 pub struct Authority {
-    folder: PathBuf,
-    cluster: String,
+    pub(super) folder: PathBuf,
+    /// The id of the authority's cluster.
+    pub cluster: String,
     certificate: CertificateDer<'static>,
-    certificate_pem: String,
+    /// The authority's certificate.
+    pub(crate) certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -136,14 +138,10 @@ impl Authority {
         Ok(Authority { folder, cluster, certificate, certificate_pem, issuer })
     }
 
-    pub fn folder(&self) -> &Path {
-        &self.folder
-    }
-
     /// Opens the authority in `folder`, which must be that of `cluster`.
     pub(crate) fn open_for(folder: &Path, cluster: &str) -> Result<Authority> {
         let authority = Authority::open(folder)?;
-        let its = authority.cluster();
+        let its = &authority.cluster;
         if its != cluster {
             let what = format!(
                 "it is the authority of cluster {its}, this node's certificate is of {cluster}"
@@ -151,16 +149,6 @@ impl Authority {
             return Err(files::problem(folder, what));
         }
         Ok(authority)
-    }
-
-    /// The id of the authority's cluster.
-    pub fn cluster(&self) -> &str {
-        &self.cluster
-    }
-
-    /// The authority's certificate.
-    pub(crate) fn pem(&self) -> &str {
-        &self.certificate_pem
     }
 
     /// The fingerprint of the authority's certificate, which is part of each token.
@@ -324,9 +312,4 @@ fn host_name(host: &str) -> Result<SanType> {
 /// Encodes bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
-}
-
-/// Decodes hexadecimal digits.
-pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    hex::decode(text).ok()
 }

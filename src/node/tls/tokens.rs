@@ -2,7 +2,7 @@
 //! get short-lived certificates, and renew them until the token is revoked. Only a hash is stored. The token contains
 //! the authority's fingerprint, so that the new node knows which cluster to trust.
 
-use super::authority::{Authority, Subject, hex, unhex};
+use super::authority::{Authority, Subject, hex};
 use super::files;
 use super::identity::Role;
 use super::terms::now_s;
@@ -53,8 +53,12 @@ impl Token {
             Error::config("token", problem)
         };
         let rest = text.trim().strip_prefix(PREFIX).ok_or_else(malformed)?;
-        let parts: Vec<Vec<u8>> =
-            rest.split('-').skip(1).map(unhex).collect::<Option<_>>().ok_or_else(malformed)?;
+        let parts: Vec<Vec<u8>> = rest
+            .split('-')
+            .skip(1)
+            .map(hex::decode)
+            .collect::<Result<_, _>>()
+            .map_err(|_| malformed())?;
         let [id, secret, fingerprint] = parts.as_slice() else { return Err(malformed()) };
         Ok(Token {
             id: id.as_slice().try_into().map_err(|_| malformed())?,
@@ -76,7 +80,7 @@ impl Token {
 
 /// Creates a token that admits for the time `life`: the node that `subject` describes, or any number of workers.
 pub fn create(authority: &Authority, subject: &Subject, life: Duration) -> Result<Token> {
-    let folder = authority.folder().join(FOLDER);
+    let folder = authority.folder.join(FOLDER);
     files::make_folder(&folder)?;
     if forget_old(&folder)? >= MAX_WAITING {
         let what =
@@ -118,7 +122,7 @@ pub(crate) fn redeem(
     if id.len() != ID {
         return Err(refused());
     }
-    let at = authority.folder().join(FOLDER).join(hex(id));
+    let at = authority.folder.join(FOLDER).join(hex(id));
     let record = files::read(&at, "").ok().and_then(|bytes| Record::parse(&bytes));
     // Compare even if the token does not exist, so that the time of the answer reveals nothing.
     let stored = record.as_ref().map_or([0; 32], |record| record.hash);
@@ -145,7 +149,8 @@ pub(crate) fn redeem(
 
 /// The stored token of workers with this id, in hexadecimal digits.
 fn of_workers(authority: &Authority, id: &str) -> Option<(PathBuf, Record)> {
-    let at = authority.folder().join(FOLDER).join(hex(&unhex(id).filter(|id| id.len() == ID)?));
+    let id = hex::decode(id).ok().filter(|id| id.len() == ID)?;
+    let at = authority.folder.join(FOLDER).join(hex(&id));
     let record = Record::parse(&files::read(&at, "").ok()?)?;
     record.workers.is_some().then_some((at, record))
 }
@@ -166,7 +171,7 @@ pub fn revoke(authority: &Authority, id: &str) -> Result<()> {
 
 /// The ids of the tokens of workers, each with the end of its admission in seconds since 1970.
 pub fn list(authority: &Authority) -> Vec<(String, u64)> {
-    let entries = fs::read_dir(authority.folder().join(FOLDER)).into_iter().flatten().flatten();
+    let entries = fs::read_dir(authority.folder.join(FOLDER)).into_iter().flatten().flatten();
     let ids = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut listed: Vec<_> =
         ids.filter_map(|id| of_workers(authority, &id).map(|(_, r)| (id, r.expires_s))).collect();
@@ -211,7 +216,7 @@ impl Record {
         Some(Record {
             workers,
             hosts: hosts.map(|(_, host)| host.to_owned()).collect(),
-            hash: unhex(one("hash")?)?.try_into().ok()?,
+            hash: hex::decode(one("hash")?).ok()?.try_into().ok()?,
             made_s: one("made").map_or(Ok(0), str::parse).ok()?,
             expires_s: one("expires")?.parse().ok()?,
             name: one("name").or(workers.map(|_| ""))?.to_owned(),

@@ -217,7 +217,7 @@ impl PoolState {
             call.report = Some(report);
             return;
         }
-        let Some(mut call) = group.calls.remove(&seq) else {
+        let Some(call) = group.calls.remove(&seq) else {
             return self.on_broken(id, "runner answered what it was not asked".into());
         };
         (group.weight, group.silence, group.is_loading) =
@@ -233,12 +233,7 @@ impl PoolState {
         self.backoff.reset();
         self.dispatch(now);
         self.timeline.add(id, &call.job, &report, (call.started, now));
-        self.acts.push(call.job.end(
-            report,
-            call.output.take(),
-            now.since(call.started),
-            call.progress,
-        ));
+        self.acts.push(call.end(now, report));
         self.announce_idle();
     }
 
@@ -266,13 +261,8 @@ impl PoolState {
         let last_words = if group.calls.len() == 1 { output } else { Bytes::new() };
         for mut call in group.calls.into_values() {
             String::from_utf8_lossy(&last_words).lines().for_each(|line| call.output.add(line));
-            let report = call.report.unwrap_or_else(|| report.clone());
-            self.acts.push(call.job.end(
-                report,
-                call.output.take(),
-                now.since(call.started),
-                call.progress,
-            ));
+            let report = call.report.take().unwrap_or_else(|| report.clone());
+            self.acts.push(call.end(now, report));
         }
         self.backoff.reset();
         self.spare = true;
@@ -354,6 +344,12 @@ impl PoolState {
             self.doom(id, reason);
         }
         self.watch_soon(now);
+    }
+}
+
+impl Call {
+    fn end(mut self, now: MonotonicTime, report: Report) -> Act {
+        self.job.end(report, self.output.take(), now.since(self.started), self.progress)
     }
 }
 
