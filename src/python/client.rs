@@ -806,10 +806,7 @@ impl Client {
         let Ok(process) = process(py) else { return Ok(()) };
         let home = self.home.clone();
         process.block(py, async move {
-            match cancel {
-                true => home.client.close_with_cluster().await,
-                false => home.client.close().await,
-            }
+            if cancel { home.client.close_with_cluster().await } else { home.client.close().await }
         })
     }
 

@@ -66,9 +66,10 @@ pub(super) fn run_shop<'py>(py: Python<'py>, spec: &Bound<'py, PyMapping>) -> Py
     dict.set_item("began_us", ran.began_us)?;
     dict.set_item("checked", verdict_dict(py, &ran.verdict)?)?;
     dict.set_item("unfairness", ran.unfairness)?;
-    match wanted {
-        true => add_rows(&dict, &ran.rows, &ran.task_rows)?,
-        false => add_rows(&dict, &[], &[])?,
+    if wanted {
+        add_rows(&dict, &ran.rows, &ran.task_rows)?
+    } else {
+        add_rows(&dict, &[], &[])?
     }
     Ok(dict)
 }

@@ -38,9 +38,10 @@ pub struct Formulas(BTreeMap<NodeId, Formula>);
 
 impl Formulas {
     pub(super) fn set(&mut self, node: NodeId, formula: Formula) {
-        match formula.0.is_empty() {
-            true => self.0.remove(&node),
-            false => self.0.insert(node, formula),
+        if formula.0.is_empty() {
+            self.0.remove(&node)
+        } else {
+            self.0.insert(node, formula)
         };
     }
 

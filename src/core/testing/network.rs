@@ -135,10 +135,7 @@ impl TestCluster {
         let term = self.node(leader).engine.scheduler().term();
         self.streams.insert(id, Stream { term, worker_knows: !is_linked, ..Stream::default() });
         self.node_mut(leader).links.insert(worker, id);
-        match is_linked {
-            true => self.send_on(id, None),
-            false => self.break_stream(id),
-        }
+        if is_linked { self.send_on(id, None) } else { self.break_stream(id) }
     }
 
     pub(super) fn close_stream(&mut self, leader: NodeId, worker: NodeId) {

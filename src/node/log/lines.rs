@@ -101,9 +101,10 @@ fn escape(text: String, may_stay: impl Fn(char) -> bool) -> String {
         return text;
     }
     text.chars().fold(String::with_capacity(text.len() + 16), |mut safe, c| {
-        match sly(c) {
-            true => safe.extend(c.escape_default()),
-            false => safe.push(c),
+        if sly(c) {
+            safe.extend(c.escape_default())
+        } else {
+            safe.push(c)
         }
         safe
     })

@@ -95,10 +95,7 @@ pub(super) async fn hold(
         let state = copy();
         let chosen = state.live().values().filter(|live| is_chosen(live));
         let tasks = Vec::from_iter(chosen.map(|live| live.spec.id));
-        match continues {
-            true => tasks,
-            false => state.holdable(&tasks, accepted),
-        }
+        if continues { tasks } else { state.holdable(&tasks, accepted) }
     });
     for slice in tasks.chunks(PER_COMMAND) {
         let command = match continues {

@@ -306,10 +306,8 @@ pub(super) async fn serve(
         consensus.confirm().await.map_err(unavailable)?;
     }
     let is_step = request.store.as_ref().is_some_and(|entry| entry.value.is_some());
-    let log_ms = match is_step {
-        true => 0,
-        false => driver.ask(Request::LogTime).await.map_err(unavailable)?,
-    };
+    let log_ms =
+        if is_step { 0 } else { driver.ask(Request::LogTime).await.map_err(unavailable)? };
     let request = AttemptRequest::new(request, log_ms)?;
     let change = request.change(&state.lock(), limits, log_ms)?;
     match change {

@@ -34,9 +34,10 @@ fn a_requeued_task_starts_elsewhere_without_cost_once_its_attempt_has_ended_or_w
         bench.run(LEADER, 1);
         bench.pass(4_000);
         assert_eq!(bench.why(1).1, "it waits until its last attempt has ended on n1");
-        match ends {
-            true => bench.hear(LEADER, ToLeader::Status(Box::default())),
-            false => bench.pass(1_000),
+        if ends {
+            bench.hear(LEADER, ToLeader::Status(Box::default()))
+        } else {
+            bench.pass(1_000)
         }
         assert_eq!(
             (bench.holder(1), bench.state().live()[&TaskId(1)].mishaps()),
