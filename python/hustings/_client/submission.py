@@ -26,7 +26,7 @@ from ..errors import (
     TaskNotFoundError,
 )
 from ..future import gather
-from ..history.tasks import Explanation, TaskEvent, build_explanation, build_history
+from ..history.tasks import AnyTask, Explanation, TaskEvent, build_explanation, build_history
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
 from ..tasks import Task, as_task, chunked
 from . import offload, parent
@@ -458,9 +458,7 @@ class BaseCluster:
             self._earlier_work.follow(task)
         return self._client.future(task)
 
-    def cancel(
-        self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False
-    ) -> bool:
+    def cancel(self, task: AnyTask, *, kill: bool = False) -> bool:
         """Cancels a task; ``kill``: also one that runs. False if it had finished (or runs)
         already. The id of a workflow also stands for its later rounds."""
         if self._is_nested and (workflow := parent.task.recorded_calls()) is not None:
@@ -482,7 +480,7 @@ class BaseCluster:
 
     def signal(
         self,
-        task: _core.Future[Any] | uuid.UUID | str | bytes,
+        task: AnyTask,
         name: str,
         value: Any = None,
         *,
@@ -522,16 +520,12 @@ class BaseCluster:
         if not is_sent:
             raise TaskNotFoundError(f"signal {name!r}: task {uuid.UUID(bytes=identity)} has ended")
 
-    def why(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> Explanation:
+    def why(self, task: AnyTask) -> Explanation:
         """Explain the current state of a task that any client has submitted."""
         return build_explanation(self._explain(task))
 
     def describe(
-        self,
-        task: _core.Future[Any] | uuid.UUID | str | bytes,
-        timeout: Duration = 10.0,
-        *,
-        steps: int = 200,
+        self, task: AnyTask, timeout: Duration = 10.0, *, steps: int = 200
     ) -> TaskDescription:
         """Return all that the cluster stores of a task, with its latest ``steps``.
 
@@ -566,7 +560,7 @@ class BaseCluster:
         """Like :meth:`find`, but never blocks the event loop."""
         return await self._request(functools.partial(self.find, key, timeout))
 
-    def history(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> list[TaskEvent]:
+    def history(self, task: AnyTask) -> list[TaskEvent]:
         """Return the events of a task that any client has submitted."""
         return build_history(self._explain(task))
 
@@ -594,7 +588,7 @@ class BaseCluster:
 
     async def signal_async(
         self,
-        task: _core.Future[Any] | uuid.UUID | str | bytes,
+        task: AnyTask,
         name: str,
         value: Any = None,
         *,
@@ -606,19 +600,15 @@ class BaseCluster:
         send = functools.partial(self.signal, task, name, value, signal_id=signal_id)
         await self._request(lambda: send(timeout=deadline.left() or 0))
 
-    async def cancel_async(
-        self, task: _core.Future[Any] | uuid.UUID | str | bytes, *, kill: bool = False
-    ) -> bool:
+    async def cancel_async(self, task: AnyTask, *, kill: bool = False) -> bool:
         """Like :meth:`cancel`, but never blocks the event loop."""
         return await self._request(functools.partial(self.cancel, task, kill=kill))
 
-    async def why_async(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> Explanation:
+    async def why_async(self, task: AnyTask) -> Explanation:
         """Like :meth:`why`, but never blocks the event loop."""
         return await self._request(functools.partial(self.why, task))
 
-    async def history_async(
-        self, task: _core.Future[Any] | uuid.UUID | str | bytes
-    ) -> list[TaskEvent]:
+    async def history_async(self, task: AnyTask) -> list[TaskEvent]:
         """Like :meth:`history`, but never blocks the event loop."""
         return await self._request(functools.partial(self.history, task))
 
@@ -633,10 +623,10 @@ class BaseCluster:
     async def _request(self, call: Callable[[], R]) -> R:
         return await offload.requests.run(call, inline=self._inline)
 
-    def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
+    def _explain(self, task: AnyTask) -> dict[str, Any]:
         return self._client.explain(self._id_bytes(task))
 
-    def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
+    def _id_bytes(self, task: AnyTask) -> bytes:
         return task_id_bytes(task._id if isinstance(task, _core.Future) else task)
 
     def _submit(

@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import atexit
 import functools
+import gc
 import logging
 import os
 import selectors
 import threading
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
+from types import FrameType
 from typing import Any, TypeVar
 
 from .. import _core
@@ -24,6 +26,8 @@ R = TypeVar("R")
 
 _PATIENCE_S = 0.002
 """A shorter wait keeps the slot."""
+_WRAPPERS = ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper")
+_FRAME_AND_AWAITED = {"cr_frame": "cr_await", "gi_frame": "gi_yieldfrom", "ag_frame": "ag_await"}
 
 
 class _Selector(selectors.DefaultSelector):  # type: ignore[misc, valid-type, unused-ignore]
@@ -167,3 +171,13 @@ def _cancel(
             task.cancel()
     if tasks:
         loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+
+
+def frames_of(awaitable: Any) -> Iterator[FrameType]:
+    """Yield the frames of a waiting coroutine, the outermost first."""
+    if type(awaitable).__name__ in _WRAPPERS:  # they have no attribute for what they wrap
+        awaitable = gc.get_referents(awaitable)[0]
+    for frame, awaited in _FRAME_AND_AWAITED.items():
+        if found := getattr(awaitable, frame, None):
+            yield found
+            yield from frames_of(getattr(awaitable, awaited))

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import gc
 import linecache
 import sys
 import threading
 import time
 from time import sleep  # before gevent replaces it
 from traceback import walk_stack
-from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
+from types import FrameType
 from typing import Any
 
 from . import coroutine
@@ -18,11 +17,6 @@ Line = tuple[str, int, str, str]
 """File, line, function and source."""
 _Places = list[tuple[FrameType, int]]
 
-_FRAME_AND_AWAITED: dict[type, tuple[str, str]] = {
-    CoroutineType: ("cr_frame", "cr_await"),
-    GeneratorType: ("gi_frame", "gi_yieldfrom"),
-    AsyncGeneratorType: ("ag_frame", "ag_await"),
-}
 _MAX_COROUTINES = 20
 _SAMPLE_SWITCH_S = 0.000_2
 
@@ -90,15 +84,7 @@ def _is_ours(frame: FrameType) -> bool:
 
 
 def _awaited(waiter: Any) -> _Places:
-    places: _Places = []
-    while True:
-        if type(waiter).__name__.startswith("async_generator_"):  # no attribute has the generator
-            waiter = gc.get_referents(waiter)[0]
-        names = _FRAME_AND_AWAITED.get(type(waiter))
-        if names is None or (frame := getattr(waiter, names[0])) is None:
-            return places
-        places.append((frame, frame.f_lineno))
-        waiter = getattr(waiter, names[1])
+    return [(frame, frame.f_lineno) for frame in coroutine.frames_of(waiter)]
 
 
 def _line(frame: FrameType, line: int | None) -> Line:

@@ -55,7 +55,7 @@ from ..errors import (
 )
 from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
-from ..history.tasks import FailedTasks, When, build_failed, build_filter, describe_evicted
+from ..history.tasks import AnyTask, FailedTasks, When, build_failed, build_filter, describe_evicted
 from ..loads import LoadsArgument, LoadSource, source_of
 from ..options import check_key, suffix_of, task_id_bytes
 from . import connections
@@ -72,7 +72,6 @@ if TYPE_CHECKING:
     from .._serialization.shipping.shipment import Shipment
     from ..executor import Executor
     from ..history.events import EventLog
-    from ..history.tasks import AnyTask
     from ..integrations.dashboard.server import LivePage
 
 MAX_SHOWN = 12
@@ -801,11 +800,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         done = selection.cancel_selected(self._client, only, kill, timeout)
         return [task for task, is_cancelled in done.items() if is_cancelled]
 
-    def debug(
-        self,
-        task: _core.Future[Any] | uuid.UUID | str | bytes,
-        fn: Callable[..., Any] | None = None,
-    ) -> Any:
+    def debug(self, task: AnyTask, fn: Callable[..., Any] | None = None) -> Any:
         """Run the call of a failed task in this process and thread, for ``pdb`` and ``%debug``.
         Return its result, or raise its exception. Of a workflow, only the failed step runs.
 
@@ -843,11 +838,11 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         self._check_open()
         self._client.pause(name, False, _seconds(timeout))
 
-    def _explain(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> dict[str, Any]:
+    def _explain(self, task: AnyTask) -> dict[str, Any]:
         kept = self._shutdown.kept_tasks
         return super()._explain(task) if kept is None else kept.explain(super()._id_bytes(task))
 
-    def _id_bytes(self, task: _core.Future[Any] | uuid.UUID | str | bytes) -> bytes:
+    def _id_bytes(self, task: AnyTask) -> bytes:
         """Overrides the one that takes only whole ids."""
         suffix = suffix_of(task)
         return super()._id_bytes(selection.complete_id(self._client, suffix) if suffix else task)

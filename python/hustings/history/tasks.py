@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeAlias
 
 from .. import _core
 from .._base.json_text import TOO_DEEP
@@ -23,8 +23,8 @@ from ..errors import CodecRefusedError, HustingsError
 from ..options import task_id_bytes
 from .tables import Listing
 
-if TYPE_CHECKING:
-    AnyTask = _core.Future[Any] | uuid.UUID | str | bytes
+AnyTask: TypeAlias = _core.Future[Any] | uuid.UUID | str | bytes
+"""A task, as its future or its id."""
 
 
 @dataclass(frozen=True)

@@ -56,15 +56,13 @@ def watch(cluster: DashboardSource, interval: float = 0.4, buttons: bool = True)
     alive = weakref.ref(widget)
 
     def send(message: Message) -> None:
-        shown = alive()
-        if shown is None:
+        if (shown := alive()) is None:
             feeder.stop()
         else:
             shown.send(message)
 
     def show_early(news: Message) -> None:
-        shown = alive()
-        if shown is None:
+        if (shown := alive()) is None:
             feeder.stop()
         else:
             shown.early = news

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import inspect
 import sys
 import traceback
@@ -13,12 +12,12 @@ from typing import Any
 
 from ..._inspect.cleanup import finally_lines
 from ..._inspect.modules import is_installed_path
+from ..coroutine import frames_of
 from ..interpreter import event_loop, primitives
 from ..leftovers import scope
 
 _TRANSPARENT = ("asyncio", "hustings", "contextlib", "anyio", "async_timeout", "tenacity")
 """Packages that wait and set timers only on behalf of their callers."""
-_WRAPPERS = ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper")
 _WAITS_FOR_TASKS = ("asyncio.tasks", "asyncio.taskgroups", "asyncio.locks", "asyncio.queues")
 
 
@@ -61,7 +60,7 @@ def waits_for_workflow(task: Any, package: str) -> bool:
         return False
     if isinstance(awaited, Recorded):
         return True
-    if not (frames := list(_frames_of(task.get_coro()))):
+    if not (frames := list(frames_of(task.get_coro()))):
         return False
     if is_library(reversed(frames), package):
         # Nobody waits for the background task of a connection pool.
@@ -81,21 +80,7 @@ def waits_for_workflow(task: Any, package: str) -> bool:
 
 def waits_for_others(task: Any, own: scope.Scope | None) -> bool:
     """Return True if it waits for a lock or a queue that code outside of the workflow uses."""
-    return any(primitives.waits_for_others(x, own) for x in _frames_of(task.get_coro()))
-
-
-def _frames_of(awaitable: Any) -> Iterable[FrameType]:
-    """Yield the frames of a waiting coroutine, the outermost first."""
-    if type(awaitable).__name__ in _WRAPPERS:  # they have no attribute for what they wrap
-        awaitable = gc.get_referents(awaitable)[0]
-    for frame, inner in (
-        ("cr_frame", "cr_await"),
-        ("gi_frame", "gi_yieldfrom"),
-        ("ag_frame", "ag_await"),
-    ):
-        if found := getattr(awaitable, frame, None):
-            yield found
-            yield from _frames_of(getattr(awaitable, inner))
+    return any(primitives.waits_for_others(x, own) for x in frames_of(task.get_coro()))
 
 
 def is_awaited(task: Any) -> bool:
