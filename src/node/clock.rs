@@ -49,16 +49,12 @@ impl Default for Clock {
 impl Clock {
     /// A clock that starts now.
     pub fn start() -> Self {
-        Clock::stretched(1)
+        Clock::starting(1, None)
     }
 
     /// A clock that needs `stretch` microseconds of tokio's time for one of its own. Tokio's timers have a resolution
     /// of one millisecond; with stretched time, a simulation gets a finer one.
-    pub(crate) fn stretched(stretch: u32) -> Self {
-        Clock::starting(stretch, None)
-    }
-
-    /// A stretched clock for a simulation: its wall clock also depends only on the seed.
+    /// Its wall clock also depends only on the seed.
     #[allow(clippy::disallowed_methods, reason = "the one home of time")]
     pub fn imagined(stretch: u32) -> Self {
         Clock::starting(stretch, Some(Instant::now()))
@@ -227,7 +223,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stretched_clock_sees_fractions_of_a_millisecond() {
-        let clock = Clock::stretched(10);
+        let clock = Clock::starting(10, None);
         clock.sleep(Duration::from_micros(300)).await;
         assert_eq!(clock.now(), START.after(Duration::from_micros(300)));
         tokio::time::sleep_until(clock.instant(START.after(ms(2)))).await;

@@ -74,7 +74,7 @@ pub(crate) async fn score(
         if begun {
             admission.founding.on_score(score);
         }
-        view.storage.iter().for_each(|storage| storage.spill().trim());
+        view.storage.iter().for_each(|storage| storage.spill.trim());
         let period = config.election.score_period;
         tokio::time::sleep(if begun { period } else { period.min(FIRST_READING) }).await;
     }

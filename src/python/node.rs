@@ -116,10 +116,7 @@ impl Node {
         check_fork(self.generation, "node")?;
         let source = function_source(reference, pickled)?;
         match self.running.get() {
-            Some(running) => {
-                let registered = running.register_with(name, source, own);
-                registered.map_err(raise)
-            }
+            Some(running) => running.register_with(name, source, own).map_err(raise),
             None => {
                 lock(&self.early).push((name, source, own));
                 Ok(())

@@ -2,7 +2,8 @@
 # and Debian's packages. They need micromamba, for a Rust with the source of its library and a Python for Windows.
 
 CROSS := $(abspath target/cross)
-# The newest that we could install from conda-forge. It is older than `rust-version`, so these suites ignore that.
+# The newest that we could install from conda-forge. It is older than `rust-version`, so these suites ignore that,
+# and the source uses no feature that this version lacks.
 CROSS_RUST ?= 1.96.0
 CROSS_FLAGS := --locked --ignore-rust-version --features abi3
 IN_CROSS = $(IN_VENV) env PATH="$(CROSS)/rust/bin:$(abspath $(BIN)):$$PATH" CARGO_TARGET_DIR=$(CROSS)/build

@@ -164,8 +164,7 @@ impl Engine {
                 *slice,
                 seed,
             )
-            .with_time_zones(*time_zones)
-            .with_policies(policies.clone()),
+            .with_callbacks(*time_zones, policies.clone()),
             worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
             intervals: *intervals,
             worker_lease: config.limits.worker_lease,
@@ -185,7 +184,7 @@ impl Engine {
                     self.next_status = now;
                 }
                 self.measured = (load, score);
-                worker.set_cpu_available((load.cpu_available + load.tasks_cpu).min(1.0));
+                worker.cpu_available = (load.cpu_available + load.tasks_cpu).min(1.0);
             }
             Event::VotersChanged { voters } => {
                 if self.voters != voters {

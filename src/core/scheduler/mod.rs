@@ -164,12 +164,9 @@ impl Scheduler {
         }
     }
 
-    pub(crate) fn with_time_zones(mut self, time_zones: TimeZones) -> Self {
+    /// Adds the functions that the driver supplies.
+    pub(crate) fn with_callbacks(mut self, time_zones: TimeZones, custom: CustomPolicies) -> Self {
         self.extensions.schedules.time_zones = time_zones;
-        self
-    }
-
-    pub(crate) fn with_policies(self, custom: CustomPolicies) -> Self {
         Scheduler { custom, ..self }
     }
 

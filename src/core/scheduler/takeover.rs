@@ -32,7 +32,7 @@ impl Scheduler {
         let voters = Voters::new(voters, now.after(self.config.limits.worker_lease), state);
         *self =
             Scheduler { term, voters, leading: true, rebuilt_at: state.applied(), ..self.afresh() };
-        self.load_records = LoadRecords::new(self.load_records.interval(), now);
+        self.load_records = LoadRecords::new(self.load_records.interval, now);
         self.extensions.schedules.take_over(state);
         state.paused().iter().for_each(|function| self.pending.pause(function));
         for member in state.members().values() {
@@ -89,11 +89,10 @@ impl Scheduler {
 
     /// A leader without any knowledge of tasks or nodes.
     fn afresh(&self) -> Self {
-        let (takes_code, interval) = (self.functions.takes_code(), self.load_records.interval());
+        let (takes_code, interval) = (self.functions.takes_code, self.load_records.interval);
         let fresh =
             Scheduler::new(self.me, self.config.clone(), takes_code, interval, self.slice, 0);
         Scheduler { rng: self.rng.clone(), log_clock: self.log_clock, ..fresh }
-            .with_time_zones(self.extensions.schedules.time_zones)
-            .with_policies(self.custom.clone())
+            .with_callbacks(self.extensions.schedules.time_zones, self.custom.clone())
     }
 }

@@ -37,7 +37,7 @@ pub struct Worker {
     /// Slots and resources of this node.
     me: Member,
     /// Free CPU, for requests for work.
-    cpu_available: f64,
+    pub(crate) cpu_available: f64,
     running: BTreeMap<(TaskId, FencingToken), Running>,
     /// Attempts that the runners hold in their queues, in order. A runner that becomes free starts the next one at
     /// once. Attempts that have not started can be taken back.
@@ -101,10 +101,6 @@ impl Worker {
 
     pub(crate) fn is_connected(&self) -> bool {
         self.connected
-    }
-
-    pub(crate) fn set_cpu_available(&mut self, cpu_available: f64) {
-        self.cpu_available = cpu_available;
     }
 
     /// The highest term of a leader that opened a session.

@@ -102,7 +102,6 @@ fn number(value: f64) -> String {
     match value {
         v if v == f64::INFINITY => "+Inf".to_owned(),
         v if v == f64::NEG_INFINITY => "-Inf".to_owned(),
-        v if v.is_nan() => "NaN".to_owned(),
         // Adding 0 turns a negative zero into a positive one.
         v => (v + 0.0).to_string(),
     }

@@ -41,10 +41,6 @@ pub(super) fn write(metrics: &Metrics, seen: &Figures, counted: &Counted) -> Str
     text.into_text()
 }
 
-fn flag(value: bool) -> f64 {
-    f64::from(u8::from(value))
-}
-
 fn node(text: &mut Exposition, Handles { view, tls, .. }: &Handles) {
     let cluster = view.cluster().map(|id| id.to_string()).unwrap_or_default();
     let certificate = tls.as_ref().map(|tls| tls.current());
@@ -86,7 +82,7 @@ fn leadership(text: &mut Exposition, node: &Handles, counted: &Counted) {
     let heard = node.leader.hint().map_or(0, |leader| leader.term);
     let term = raft.as_ref().map_or(heard, |raft| raft.term);
     let help = "Whether this node leads and has its quorum's lease.";
-    text.single("is_leader", Kind::Gauge, help, flag(node.leader.leads()));
+    text.single("is_leader", Kind::Gauge, help, f64::from(node.leader.leads()));
     text.single("term", Kind::Gauge, "The highest term this node knows.", term as f64);
     if let Some((consensus, raft)) = consensus.zip(raft) {
         text.single("voters", Kind::Gauge, "Voters of the cluster.", raft.voters.len() as f64);
@@ -123,7 +119,9 @@ fn leadership(text: &mut Exposition, node: &Handles, counted: &Counted) {
         };
         let help = "Time of a voter's disk, its processor, or this node's link to it.";
         family("voter_delay_seconds", help, |delay| delay.time.as_secs_f64());
-        family("voter_is_slow", "Whether that part counts as slow.", |delay| flag(delay.is_slow));
+        family("voter_is_slow", "Whether that part counts as slow.", |delay| {
+            f64::from(delay.is_slow)
+        });
     }
 }
 
@@ -201,8 +199,8 @@ fn disk(text: &mut Exposition, node: &Handles) {
     let space = storage.and_then(|storage| storage.space());
     let families = [
         ("disk_free_bytes", "Free space of the data directory", space.map(|s| s.free as f64)),
-        ("disk_full", "1 while it takes no large values", space.map(|s| flag(s.is_full()))),
-        ("disk_hung", "1 while its disk hangs", storage.map(|s| flag(s.health().is_hung()))),
+        ("disk_full", "1 while it takes no large values", space.map(|s| f64::from(s.is_full()))),
+        ("disk_hung", "1 while its disk hangs", storage.map(|s| f64::from(s.health().is_hung()))),
     ];
     for (name, help, value) in families {
         text.single(name, Kind::Gauge, &format!("{help}; with a data directory only."), value);

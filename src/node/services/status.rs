@@ -241,8 +241,7 @@ impl StatusService {
 fn role_out(role: RaftRole, leads: bool) -> pb::Role {
     match role {
         RaftRole::Leader if leads => pb::Role::Leader,
-        RaftRole::Leader => pb::Role::Candidate,
-        RaftRole::Candidate => pb::Role::Candidate,
+        RaftRole::Leader | RaftRole::Candidate => pb::Role::Candidate,
         RaftRole::Follower => pb::Role::Follower,
         RaftRole::Learner => pb::Role::Worker,
     }

@@ -106,7 +106,7 @@ pub struct Storage {
     started_before: u64,
     health: Arc<Health>,
     journal: Journal,
-    spill: Spill,
+    pub(crate) spill: Spill,
     space: Mutex<Option<Space>>,
     owner: Mutex<Option<Arc<Owner>>>,
 }
@@ -201,10 +201,6 @@ impl Storage {
             let space = this.space().map(|space| space.measured(disk.as_ref()));
             *lock(&this.space) = space;
         }))
-    }
-
-    pub(crate) fn spill(&self) -> &Spill {
-        &self.spill
     }
 
     pub fn identity(&self) -> Identity {

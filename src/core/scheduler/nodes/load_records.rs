@@ -12,17 +12,13 @@ const LOAD_RECORDED: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct LoadRecords {
-    interval: Duration,
+    pub(crate) interval: Duration,
     next: MonotonicTime,
 }
 
 impl LoadRecords {
     pub(crate) fn new(interval: Duration, next: MonotonicTime) -> Self {
         LoadRecords { interval, next }
-    }
-
-    pub(crate) fn interval(&self) -> Duration {
-        self.interval
     }
 
     pub(crate) fn next(&self) -> MonotonicTime {

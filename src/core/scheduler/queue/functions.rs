@@ -21,7 +21,7 @@ const FORGOTTEN: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct ClientFunctions {
     /// Whether clients may send functions.
-    takes_code: bool,
+    pub(crate) takes_code: bool,
     /// Functions that are proposed but not committed.
     registering: BTreeSet<FunctionHash>,
     /// Since when no task has used a function.
@@ -34,10 +34,6 @@ pub(crate) struct ClientFunctions {
 impl ClientFunctions {
     pub(crate) fn new(takes_code: bool) -> Self {
         ClientFunctions { takes_code, ..ClientFunctions::default() }
-    }
-
-    pub(crate) fn takes_code(&self) -> bool {
-        self.takes_code
     }
 
     /// New functions that the client sent with its tasks. Empty if this cluster does not accept functions from clients.

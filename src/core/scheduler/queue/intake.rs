@@ -239,9 +239,9 @@ impl Scheduler {
             let own = || brought.values().find(|f| f.name == *name).map(|f| f.hash);
             match registered {
                 true => Some(by_name),
-                false => own().or(meaning).filter(|_| self.functions.takes_code()),
+                false => own().or(meaning).filter(|_| self.functions.takes_code),
             }
-        } else if self.functions.takes_code() {
+        } else if self.functions.takes_code {
             (self.functions.holds(state, *hash) || brought.contains_key(hash)).then_some(*hash)
         } else {
             // A client need not send a function that a node has registered with the same hash.
@@ -262,7 +262,7 @@ impl Scheduler {
             return Refusal::Gathering;
         }
         let registered = state.meaning(name) == Some(FunctionHash(0));
-        let hint = match registered && *hash != FunctionHash(0) && !self.functions.takes_code() {
+        let hint = match registered && *hash != FunctionHash(0) && !self.functions.takes_code {
             true => "; nodes registered another one under that name, and run no code that clients \
                      send (--allow-pickle)"
                 .to_owned(),
