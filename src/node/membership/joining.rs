@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::time::sleep;
 
 /// Time between checks of a node that lacks its seat, and of a node that has it.
 const CONTENT: Duration = Duration::from_millis(100);
@@ -90,7 +91,7 @@ impl Joiner {
             if !founders.is_empty() {
                 self.admission.founding.lock().begin(founders, &self.node.me);
                 if self.has_fixed_address {
-                    tokio::time::sleep(LISTEN_FIRST).await;
+                    sleep(LISTEN_FIRST).await;
                 }
                 if !self.found().await {
                     return;
@@ -170,7 +171,7 @@ impl Joiner {
         while self.node.view.voters().len() == 1 && !is_original() {
             // A refusal that names a recovery has its effect in the call.
             let _ = self.admission.call_meet(&place).await;
-            tokio::time::sleep(wait).await;
+            sleep(wait).await;
             wait = (wait * 2).min(SEATED);
         }
     }
@@ -207,7 +208,7 @@ impl Joiner {
                 }
                 _ => {}
             }
-            tokio::time::sleep(wait).await;
+            sleep(wait).await;
             wait = (wait * 2).min(SLOW_ROUND);
         }
     }
@@ -215,7 +216,7 @@ impl Joiner {
     /// A founder that found a cluster to join founds again if that cluster's last log is lost before it has a copy.
     async fn keep_founding(self: Arc<Self>) {
         while !self.node.view.has_log() {
-            tokio::time::sleep(SLOW_ROUND).await;
+            sleep(SLOW_ROUND).await;
             if !self.node.leader.is_connected() && !self.found().await {
                 return;
             }
@@ -250,7 +251,7 @@ impl Joiner {
     async fn tell_trouble(self: Arc<Self>, was_admitted: Arc<AtomicBool>) {
         let mut told = BTreeSet::new();
         loop {
-            tokio::time::sleep(TELL_EVERY).await;
+            sleep(TELL_EVERY).await;
             let Lifecycle { stopping, removed, .. } = &*self.node.lifecycle;
             let is_over = stopping.initialized() || removed.load(Ordering::Acquire);
             if is_over || self.node.leader.is_connected() || was_admitted.load(Ordering::Acquire) {
@@ -298,14 +299,14 @@ impl Joiner {
                 (turn, named) = (0, None);
                 if self.node.view.lacks_seat() {
                     unseated += 1;
-                    tokio::time::sleep(CONTENT).await;
+                    sleep(CONTENT).await;
                     continue;
                 }
                 unseated = 0;
                 tokio::select! {
                     biased;
-                    () = self.node.leader.parted.notified() => tokio::time::sleep(NEXT_LEADER).await,
-                    () = tokio::time::sleep(SEATED) => {}
+                    () = self.node.leader.parted.notified() => sleep(NEXT_LEADER).await,
+                    () = sleep(SEATED) => {}
                 }
                 continue;
             }
@@ -370,7 +371,7 @@ impl Joiner {
             tokio::select! {
                 biased;
                 () = self.node.leader.moved.notified() => wait = ROUND,
-                () = tokio::time::sleep(wait) => wait = (wait * 2).min(SLOW_ROUND),
+                () = sleep(wait) => wait = (wait * 2).min(SLOW_ROUND),
             }
         }
     }

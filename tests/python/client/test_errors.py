@@ -85,6 +85,6 @@ def test_every_native_error_has_its_class():
     declared = (ROOT / "src/core/error.rs").read_text().partition("pub enum Error {")[2]
     variants = re.findall(r"^    (\w+) \{", declared.partition("\n}")[0], re.MULTILINE)
     bindings = (ROOT / "src/python/errors.rs").read_text()
-    renamed = dict(re.findall(r'Error::(\w+) \{ \.\. \} => "(\w+)"', bindings))
+    renamed = dict(re.findall(r'Error::(\w+) \{ \.\. \}(?=.*=> "(\w+)")', bindings))
     assert len(variants) > 40
     assert {renamed.get(name, f"{name}Error") for name in variants} <= set(hs.errors.__all__)
