@@ -203,6 +203,13 @@ def check_drain_and_undrain(network: Network, cluster: hs.Cluster, node: str) ->
     eventually(lambda: states(cluster)[node] == "alive")
 
 
+def make_leader(cluster: hs.Cluster, name: str) -> None:
+    """On a busy machine the chosen voter may be late, and then another one takes over."""
+    while cluster.wait_leader(PATIENCE_S).name != name:
+        with contextlib.suppress(hs.NoQuorumError, hs.WaitTimeoutError):
+            cluster.handover(name)
+
+
 def kill_leader(network: Network, cluster: hs.Cluster, node: str, silent: bool = False) -> str:
     """Kills the leader, waits for a result from ``node``, and returns the name of the dead one.
     ``silent``: its host stops answering too, so that no connection is reset or refused."""
@@ -364,9 +371,9 @@ def test_workers_behind_nat_do_all_work(nat: Network) -> None:
 def test_tasks_behind_nat_run_once_when_the_leader_is_killed(nat: Network, silent: bool) -> None:
     with nat.connect("admin") as cluster:
         # The only voter that ``enrolled`` was given is the one that dies.
-        if cluster.wait_leader(PATIENCE_S).name != "a":
-            cluster.handover("a")
+        make_leader(cluster, "a")
         running = [HeldTask(nat.place, node) for node in BEHIND_NAT]
+        make_leader(cluster, "a")
         assert kill_leader(nat, cluster, "enrolled", silent) == "a"
         for node in BEHIND_NAT:
             check_tasks_values_and_streams(cluster, node)

@@ -78,7 +78,7 @@ def test_a_task_on_a_stopping_node_gets_its_child(tmp_path, gate, leads):
         mark = Path(f"{gate.path}.node")
         eventually(lambda: mark.exists() and mark.read_text(), 60)
         node = group[mark.read_text()]
-        if (client.wait_leader().name == node.name) != leads:
+        while (client.wait_leader().name == node.name) != leads:
             client.handover(next(x.name for x in group if (x is node) == leads))
         node.terminate()
         eventually(lambda: any(member.draining for member in client.members()), 60)
