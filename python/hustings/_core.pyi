@@ -488,7 +488,7 @@ class Node:
         """
     def status(self) -> dict[str, Any]:
         """This node's own view; same shape as ``Client.status``. Does not block."""
-    def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
+    def tasks(self, state: str | None = None, limit: int | None = None) -> list[dict[str, Any]]:
         """Tasks as this node knows them; same shape as ``Client.tasks``. Does not block."""
     def records(self, after_seq: int = 0) -> list[dict[str, Any]]:
         """This node's records after ``after_seq``. Does not block."""
@@ -724,7 +724,7 @@ class Client:
     def tasks(
         self,
         state: str | None = None,
-        limit: int = 1000,
+        limit: int | None = None,
         timeout: float = ...,
         only: dict[str, str] | None = None,
         newest_first: bool = False,
@@ -736,7 +736,7 @@ class Client:
     def latest_tasks(self, limit: int, timeout: float) -> TaskList:
         """The tasks that were accepted last."""
     def failed(
-        self, filter: dict[str, Any], limit: int = 1000, whole: bool = False, timeout: float = ...
+        self, filter: dict[str, Any], limit: int | None = None, whole: bool = False, timeout: float = ...
     ) -> tuple[list[dict[str, Any]], int, int]:
         """Failed tasks, the latest first; how many fit the filter; and how many evicted ones may
         have. The filter is ``{task_ids, name, key, node, since_ms, until_ms}``, all optional.
@@ -863,8 +863,6 @@ class Client:
     def addresses(self) -> list[str]: ...
     def set_name(self, name: str) -> None:
         """Name the client of the tasks that are sent from now on."""
-    def keep_unread(self) -> None:
-        """Let the cluster keep unread outcomes after this client has closed."""
     def set_addresses(self, addresses: Sequence[str]) -> None:
         """Replace the addresses that were given at the start."""
 

@@ -328,8 +328,8 @@ class TaskOptions:
     )
     """An id of your own: the same call under the same id joins the task that is already there, also
     from a script that was started again; another call is refused. A UUID of version 7 says when it
-    was made and is refused once it may have been forgotten; any other is remembered for
-    ``limits.id_memory_s``."""
+    was made and is refused once it may have been forgotten; any other is remembered while
+    there is room (``limits.remembered_ids``)."""
     on_expired: str = _choice("refuse", ON_EXPIRED, lambda name, value: {"renew": value == "new"})
     """What becomes of a call whose ``task_id`` has no result any more. ``"refuse"``:
     ``TaskIdExpiredError``, or the old failure. ``"new"``: it runs again as a new task, also after
@@ -344,7 +344,7 @@ class TaskOptions:
     that is a ``TaskTimeoutError``, and what still runs is killed."""
     keep: Duration | None = _seconds(None)  # noqa: RUF009
     """Seconds its result is kept for everybody who knows the id, whoever has read it. ``None``:
-    until its submitter has it, at most ``limits.outcome_ttl_s``."""
+    ``limits.outcome_ttl_s``, or ``limits.unread_ttl_s`` while its submitter has not read it."""
     keep_arguments: bool = _flag(True, lambda name, value: {"drop_arguments": not value})
     """If it fails, its arguments are kept with it, so that it can be run again (``hustings
     retry``). False: they are gone with its outcome."""

@@ -414,16 +414,17 @@ impl Client {
     }
 
     /// `only` may have a function as `name`, a `key`, an `id_suffix`, a `client`, a `limit_key` and a `text_id`.
-    #[pyo3(signature = (state=None, limit=1000, timeout=Timeout::s(5), only=None,
+    #[pyo3(signature = (state=None, limit=None, timeout=Timeout::s(5), only=None,
                         newest_first=false))]
     fn tasks(
         &self,
         state: Option<&str>,
-        limit: u32,
+        limit: Option<u32>,
         timeout: Timeout,
         only: Option<Dict<'_>>,
         newest_first: bool,
     ) -> PyResult<Vec<Json>> {
+        let limit = limit.unwrap_or(u32::MAX);
         let only = only.as_ref().map(task_filter).transpose()?.unwrap_or_default();
         let wanted = state.map(words::state).transpose().map_err(raise)?;
         let listed = ask!(self.find_tasks(wanted, &only, (limit, newest_first), timeout.0))?;
@@ -436,17 +437,17 @@ impl Client {
     }
 
     /// Failed tasks, the latest first, and the number of all that match the filter.
-    #[pyo3(signature = (filter, limit=1000, whole=false, timeout=Timeout::s(10)))]
+    #[pyo3(signature = (filter, limit=None, whole=false, timeout=Timeout::s(10)))]
     fn failed<'py>(
         &self,
         py: Python<'py>,
         filter: &Dict<'_>,
-        limit: u32,
+        limit: Option<u32>,
         whole: bool,
         timeout: Timeout,
     ) -> PyResult<(Vec<Dict<'py>>, u64, u64)> {
         let filter = failed_filter(filter)?;
-        let listed = ask!(self.failed(filter, (limit, whole), timeout.0))?;
+        let listed = ask!(self.failed(filter, (limit.unwrap_or(u32::MAX), whole), timeout.0))?;
         let rows = listed.tasks.iter().map(|failed| failed_dict(py, failed));
         Ok((rows.collect::<PyResult<_>>()?, listed.total, listed.evicted))
     }
@@ -824,11 +825,6 @@ impl Client {
     fn set_name(&self, name: String) -> PyResult<()> {
         self.own()?.client.set_name(name);
         Ok(())
-    }
-
-    /// Lets the cluster keep unread outcomes after this client has closed.
-    fn keep_unread(&self) {
-        self.home.client.keep_unread();
     }
 
     #[getter]

@@ -402,10 +402,10 @@ impl Node {
     }
 
     /// Tasks that this node knows.
-    #[pyo3(signature = (state=None, limit=1000))]
-    fn tasks(&self, state: Option<&str>, limit: usize) -> PyResult<Vec<Json>> {
+    #[pyo3(signature = (state=None, limit=None))]
+    fn tasks(&self, state: Option<&str>, limit: Option<usize>) -> PyResult<Vec<Json>> {
         let state = state.map(words::state).transpose().map_err(raise)?;
-        let listed = ask!(self.tasks(state, limit)).map_err(raise)?;
+        let listed = ask!(self.tasks(state, limit.unwrap_or(usize::MAX))).map_err(raise)?;
         Ok(listed.tasks.iter().map(json::task).map(Json).collect())
     }
 

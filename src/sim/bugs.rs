@@ -16,6 +16,7 @@ use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Command, Outcome, ReleaseCause, Released, TaskSpec};
 use hustings_core::state::journal::Journal;
 use hustings_core::state::journal_command::{EntryState, JournalChange, Key};
+use hustings_core::state::levels::OLDEST_LEVEL;
 use hustings_core::state::schedules::Fire;
 use hustings_core::task::{Input, Report};
 use hustings_core::values::ValueCommand;
@@ -109,7 +110,7 @@ pub enum Bug {
     ArgumentsNotKeyed,
     /// A call is held although the present run has made or joined it.
     JoinedCallHeld,
-    /// An unread outcome goes at its usual time, although its client has not closed.
+    /// An unread outcome goes at its usual time.
     UnreadExpires,
     /// The log does not have the time at which a node will stop.
     TimeLeftIgnored,
@@ -144,6 +145,8 @@ pub enum Bug {
     AncestorsNotCounted,
     /// The ids of finished tasks are remembered for ever.
     IdsLeaked,
+    /// An id that contains no time is forgotten for its age.
+    GivenIdsExpire,
     /// A large value is listed although only the leader has it.
     CopyNotAwaited,
     /// A voter drops its copy of a large value before it has seen whether the log lists it.
@@ -238,7 +241,10 @@ pub(super) fn distort(
         }
         (Bug::ResumeForgotten, Command::PauseFunction { paused: false, .. }) => return Vec::new(),
         (Bug::JoinedCallHeld, Command::Hold { accepted, .. }) => *accepted = u64::MAX,
-        (Bug::IdsLeaked, Command::Adopt(rules)) => rules.id_memory_ms = u64::MAX,
+        (Bug::IdsLeaked, Command::Adopt(rules)) => {
+            (rules.id_memory_ms, rules.remembered_ids) = (u64::MAX, u64::MAX)
+        }
+        (Bug::GivenIdsExpire, Command::Raise { level }) => *level = OLDEST_LEVEL,
         (Bug::DroppedUnread, Command::Adopt(rules)) => rules.dropped_bytes = 1,
         (Bug::DroppedUnread, &mut Command::Complete { task, .. }) => {
             let session = state.live().get(&task).map(|live| live.spec.session).unwrap_or_default();

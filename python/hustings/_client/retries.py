@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from .. import _core
 from ..errors import ConfigError
+from ..history.tasks import describe_evicted
 
 _MAX_REMARKS = 10
 
@@ -38,6 +39,13 @@ def retry(
     evicted = client.failed(dict(asked), 1, False, timeout)[2]
     rows = client.retry(dict(asked), timeout, resume, force, current_options)
     return [Retried(*row) for row in rows], evicted
+
+
+def describe_missed(retried: list[Retried], evicted: int) -> str:
+    """Return the error of a retry that has missed evicted tasks."""
+    count = sum(one.new is not None for one in retried)
+    later = "To retry only later failures, give --since (since=)"
+    return f"{count} tasks run again, but {describe_evicted(evicted)}. {later}"
 
 
 def remarks(retried: list[Retried], *, current_options: bool) -> list[str]:

@@ -54,7 +54,6 @@ class Attachment:
         self._is_stopped = False
         self._tls = launcher.record.client_certificate(launcher.authority)
         self.client = self._connect(timeout, is_start)
-        self.client.keep_unread()
         self._follower = threading.Thread(target=self._follow, name="hustings-follow", daemon=True)
         self._follower.start()
 

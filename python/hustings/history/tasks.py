@@ -181,10 +181,10 @@ class FailedGroup:
 
 
 def describe_evicted(count: int) -> str:
-    """Return the warning that failed tasks are missing from a list or a retry."""
+    """Say that failed tasks are missing from a list or a retry."""
     return (
         f"{count} failed tasks were evicted or lost their arguments, and cannot be run again; to "
-        "keep more, raise limits.failures, limits.failure_bytes and limits.argument_bytes"
+        "keep more, raise limits.failure_bytes and limits.argument_bytes"
     )
 
 

@@ -16,6 +16,8 @@ pub(super) struct Connection {
     pub unfollowed: Option<TaskId>,
     /// The leader recalls a result before it evicts it, so downloads may be deferred.
     pub recalls: bool,
+    /// Tasks that were recalled before their outcomes came. Their downloads are never deferred.
+    pub recalled: BTreeSet<TaskId>,
     /// Tasks whose downloads are deferred, which the leader has not been told.
     pub deferred_downloads: Vec<TaskId>,
     /// Number of sent tasks without an answer.

@@ -2,7 +2,8 @@
 //!
 //! A result is downloaded at once, unless its future was passed to another task and nobody reads it. Then the download
 //! is *deferred*: the future settles without the content, and a second future stands for that. The leader protects the
-//! result as during a download, and recalls it before it would be evicted.
+//! result as during a download, and recalls it before it would be evicted. A suspended client answers no recall, so the
+//! leader recalls a result that is not reserved for the client before it sends the outcome.
 
 use super::{Effect, Future, Settled};
 use crate::error::Result;
@@ -36,6 +37,7 @@ struct Download<F> {
     blob: BlobRef,
     futures: Vec<Arc<F>>,
     stage: Stage,
+    is_deferrable: bool,
 }
 
 type Output<F> = VecDeque<Effect<F>>;
@@ -54,7 +56,9 @@ fn all_of(task: TaskId) -> RangeInclusive<DownloadId> {
 
 impl<F: Future> Download<F> {
     fn may_defer(&self) -> bool {
-        self.stage == Stage::Direct && self.futures.iter().all(|future| future.is_only_passed())
+        self.is_deferrable
+            && self.stage == Stage::Direct
+            && self.futures.iter().all(|future| future.is_only_passed())
     }
 }
 
@@ -77,21 +81,21 @@ impl<F: Future> Downloads<F> {
         self.open.keys().map(|id| id.task).collect()
     }
 
-    /// Starts the download of a result, or defers it if the leader `recalls`.
+    /// Starts the download of a result, or defers it.
     pub(super) fn add(
         &mut self,
         task: TaskId,
         (settled, blob): (Settled, BlobRef),
         futures: Vec<Arc<F>>,
-        recalls: bool,
+        is_deferrable: bool,
         output: &mut Output<F>,
     ) {
         if futures.is_empty() {
             return self.release(task);
         }
         self.futures += futures.len();
-        let download = Download { settled, blob, futures, stage: Stage::Direct };
-        if recalls && download.may_defer() {
+        let download = Download { settled, blob, futures, stage: Stage::Direct, is_deferrable };
+        if download.may_defer() {
             return self.defer(task, download, output);
         }
         let id = self.insert(task, download);

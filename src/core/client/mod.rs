@@ -77,10 +77,6 @@ pub struct Session<F: Future> {
     /// The size of the outcomes that have come since the last message for the Outcomes stream.
     received_bytes: usize,
     dropped: Vec<TaskId>,
-    /// A task has reserved its outcome, and the end of the session has not been sent.
-    has_reservations: bool,
-    /// The end of the session is never sent, so that its reservations outlast it.
-    keeps_unread: bool,
     /// The last warnings about stalled tasks.
     warnings: VecDeque<(TaskId, String)>,
     cache_notes: CacheNotes,
@@ -105,8 +101,6 @@ impl<F: Future> Session<F> {
             receipts: None,
             received_bytes: 0,
             dropped: Vec::new(),
-            has_reservations: false,
-            keeps_unread: false,
             warnings: VecDeque::new(),
             cache_notes: CacheNotes::default(),
             payload_limit: 0,
@@ -120,11 +114,6 @@ impl<F: Future> Session<F> {
     /// Names the client of the tasks that are sent from now on.
     pub fn set_name(&mut self, name: String) {
         self.name = name;
-    }
-
-    /// Lets the cluster keep unread outcomes after this client has closed.
-    pub fn keep_unread(&mut self) {
-        self.keeps_unread = true;
     }
 
     pub fn handle(&mut self, now: MonotonicTime, event: Event) {
@@ -224,7 +213,6 @@ impl<F: Future> Session<F> {
             }
         }
         self.connection.queue.push_back(id);
-        self.has_reservations |= task.reserves_outcome;
         Ok(Submitted::Queued(self.table.insert(id, Some(Box::new(task)), attachments.take())))
     }
 

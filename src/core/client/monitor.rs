@@ -17,7 +17,7 @@ const MISSES: u32 = 3;
 #[derive(Default)]
 pub(super) struct Monitor {
     state: State,
-    is_in_task: bool,
+    pub is_in_task: bool,
     /// A message has arrived since the last tick.
     has_heard: bool,
     probed: MonotonicTime,

@@ -75,17 +75,7 @@ impl<F: Future> Session<F> {
             &self.connection.deferred_downloads,
             &self.dropped,
         ];
-        lists.iter().any(|list| !list.is_empty())
-            || self.connection.unfollowed.is_some()
-            || self.may_end()
-    }
-
-    /// A task that is accepted after the end of its session would reserve its outcome again.
-    fn may_end(&self) -> bool {
-        self.is_closing
-            && self.has_reservations
-            && !self.keeps_unread
-            && self.unanswered().len() == 0
+        lists.iter().any(|list| !list.is_empty()) || self.connection.unfollowed.is_some()
     }
 
     /// The next message for the Outcomes stream.
@@ -108,7 +98,6 @@ impl<F: Future> Session<F> {
                 &self.receipts.as_mut().map(Acknowledgements::take).unwrap_or_default(),
             ),
             dropped: wire::ids_bytes(&take_batch(&mut self.dropped)),
-            ends_session: self.may_end() && std::mem::take(&mut self.has_reservations),
         })
     }
 
@@ -122,16 +111,22 @@ impl<F: Future> Session<F> {
                 |entry: &Entry<F>| Effect::Progress(entry.future.clone(), progress.clone());
             self.output.extend(self.table.with_joined(id).map(effect));
         }
+        wire::parse_ids(&message.recalled).into_iter().for_each(|task| self.on_recalled(task));
         message.outcomes.into_iter().for_each(|outcome| self.on_outcome(outcome));
-        for task in wire::parse_ids(&message.recalled) {
-            self.downloads.resume(task, true, &mut self.output);
-        }
         message.joined.iter().for_each(|joined| self.follow_instead(joined));
         for id in wire::parse_ids(&message.unknown) {
             // A submission that joined a task ends with that task.
             if self.known_as(id) == id {
                 self.on_unknown(id);
             }
+        }
+    }
+
+    fn on_recalled(&mut self, task: TaskId) {
+        self.downloads.resume(task, true, &mut self.output);
+        // A task that outlives a pause of its node runs again, so only a script needs the value in its own memory.
+        if !self.connection.monitor.is_in_task && self.table.with_joined(task).next().is_some() {
+            self.connection.recalled.insert(task);
         }
     }
 
@@ -168,10 +163,10 @@ impl<F: Future> Session<F> {
             self.add_receipt(id, bytes);
             return self.settle(id, settled);
         };
+        let may_defer = self.may_defer() && !self.connection.recalled.contains(&id);
         let futures = self.finish(id).into_iter().map(|entry| entry.future);
         // The result of a future that the program has dropped is not downloaded.
         let wanted = futures.filter(|future| Arc::strong_count(future) > 1 || future.is_watched());
-        let may_defer = self.may_defer();
         self.downloads.add(id, (settled, blob), wanted.collect(), may_defer, &mut self.output);
         if self.downloads.is_deferred(id, blob) {
             self.connection.deferred_downloads.push(id);
@@ -236,6 +231,7 @@ impl<F: Future> Session<F> {
     /// Removes a task that has ended, and those that joined it.
     fn finish(&mut self, id: TaskId) -> Vec<Entry<F>> {
         let entries = self.table.remove_with_joined(id);
+        self.connection.recalled.remove(&id);
         if entries.iter().any(|entry| entry.stage == Stage::Sent) {
             self.connection.overtaken.insert(id);
         }

@@ -192,30 +192,6 @@ fn a_silent_node_is_probed_at_growing_intervals_and_left_after_three_misses() {
 }
 
 #[test]
-fn a_session_ends_only_after_its_last_task_is_answered() {
-    let mut session = connected();
-    let task = TaskSpec { function_name: "f".into(), reserves_outcome: true, ..Default::default() };
-    session.submit(task, TaskName::Given(ID), &mut None).unwrap();
-    session.flush_tasks();
-    step(&mut session, START, Event::Closing);
-    assert!(session.flush_ids().is_none());
-    step(&mut session, START, accepted(ID));
-    assert!(session.flush_ids().unwrap().ends_session);
-}
-
-#[test]
-fn a_session_that_keeps_unread_outcomes_never_ends() {
-    let mut session = connected();
-    session.keep_unread();
-    let task = TaskSpec { function_name: "f".into(), reserves_outcome: true, ..Default::default() };
-    session.submit(task, TaskName::Given(ID), &mut None).unwrap();
-    session.flush_tasks();
-    step(&mut session, START, accepted(ID));
-    step(&mut session, START, Event::Closing);
-    assert!(session.flush_ids().is_none_or(|ids| !ids.ends_session));
-}
-
-#[test]
 fn a_call_does_not_overtake_one_of_its_limit_that_lacks_a_value() {
     check_order_behind_a_missing_value(false);
 }
@@ -355,6 +331,27 @@ fn a_download_stops_when_its_future_is_passed_on_if_the_leader_recalls() {
             true => assert!(matches!(effects[..], [Effect::StopDownload(_), Effect::Defer { .. }])),
             false => assert!(matches!(effects[..], [Effect::Settle(..)])),
         }
+    }
+}
+
+#[test]
+fn a_script_never_defers_a_result_that_was_recalled_before_its_outcome() {
+    for is_in_task in [false, true] {
+        let mut session = connected();
+        step(&mut session, START, Event::Connected { is_in_task });
+        let future = session.follow(ID).unwrap();
+        future.is_passed.store(true, Relaxed);
+        let Event::Outcomes(mut message) = large_outcome(true) else { panic!() };
+        message.recalled = wire::ids_bytes(&[ID]);
+        let effects = step(&mut session, START, Event::Outcomes(message));
+        match is_in_task {
+            true => assert!(matches!(effects[..], [Effect::Defer { .. }])),
+            false => assert!(matches!(effects[..], [Effect::Download(..)])),
+        }
+        let inputs = vec![pb::Input { task_id: wire::id_bytes(ID), ..Default::default() }];
+        let task = TaskSpec { function_name: "f".into(), inputs, ..Default::default() };
+        session.submit(task, TaskName::Given(TaskId(8)), &mut None).unwrap();
+        assert!(session.poll_output().is_none() && session.connection.recalled.is_empty());
     }
 }
 

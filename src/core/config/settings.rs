@@ -159,7 +159,7 @@ settings! {
         pub shared_data_dir: bool = false, [0.0, 1.0] NOT_SIMULATED,
             "the data directory may be on a network file system, or on one without locks";
         pub unread_ttl: Duration = s(7 * 24 * 3600), [1.0, 3650.0 * DAY] NOT_SIMULATED,
-            "how long an unread outcome is kept for a client that has not closed";
+            "how long an unread outcome is kept";
         /// Bytes of large results that their clients cannot use any more; 0: they are kept like others.
         pub dropped_bytes: u64 = 0, [0.0, 1024.0 * GIB] NOT_SIMULATED,
             "large results that were used and whose futures are gone; 0: 128 MiB in Cluster.local, else no bound";
@@ -168,10 +168,11 @@ settings! {
         pub shared_cores: u32 = 0, [0.0, 4096.0],
             "cores of the one machine that all nodes share, set by Cluster.local; 0: none";
         pub id_memory: Duration = s(24 * 3600), [1.0, 365.0 * DAY],
-            "how old a task's id may be to be accepted, and how long it is remembered";
+            "how long an id that contains its time is accepted and remembered";
         pub remembered_ids: u64 = 2_000_000, [1.0, 1e9], "finished tasks' ids remembered at most";
-        /// Number of failed tasks that are kept, so that people can find the cause and run them again; 0: none.
-        pub failures: u64 = 10_000, [0.0, 1e6],
+        /// Number of failed tasks that are kept, so that people can find the cause and run them again; 0: none. By
+        /// default only their bytes bound them.
+        pub failures: u64 = 1_000_000_000, [0.0, 1e9],
             "failed tasks kept to be looked into and run again; 0: none";
         /// Bytes of the failed tasks: messages, tracebacks and output.
         pub failure_bytes: u64 = 64 << 20, [1024.0, 64.0 * GIB],

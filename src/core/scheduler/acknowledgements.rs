@@ -10,7 +10,9 @@ const MIN_CHECKED: usize = 8;
 
 /// Removes the tasks whose outcomes `session` has acknowledged before.
 pub(super) fn keep_unread(tasks: &mut Vec<TaskId>, state: &ClusterState, session: SessionId) {
-    keep_new(tasks, state, |done| done.session == session && !done.is_acknowledged());
+    keep_new(tasks, state, |done| {
+        done.is_unread() || (done.session == session && !done.is_acknowledged())
+    });
 }
 
 /// Removes the tasks whose outcomes are not kept for `session` any more.

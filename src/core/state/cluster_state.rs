@@ -321,7 +321,8 @@ impl ClusterState {
         self.limited_keys.expire(self.clock_ms);
         if let Some(rules) = &self.rules {
             let (now_ms, live_bytes) = (self.clock_ms, self.live_bytes());
-            self.retention.expire(now_ms, rules, &mut self.blobs);
+            let keeps_undated = self.follows(ReplayRule::LastingIds);
+            self.retention.expire(now_ms, rules, keeps_undated, &mut self.blobs);
             self.cache.trim(rules, &mut self.blobs);
             let is_fair = self.follows(ReplayRule::FairEviction);
             for spec in self.failures.expire(now_ms, rules, is_fair, live_bytes, &mut self.blobs) {
@@ -386,6 +387,9 @@ impl ClusterState {
             Command::Acknowledge { session, tasks } => {
                 for task in tasks {
                     self.retention.acknowledge(*task, *session, self.clock_ms, &mut self.blobs);
+                    if self.follows(ReplayRule::Readers) {
+                        self.retention.note_reader(*task);
+                    }
                 }
             }
             Command::ReleaseOutcomes { session, released } => {

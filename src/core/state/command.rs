@@ -232,13 +232,13 @@ pub struct Released {
     pub received: Vec<TaskId>,
     /// It has used these large results, and has no way to ask for them again.
     pub dropped: Vec<TaskId>,
-    /// It closes, so all its reservations end.
+    /// All its reservations end. Only stored logs have this.
     pub ends_session: bool,
 }
 
 impl Released {
     pub fn is_empty(&self) -> bool {
-        self.received.is_empty() && self.dropped.is_empty() && !self.ends_session
+        self.received.is_empty() && self.dropped.is_empty()
     }
 }
 
@@ -290,7 +290,7 @@ pub struct Rules {
     pub outcome_bytes: u64,
     /// How long an outcome is kept.
     pub outcome_ttl_ms: u64,
-    /// Oldest id that is accepted, in milliseconds. An id is remembered for at least this time.
+    /// Oldest id that is accepted, in milliseconds. An id that contains its time is remembered for this long.
     pub id_memory_ms: u64,
     /// Most ids that are remembered. When the oldest is forgotten, all ids of its age or older are refused.
     pub remembered_ids: u64,

@@ -3,8 +3,9 @@
 
 use crate::ids::TaskId;
 use crate::proto as pb;
+use crate::shared_map::SharedMap;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Functions whose evicted tasks are counted apart. The others share the empty name.
@@ -20,7 +21,7 @@ pub struct Evicted {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Kept {
-    by_age: BTreeSet<(u64, TaskId)>,
+    by_age: SharedMap<(u64, TaskId), ()>,
     bytes: u64,
 }
 
@@ -30,18 +31,18 @@ pub(super) struct EvictionOrder {
     /// By the names of functions.
     kept: BTreeMap<Arc<str>, Kept>,
     /// The kept tasks that were run again, by age.
-    retried: BTreeSet<(u64, TaskId)>,
+    retried: SharedMap<(u64, TaskId), ()>,
 }
 
 impl EvictionOrder {
     pub(super) fn insert(&mut self, function: &Arc<str>, place: (u64, TaskId), bytes: u64) {
         let kept = self.kept.entry(function.clone()).or_default();
-        kept.by_age.insert(place);
+        kept.by_age.insert(place, ());
         kept.bytes += bytes;
     }
 
     pub(super) fn note_retry(&mut self, place: (u64, TaskId)) {
-        self.retried.insert(place);
+        self.retried.insert(place, ());
     }
 
     pub(super) fn remove(&mut self, function: &str, place: (u64, TaskId), bytes: u64) {
@@ -57,14 +58,14 @@ impl EvictionOrder {
     /// A task that was run again, since no work is lost with it. Else the oldest one of the function that has most
     /// tasks, or most bytes.
     pub(super) fn next(&self, by_count: bool) -> Option<TaskId> {
-        if let Some((_, task)) = self.retried.first() {
+        if let Some((_, task)) = self.retried.first_key() {
             return Some(*task);
         }
         let share = |kept: &Kept| if by_count { kept.by_age.len() as u64 } else { kept.bytes };
         let oldest = self
             .kept
             .values()
-            .filter_map(|kept| Some((Reverse(share(kept)), *kept.by_age.first()?)));
+            .filter_map(|kept| Some((Reverse(share(kept)), *kept.by_age.first_key()?)));
         oldest.min().map(|(_, (_, task))| task)
     }
 }

@@ -49,11 +49,11 @@ struct Use {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Failures {
-    tasks: BTreeMap<TaskId, Arc<FailedTask>>,
-    by_age: BTreeSet<(u64, TaskId)>,
+    tasks: SharedMap<TaskId, Arc<FailedTask>>,
+    by_age: SharedMap<(u64, TaskId), ()>,
     bytes: u64,
     /// Tasks with their arguments, by age.
-    complete: BTreeSet<(u64, TaskId)>,
+    complete: SharedMap<(u64, TaskId), ()>,
     /// Bytes of their functions and small arguments, and of their large arguments.
     small_bytes: u64,
     large_bytes: u64,
@@ -155,7 +155,7 @@ impl Failures {
                 self.large.insert(place);
             }
             self.use_function(task.spec.function.hash, function_bytes);
-            self.complete.insert(place);
+            self.complete.insert(place, ());
             for missing in task.missing_inputs() {
                 self.missing_inputs.insert(missing, ());
             }
@@ -164,7 +164,7 @@ impl Failures {
         if let Some(limit) = &task.spec.limit {
             self.limits.entry(limit.key.clone()).or_insert_with(|| (0, limit.clone())).0 += 1;
         }
-        self.by_age.insert(place);
+        self.by_age.insert(place, ());
         self.order.insert(&task.done.function, place, task.done.finished.size() as u64);
         let retried_as = task.retried_as;
         self.tasks.insert(place.1, Arc::new(task));
@@ -205,7 +205,6 @@ impl Failures {
             else {
                 continue;
             };
-            let failed = Arc::make_mut(failed);
             let input = &mut Arc::make_mut(&mut failed.spec).inputs[at];
             self.missing_inputs.remove(&key);
             self.bytes -= input.size() as u64;
@@ -246,7 +245,6 @@ impl Failures {
         };
         let before = failed.clone();
         let spec = before.spec.without_arguments();
-        let failed = Arc::make_mut(failed);
         (failed.spec, failed.has_arguments) = (Arc::new(spec), false);
         self.bytes = self.bytes - before.bytes() + failed.bytes();
         self.complete.remove(&before.place());
@@ -298,14 +296,14 @@ impl Failures {
         let mut forgotten = Vec::new();
         for _ in 0..FORGET_PER_ENTRY {
             if self.exceeds(rules, live_bytes)
-                && let Some(&(_, oldest)) = self.complete.first()
+                && let Some(&(_, oldest)) = self.complete.first_key()
             {
                 let task = self.argument_order.next(false).filter(|_| is_fair).unwrap_or(oldest);
                 self.count_eviction(task);
                 self.drop_arguments(task, blobs);
                 continue;
             }
-            let Some(&(at_ms, oldest)) = self.by_age.first() else { break };
+            let Some(&(at_ms, oldest)) = self.by_age.first_key() else { break };
             let crowded = self.tasks.len() as u64 > rules.failures;
             let old = at_ms.saturating_add(rules.failure_ttl_ms) < now_ms;
             if !old && !crowded && self.bytes <= rules.failure_bytes {
@@ -363,7 +361,7 @@ impl Failures {
     pub(super) fn is_overdue(&self, now_ms: u64, rules: &Rules) -> bool {
         let is_old =
             |(at_ms, _): &(u64, TaskId)| at_ms.saturating_add(rules.failure_ttl_ms) < now_ms;
-        self.by_age.first().is_some_and(is_old)
+        self.by_age.first_key().is_some_and(is_old)
     }
 
     /// Notes that `task` runs `failed` again.
@@ -374,20 +372,20 @@ impl Failures {
             if failed.has_arguments {
                 self.argument_order.note_retry(place);
             }
-            Arc::make_mut(failed).retried_as = Some(task);
+            failed.retried_as = Some(task);
         }
     }
 
     /// The journal of a failed task was dropped, or has passed to another task.
     pub(super) fn end_resuming(&mut self, failed: TaskId) {
         if let Some(failed) = self.tasks.get_mut(&failed) {
-            Arc::make_mut(failed).is_resumable = false;
+            failed.is_resumable = false;
         }
     }
 
     pub(super) fn note_seen(&mut self, task: TaskId) {
         if let Some(failed) = self.tasks.get_mut(&task) {
-            Arc::make_mut(failed).was_seen = true;
+            failed.was_seen = true;
         }
     }
 
@@ -419,7 +417,7 @@ impl Failures {
 
     /// All failed tasks, latest first.
     pub fn latest(&self) -> impl Iterator<Item = &Arc<FailedTask>> {
-        self.by_age.iter().rev().filter_map(|(_, task)| self.tasks.get(task))
+        self.by_age.keys().rev().filter_map(|(_, task)| self.tasks.get(task))
     }
 
     pub fn len(&self) -> usize {

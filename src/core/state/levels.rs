@@ -17,7 +17,7 @@ const FIRST_LEVEL: u32 = 1;
 /// The lowest level at which a cluster serves, and that a node must know to join.
 pub const OLDEST_LEVEL: u32 = 19;
 /// The highest level that this version knows.
-pub const LATEST_LEVEL: u32 = 19;
+pub const LATEST_LEVEL: u32 = 20;
 
 impl Member {
     pub fn knows(&self) -> u32 {

@@ -50,6 +50,10 @@ pub(super) enum ReplayRule {
     LargeArguments,
     /// A hit of the cache waits until its object is found in the external store.
     StoreUpkeep,
+    /// An id without a time is forgotten only to make room.
+    LastingIds,
+    /// A result records that any client has read it.
+    Readers,
 }
 
 impl ReplayRule {
@@ -70,6 +74,7 @@ impl ReplayRule {
             ForcedResumes | RunLevels | LastErrors => 16,
             ExternalStore => 18,
             Clients | UnstartedAttempts | Deploys | LargeArguments | StoreUpkeep => 19,
+            LastingIds | Readers => 20,
         }
     }
 }

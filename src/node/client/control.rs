@@ -23,8 +23,6 @@ use std::future::Future;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-/// Maximum number of rows in one list.
-pub(crate) const MAX_LISTED: u32 = 100_000;
 /// Number of tasks on one page of a list.
 const PAGE: u32 = 10_000;
 /// Maximum number of failed tasks that one message names.
@@ -140,7 +138,7 @@ impl Client {
         self.find_tasks(state, &TaskFilter::default(), (limit, false), timeout).await
     }
 
-    /// The same, but `only` those that the filter selects.
+    /// The same, but `only` those that the filter selects. `timeout` holds for each page.
     pub async fn find_tasks(
         &self,
         state: Option<TaskState>,
@@ -148,19 +146,17 @@ impl Client {
         (limit, newest_first): (u32, bool),
         timeout: Duration,
     ) -> Result<proto::ListTasksResponse> {
-        if limit == 0 || limit > MAX_LISTED {
-            return Err(Error::config("limit", format!("{limit} is outside 1 to {MAX_LISTED}")));
+        if limit == 0 {
+            return Err(Error::config("limit", "0 is too small; give 1 or more"));
         }
         let state = state.unwrap_or(TaskState::Unspecified).into();
-        let (clock, mut total) = (Clock::start(), 0);
-        let began = clock.now();
+        let mut total = 0;
         // A task that ends between two pages is on both; the later entry counts.
         let mut tasks: BTreeMap<Bytes, (usize, proto::TaskInfo)> = BTreeMap::new();
         let mut request = proto::ListTasksRequest { state, newest_first, ..only.clone() };
         loop {
             request.limit = limit - tasks.len() as u32;
-            let left = timeout.saturating_sub(clock.now().since(began));
-            let page = self.ask(left, "the list of tasks", rpc!(list_tasks, request)).await?;
+            let page = self.ask(timeout, "the list of tasks", rpc!(list_tasks, request)).await?;
             total = page.total.max(total);
             let is_last = (page.tasks.len() as u32) < request.limit.min(PAGE);
             if let Some(last) = page.tasks.last() {
@@ -200,19 +196,16 @@ impl Client {
         (limit, whole): (u32, bool),
         timeout: Duration,
     ) -> Result<proto::ListFailedResponse> {
-        if limit == 0 || limit > MAX_LISTED {
-            return Err(Error::config("limit", format!("{limit} is outside 1 to {MAX_LISTED}")));
+        if limit == 0 {
+            return Err(Error::config("limit", "0 is too small; give 1 or more"));
         }
-        let clock = Clock::start();
-        let began = clock.now();
         let mut tasks: Vec<proto::FailedTask> = Vec::new();
         let filter = Some(filter);
         let mut request = proto::ListFailedRequest { filter, whole, ..Default::default() };
         loop {
             request.limit = limit - tasks.len() as u32;
-            let left = timeout.saturating_sub(clock.now().since(began));
             let page =
-                self.ask(left, "the list of failed tasks", rpc!(list_failed, request)).await?;
+                self.ask(timeout, "the list of failed tasks", rpc!(list_failed, request)).await?;
             tasks.extend(page.tasks);
             if !page.more || tasks.len() as u32 >= limit {
                 return Ok(proto::ListFailedResponse { tasks, ..page });

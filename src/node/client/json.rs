@@ -150,7 +150,7 @@ views! {
         steals: Option<Steals>, limits: Vec<Limit>, limited_keys: u64, clients: Vec<ClientUsage>,
         client_count: u64, missing_functions: Object, paused_functions: Object,
         paused_workflows: BTreeMap<String, PausedRuns>, avoided_nodes: Vec<AvoidedNode>,
-        evicted_failures: Object, departed: Vec<Departed>,
+        evicted_failures: Object, unread_results: u64, departed: Vec<Departed>,
         reach: [Number; 2] = [it.assign_reach, it.steal_reach],
         callback_error: Text,
         idle_s: f64 = seconds(it.idle_ms),

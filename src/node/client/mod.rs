@@ -401,10 +401,12 @@ impl Client {
 
     /// The script reads an outcome. The cluster may drop read outcomes first when it needs space.
     pub fn note_read(&self, handle: &Handle) {
-        if !handle.mark_read() || !handle.own || !handle.has_outcome() {
+        if !handle.mark_read() || !handle.has_outcome() {
             return;
         }
-        self.note_used(handle);
+        if handle.own {
+            self.note_used(handle);
+        }
         let mut read = lock(&self.shared.read);
         read.push(handle.task());
         let many = read.len() >= READ_AT_ONCE;
@@ -468,11 +470,6 @@ impl Client {
     /// Names the client of the tasks that are sent from now on.
     pub fn set_name(&self, name: String) {
         lock(&self.shared.state).session.set_name(name);
-    }
-
-    /// Lets the cluster keep unread outcomes after this client has closed.
-    pub fn keep_unread(&self) {
-        lock(&self.shared.state).session.keep_unread();
     }
 
     /// All addresses that this client knows.

@@ -76,7 +76,7 @@ pub fn subscriptions(
         messages.push(FromClient::Acknowledge(task_ids(&request.acknowledge)?));
     }
     let (received, dropped) = (task_ids(&request.received)?, task_ids(&request.dropped)?);
-    let released = Released { received, dropped, ends_session: request.ends_session };
+    let released = Released { received, dropped, ..Released::default() };
     if !released.is_empty() {
         messages.push(FromClient::Release(Box::new(released)));
     }

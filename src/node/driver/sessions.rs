@@ -349,7 +349,8 @@ impl Session {
             progress.push(wire::client_progress_out(task, latest));
         }
         let joined = unknown.iter().filter_map(|(task, of)| Some(wire::joined_out(*task, (*of)?)));
-        let recalled = self.recalled.split_off(self.recalled.len().saturating_sub(PER_MESSAGE));
+        // In order, since a recall must not come after the outcome that it precedes.
+        let recalled = Vec::from_iter(self.recalled.drain(..self.recalled.len().min(PER_MESSAGE)));
         pb::OutcomesResponse {
             recalls: true,
             recalled: wire::task_ids_out(&recalled),

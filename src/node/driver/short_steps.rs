@@ -42,9 +42,7 @@ fn items_of(input: &Input) -> Option<usize> {
         },
         Input::Core(Event::FromClient { message, .. }) => match message {
             FromClient::Acknowledge(tasks) => Some(tasks.len()),
-            FromClient::Release(released) if !released.ends_session => {
-                Some(released.received.len() + released.dropped.len())
-            }
+            FromClient::Release(released) => Some(released.received.len() + released.dropped.len()),
             _ => None,
         },
         Input::FromLink { .. }

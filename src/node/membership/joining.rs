@@ -157,20 +157,35 @@ impl Joiner {
             let is_logged = voters.values().any(|voter| voter.address == *place);
             spawn(self.clone().tell_address(place.clone(), is_logged));
             if !is_logged {
-                spawn(self.clone().look_for_twin(place.clone()));
+                spawn(self.clone().look_for_second_cluster(place.clone()));
             }
         }
         true
     }
 
-    /// Calls `place` while this node is the only voter of a restored or forced cluster, since a node there may continue
-    /// the same one.
-    async fn look_for_twin(self: Arc<Self>, place: String) {
-        let mut wait = ROUND;
-        let is_original = || self.node.leader.leads() && self.node.view.recoveries().is_empty();
-        while self.node.view.voters().len() == 1 && !is_original() {
+    /// Calls `place`, which the user gave, while this node is the only voter: it must not serve a second cluster beside
+    /// the one there. If this cluster was restored or forced, only a node that continues the same one counts.
+    async fn look_for_second_cluster(self: Arc<Self>, place: String) {
+        let (mut wait, view) = (ROUND, &self.node.view);
+        while view.voters().len() == 1 {
+            // Only a leader has applied all recoveries of its log.
+            let is_original = self.node.leader.leads() && view.recoveries().is_empty();
             // A refusal that names a recovery has its effect in the call.
-            let _ = self.admission.call_meet(&place).await;
+            match (self.admission.call_meet(&place).await, &view.storage) {
+                (Ok(other), _) if is_original && other.cluster.is_some() => return,
+                (Err(Refused::Stranger(_)), Some(storage)) if is_original => {
+                    let problem = format!(
+                        "the node at {place} belongs to another cluster than the data directory {}, whose only \
+                         voter is this node. To join, move that directory away or give another --data-dir; to \
+                         continue its cluster, leave out --join",
+                        storage.path()
+                    );
+                    let error = Error::config("join", problem);
+                    view.set_refusal(error.clone());
+                    return drop(self.node.lifecycle.fatal.set(error));
+                }
+                _ => {}
+            }
             sleep(wait).await;
             wait = (wait * 2).min(SEATED);
         }

@@ -7,7 +7,7 @@ use crate::timetable::schedule_of;
 use hustings_core::ids::SessionId;
 use hustings_core::messages::{Event, FromClient};
 use hustings_core::scheduler::extensions::schedules::ScheduleChange;
-use hustings_core::state::command::{Function, FunctionSource, Released, TaskSpec};
+use hustings_core::state::command::{Function, FunctionSource, TaskSpec};
 use hustings_core::state::schedules::{CatchUp, Overlap};
 use hustings_core::task::{Client, DedupKey, Limit, OnDuplicate};
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use std::time::Duration;
 
 /// Mean time between two clients, and how long each stays.
 const VISITS: Duration = Duration::from_hours(1);
-const STAY: Duration = Duration::from_mins(2);
+const STAY: Duration = Duration::from_mins(4);
 const TASKS: usize = 3;
 const PREFIX: &str = "visitor";
 
-/// True for the clients that neither acknowledge their outcomes nor close their session, as if they were killed.
+/// True for the clients that never acknowledge their outcomes.
 pub(super) fn forgets(session: SessionId) -> bool {
     session.0 > u128::from(u64::MAX) && session.0.is_multiple_of(4)
 }
@@ -53,12 +53,7 @@ impl HoursSim {
         };
         let tasks = (0..TASKS).map(task).collect();
         let submit = FromClient::Submit { functions: vec![Arc::new(closure)], tasks };
-        let end =
-            FromClient::Release(Box::new(Released { ends_session: true, ..Released::default() }));
-        let end = (!forgets(session)).then_some((STAY, end));
-        for (after, message) in
-            [(Duration::ZERO, submit), (STAY * 2, FromClient::Closed)].into_iter().chain(end)
-        {
+        for (after, message) in [(Duration::ZERO, submit), (STAY, FromClient::Closed)] {
             self.tell(leader, after, Input::Asked(Event::FromClient { session, message }));
         }
     }

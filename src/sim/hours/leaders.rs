@@ -184,7 +184,11 @@ impl HoursSim {
         self.read_rounds(changes);
         let flaws = [self.sweeps.read(batch.at_ms, changes), self.services.read(changes)].concat();
         let state = self.cluster.state();
-        let of_state = [self.sweeps.check_unread(state), self.sweeps.check_held(state)];
+        let of_state = [
+            self.sweeps.check_unread(state),
+            self.sweeps.check_held(state),
+            self.given_ids.read(changes, state),
+        ];
         for (kind, problem) in flaws.into_iter().chain(of_state.into_iter().flatten()) {
             self.find(kind, problem);
         }

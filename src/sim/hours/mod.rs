@@ -17,6 +17,7 @@ mod clients;
 mod deploys;
 mod electors;
 mod faults;
+mod given_ids;
 mod leaders;
 mod limits;
 mod log;
@@ -149,6 +150,7 @@ pub(super) struct HoursSim {
     retries: retries::Retries,
     journals: Journals,
     sweeps: Sweeps,
+    given_ids: given_ids::GivenIds,
     services: services::Services,
     deploys: deploys::Deploys,
     rounds: rounds::Rounds,
@@ -196,6 +198,7 @@ impl HoursSim {
             retries: Default::default(),
             journals: Journals::default(),
             sweeps: Sweeps::default(),
+            given_ids: Default::default(),
             services: Default::default(),
             deploys: Default::default(),
             rounds: Default::default(),

@@ -192,9 +192,11 @@ impl HoursSim {
         }
     }
 
-    /// The script makes some of its calls again, and holds the others.
+    /// The script ends. Its next run makes some of its calls again, and holds the others.
     pub(super) fn rerun(&mut self) {
         let Some(leader) = self.leader() else { return };
+        let (session, message) = (sweeps::SESSION, FromClient::Closed);
+        self.tell(leader, Duration::ZERO, Input::Asked(Event::FromClient { session, message }));
         let accepted = self.cluster.state().counters().accepted;
         self.sweeps.accepted = accepted;
         (0..2).for_each(|_| self.new_cached_call());

@@ -57,6 +57,8 @@ pub fn run(spec: &YearSpec) -> YearRun {
     config.limits.cache_bytes = CACHE_BYTES;
     config.limits.failure_ttl = config.limits.failure_ttl.min(month);
     config.limits.id_memory = config.limits.id_memory.min(month / 2);
+    config.limits.remembered_ids =
+        std::env::var("IDS").map_or(2_000_000, |it| it.parse().unwrap_or(1));
     let hours = (month * MONTHS[1]).div_duration_f64(HOUR);
     let mut sim = HoursSim::open(&HoursSpec { hours, seed, bug }, Pace::sparse(leaders), config);
     sim.cluster.plan_at(START, Action::ReplaceWorker);
@@ -137,6 +139,13 @@ mod tests {
         let bug = Some(Bug::IdsLeaked);
         let year = run(&YearSpec { month: SHORT_MONTH, leaders: Leaders::One, seed: 0, bug });
         assert!(year.unsteady().iter().any(|(path, _)| *path == "state.retention.dated"));
+    }
+
+    #[test]
+    fn an_id_that_expires_is_found() {
+        let bug = Some(Bug::GivenIdsExpire);
+        let year = run(&YearSpec { month: HOUR * 2, leaders: Leaders::One, seed: 0, bug });
+        assert!(year.hours.findings.iter().any(|it| it.problem.contains("could run again")));
     }
 
     #[test]

@@ -129,7 +129,7 @@ pub(crate) struct LogEntry<'a> {
 )]
 #[strum(serialize_all = "snake_case", const_into_str)]
 pub enum Broken {
-    /// A run was created that was not due, or no longer.
+    /// A run was created that was not due, or no longer; or an id could run again.
     CreatedTwice,
     /// A due run was not created.
     Forgotten,

@@ -194,8 +194,6 @@ def test_submit_says_what_it_leaves_and_follows_what_the_function_declares(
 def test_a_list_that_ends_early_says_so(cluster: hs.Cluster) -> None:
     there = ("--connect", cluster.members()[0].address)
     hs.wait([cluster.submit(pow, 2, i) for i in range(1_001)], 60)
-    with pytest.warns(hs.HustingsWarning, match="more than the 1000 that are listed; give limit="):
-        assert len(cluster.tasks()) == 1_000
     assert len(cluster.tasks(limit=1_000)) == 1_000
     for form in ((), ("--json",)):
         some = run_command("tasks", "--limit", "2", *form, *there)

@@ -113,13 +113,7 @@ def test_resigning_prefers_another_voter_and_tasks_do_not_wait_for_it(names):
         may_return.set()
         second = held(leads)
         first.resign()
-        assert second.held
-        present, handovers = group.wait_leader(), list(group.events.handovers())
-        asked = [it.to_node for it in handovers[:1]]
-        assert asked in ([[]] if names == "a" else [[x] for x in names if x != leader.name])
-        # On a busy machine a handover may fail, and then any voter may win the election.
-        if all(it.outcome == "done" for it in handovers) and present.term <= leader.term + 1:
-            assert (present.name == leader.name) == (names == "a")
+        assert (second.held, group.wait_leader().name == leader.name) == (True, names == "a")
 
 
 @pytest.mark.slow

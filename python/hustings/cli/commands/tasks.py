@@ -17,9 +17,8 @@ from ..._client import retries, selection
 from ..._client.insight.arguments import show_call
 from ..._client.insight.description import MAX_TEXT
 from ..._client.schedules import find_schedule
-from ..._client.selection import MAX_LISTED
 from ...cluster import Cluster
-from ...errors import ConfigError, TaskNotFoundError
+from ...errors import ConfigError, HustingsError, TaskNotFoundError
 from ...future import wait
 from ...history.tasks import (
     FailedGroup,
@@ -140,14 +139,10 @@ def define_tasks(parser: ArgumentParser) -> Run:
 def print_tasks(cluster: Cluster, arguments: Namespace) -> int:
     """Prints tasks, the newest first."""
     only = _selection(arguments) | _search(arguments)
-    limit = min(arguments.limit + 1, MAX_LISTED)
+    limit = arguments.limit + 1
     tasks = cluster._client.tasks(arguments.state, limit, arguments.timeout, only, True)
     if len(tasks) > arguments.limit:
         terminal.warn(f"only the newest {arguments.limit} are listed; --limit N lists more")
-    elif len(tasks) == MAX_LISTED:
-        terminal.warn(
-            f"no list has more than {MAX_LISTED} tasks; select some, as by --state or --name"
-        )
     tasks.sort(key=lambda task: float(task["submitted_at"]), reverse=True)
     tasks = tasks[: arguments.limit]
     if arguments.json:
@@ -335,8 +330,6 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
     )
     for remark in retries.remarks(told, current_options=arguments.current_options):
         terminal.warn(escape(remark))
-    if evicted:
-        terminal.warn(describe_evicted(evicted))
     if arguments.json:
         print(json.dumps([one._asdict() for one in told]))
     else:
@@ -344,6 +337,8 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
             print(f"{old}  {f'runs again as {new}' if new else escape(why)}")
         if not told:
             print("no failed task fits that, or all were run again; see: hustings failed")
+    if evicted:
+        raise HustingsError(retries.describe_missed(told, evicted))
     return 1 if any(one.refused for one in told) else 0
 
 

@@ -52,13 +52,16 @@ pub(crate) struct ValueTracker {
 }
 
 impl ValueTracker {
-    /// An outcome was sent to a client.
-    pub(crate) fn on_delivery(&mut self, session: SessionId, finished: &Finished) {
+    /// An outcome is about to be sent to a client.
+    pub(crate) fn on_delivery(&mut self, step: &mut Step, session: SessionId, finished: &Finished) {
         if let Outcome::Value(value) = &finished.outcome
             && let Some(blob) = value.blob
             && let Some(tasks) = self.downloads.get_mut(&session)
         {
             tasks.insert(finished.task, blob.size);
+            if !step.state.done(finished.task).is_some_and(|done| done.may_wait_for(session)) {
+                step.out.tell_client(session, ToClient::Recall(vec![finished.task]));
+            }
         }
     }
 

@@ -352,7 +352,7 @@ impl Scheduler {
                 if let Some(progress) = self.followers.final_progress(task).cloned() {
                     step.out.tell_client(session, ToClient::Progress { task, progress });
                 }
-                self.extensions.values.on_delivery(session, finished);
+                self.extensions.values.on_delivery(step, session, finished);
                 outcomes.push(finished.clone());
             } else if step.state.live().contains_key(&task) || self.pending.place(task).is_some() {
                 // The submitter gets the outcome in any case.
@@ -382,7 +382,7 @@ impl Scheduler {
         let followers = self.followers.take(finished.task);
         let submitter = (!followers.contains(&submitter)).then_some(submitter);
         for session in followers.into_iter().chain(submitter) {
-            self.extensions.values.on_delivery(session, finished);
+            self.extensions.values.on_delivery(step, session, finished);
             step.out.tell_client(session, ToClient::Outcomes(vec![finished.clone()]));
         }
     }

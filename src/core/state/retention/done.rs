@@ -59,6 +59,8 @@ pub struct Done {
     pub(super) joined: Box<[TaskId]>,
     pub(in crate::state) fingerprint: u64,
     pub(super) acknowledged: bool,
+    /// A client has read the result, and that did not acknowledge it.
+    pub(super) has_reader: bool,
     pub(super) undelivered: bool,
     /// How long the outcome is kept, even if it was received; 0: as the rules say.
     pub(super) keep_ms: u64,
@@ -86,8 +88,7 @@ record! {
         outcome as finished, function_name as function, session_id as session, token, attempt,
         reported, finished_ms, history as story, joined, fingerprint, acknowledged, undelivered,
         keep_ms, is_reserved, is_extended, is_dropped, code_version, client, limit_key, unstarted,
-        own_signal_ids,
-        text_id
+        own_signal_ids, text_id, has_reader
     }
 }
 convert!(Box<[TaskId]> = Bytes, |it| ids_to_proto(it), |it, _| Ok(ids_from_proto(&it)?.into()));
@@ -103,6 +104,18 @@ impl Done {
     /// True if it is kept until its client has received it.
     pub(crate) fn awaits_receipt(&self) -> bool {
         self.is_reserved || self.is_extended
+    }
+
+    /// True for a result that is kept for a client, or by `keep_ms`, and that no client has read.
+    pub(crate) fn is_unread(&self) -> bool {
+        !(self.acknowledged || self.has_reader)
+            && (self.is_reserved || self.keep_ms > 0)
+            && matches!(self.finished.outcome, Outcome::Value(_))
+    }
+
+    /// True if `session` may defer the download: the result stays however long that client is silent.
+    pub(crate) fn may_wait_for(&self, session: SessionId) -> bool {
+        self.session == session && self.keep_ms == 0
     }
 
     pub fn client_name(&self) -> Cow<'_, str> {

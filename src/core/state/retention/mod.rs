@@ -10,7 +10,8 @@
 //!
 //! An id that contains its creation time (UUIDv7) is remembered until it is `id_memory_ms` old or there are too many
 //! ids. The oldest goes first. After that, all ids of the same age or older are refused, so a late submission never
-//! runs a task twice. Other ids are remembered for `id_memory_ms` after their outcome is dropped, if there is space.
+//! runs a task twice. Other ids cannot be refused by their age, so they are forgotten only to make room. Then the
+//! more numerous kind goes first.
 //!
 //! A reserved outcome that is beyond its usual time is evicted first, so it never displaces another one.
 //!
@@ -55,6 +56,8 @@ const FORGET_PER_ENTRY: usize = 4_096;
 pub struct Retention {
     done: SharedMap<TaskId, Arc<Done>>,
     bytes: u64,
+    /// The number of outcomes with [`Done::is_unread`].
+    unread: u64,
     /// Sorted by [`Done::place`].
     by_age: SharedMap<(u64, TaskId), ()>,
     /// Tasks whose outcome the submitter has received, in that order.
@@ -189,8 +192,12 @@ impl Retention {
         self.bytes
     }
 
+    pub fn unread(&self) -> u64 {
+        self.unread
+    }
+
     /// Number of ids that are remembered without their outcome.
-    pub(crate) fn remembered(&self) -> usize {
+    pub fn remembered(&self) -> usize {
         self.dated.len() + self.undated.len()
     }
 
@@ -250,6 +257,7 @@ impl Retention {
             story: live.story,
             fingerprint: live.fingerprint,
             acknowledged: false,
+            has_reader: false,
             undelivered: is_large && awaits_delivery,
             keep_ms: spec.keep_ms,
             is_reserved: spec.reserves_outcome,
@@ -274,6 +282,7 @@ impl Retention {
     fn insert(&mut self, done: Done) {
         let task = done.finished.task;
         self.bytes += done.finished.size() as u64;
+        self.unread += u64::from(done.is_unread());
         if done.undelivered {
             self.undelivered.insert(task);
         } else {
@@ -293,6 +302,7 @@ impl Retention {
     fn remove(&mut self, task: TaskId) -> Option<Arc<Done>> {
         let done = self.done.remove(&task)?;
         self.bytes = self.bytes.saturating_sub(done.finished.size() as u64);
+        self.unread -= u64::from(done.is_unread());
         if done.undelivered {
             self.undelivered.remove(&task);
         } else {
@@ -351,8 +361,19 @@ impl Retention {
         if done.blob().is_some() {
             return self.change(task, blobs, |done| done.acknowledged = true);
         }
+        self.unread -= u64::from(done.is_unread());
         done.acknowledged = true;
         self.acknowledged.push_back(task);
+    }
+
+    /// Notes that any client has read the outcome. It stays as long as before, since its submitter may still need it.
+    pub(super) fn note_reader(&mut self, task: TaskId) {
+        if self.get(task).is_some_and(Done::is_unread)
+            && let Some(done) = self.done.get_mut(&task)
+        {
+            done.has_reader = true;
+            self.unread -= 1;
+        }
     }
 
     pub(super) fn release(
@@ -367,7 +388,9 @@ impl Retention {
             let Some(done) = self.done.get_mut(&task).filter(|done| is_own(done)) else { continue };
             if done.is_extended {
                 self.forget_outcome(task, now_ms, blobs);
-            } else if std::mem::take(&mut done.is_reserved) {
+            } else if done.is_reserved {
+                self.unread -= u64::from(done.is_unread());
+                done.is_reserved = false;
                 self.reservations.end_one(session);
             }
         }
@@ -411,7 +434,13 @@ impl Retention {
     }
 
     /// Forgets what exceeds the limits. `now_ms` is the time of the current entry.
-    pub(super) fn expire(&mut self, now_ms: u64, rules: &Rules, blobs: &mut ValueTable) {
+    pub(super) fn expire(
+        &mut self,
+        now_ms: u64,
+        rules: &Rules,
+        keeps_undated: bool,
+        blobs: &mut ValueTable,
+    ) {
         let mut budget = FORGET_PER_ENTRY;
         while budget > 0
             && let Some(task) = self.expired(now_ms, rules)
@@ -429,7 +458,7 @@ impl Retention {
             self.forget_outcome(task, now_ms, blobs);
             budget -= 1;
         }
-        self.forget_ids(now_ms, rules, budget);
+        self.forget_ids(now_ms, rules, keeps_undated, budget);
     }
 
     /// True if an outcome must go at `now_ms`.
@@ -516,7 +545,7 @@ impl Retention {
         }
     }
 
-    fn forget_ids(&mut self, now_ms: u64, rules: &Rules, mut budget: usize) {
+    fn forget_ids(&mut self, now_ms: u64, rules: &Rules, keeps_undated: bool, mut budget: usize) {
         while budget > 0 {
             budget -= 1;
             let crowded = self.remembered() as u64 > rules.remembered_ids;
@@ -532,7 +561,7 @@ impl Retention {
                 continue;
             }
             match self.undated_by_age.front() {
-                Some(&(at_ms, task)) if past(at_ms) || (crowded && !dated) => {
+                Some(&(at_ms, task)) if (past(at_ms) && !keeps_undated) || (crowded && !dated) => {
                     self.undated_by_age.pop_front();
                     self.undated.remove(&task);
                     self.unsuccessful.remove(&task);

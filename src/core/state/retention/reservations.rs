@@ -1,7 +1,9 @@
-//! Keeps unread outcomes beyond their usual time, for clients that have not closed.
+//! Keeps unread outcomes beyond their usual time, also after their client has closed.
 //!
-//! A task reserves its outcome. If that is unread when its usual time ends, it is *extended*: until it is read, its
-//! session ends, or `unread_ttl_ms` are over. Extended outcomes only take room that no other outcome needs.
+//! A task reserves its outcome. If that is unread when its usual time ends, it is *extended*: until it is read, or
+//! `unread_ttl_ms` are over. Extended outcomes only take room that no other outcome needs.
+//!
+//! In stored logs, a session may also *end* all its reservations at once.
 
 use super::Done;
 use crate::ids::{SessionId, TaskId};

@@ -45,7 +45,7 @@ fn an_unread_outcome_stays_until_it_is_read_or_received_or_its_days_are_over() {
 }
 
 #[test]
-fn after_the_end_of_a_session_its_outcomes_have_the_usual_time() {
+fn after_the_stored_end_of_a_session_its_outcomes_have_the_usual_time() {
     let mut log = Log::latest(|_| {});
     finish(&mut log, 1..=1);
     log.advance(TTL_MS + 1);
@@ -60,6 +60,36 @@ fn after_the_end_of_a_session_its_outcomes_have_the_usual_time() {
     assert_eq!(kept(&log), [2, 3]);
     log.advance(1);
     assert!(kept(&log).is_empty());
+}
+
+#[test]
+fn a_result_is_unread_until_any_client_reads_it_and_stays_for_its_submitter() {
+    let mut log = Log::latest(|_| {});
+    finish(&mut log, 1..=4);
+    log.submit(&Arc::new(TaskSpec { keep_ms: 10 * TTL_MS, ..(*spec(5, 0)).clone() }), None);
+    log.submit(&spec(6, 0), None);
+    (5..=6).for_each(|id| log.compute(id, value("4")));
+    assert_eq!(log.state.retention().unread(), 5, "nothing is kept for the last");
+    for (session, id, unread) in [(SESSION, 1, 4), (SessionId(8), 2, 3), (SESSION, 5, 2)] {
+        for _ in 0..2 {
+            log.say(Command::Acknowledge { session, tasks: vec![TaskId(id)] });
+            assert_eq!(log.state.retention().unread(), unread, "after {id}");
+        }
+    }
+    release(&mut log, SESSION, Released { received: vec![TaskId(3)], ..Released::default() });
+    log.advance(2 * TTL_MS);
+    assert_eq!((kept(&log), log.state.retention().unread()), (vec![2, 4, 5], 1));
+}
+
+#[test]
+fn an_id_without_a_time_is_forgotten_only_to_make_room() {
+    let mut log = Log::latest(|rules| rules.remembered_ids = 2);
+    let known = |log: &Log| Vec::from_iter((1..=3).filter(|id| log.state.knows(TaskId(*id))));
+    for (id, expected) in [(1, vec![1]), (2, vec![1, 2]), (3, vec![2, 3])] {
+        finish(&mut log, id..=id);
+        (0..2).for_each(|_| log.advance(365 * 86_400_000));
+        assert_eq!((kept(&log), known(&log)), (vec![], expected));
+    }
 }
 
 #[test]

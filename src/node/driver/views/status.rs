@@ -124,6 +124,7 @@ pub(crate) fn status(task_loop: &TaskLoop) -> LoopStatus {
                 .iter()
                 .map(|(name, it)| waiting_out((name.clone(), it.tasks as usize)))
                 .collect(),
+            unread_results: state.retention().unread(),
             idle_ms: if task_loop.engine.worker().is_idle() { idle.as_millis() as u64 } else { 0 },
             store: state.rules().map(|_| store_status(scheduler, &state)),
             recovery: state.recoveries().last().map(|recovery| recovery.to_proto()),
