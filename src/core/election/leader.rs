@@ -152,9 +152,7 @@ impl Elector {
         if why == HandoverReason::Resigned {
             self.resigned_in = self.view.term;
         }
-        // Settings that tolerate a long silence of the leader are for machines on which the successor may be slow too.
-        let least = self.limit(Limit::ELECTION, to).max(self.config.suspicion_min / 2);
-        let patience = self.campaign.election().max(least);
+        let patience = self.campaign.election().max(self.limit(self.takeover, to));
         self.transfer.on_started(now, to, patience);
         let record = Record::new(RecordKind::HandoverStarted).term(self.view.term).subject(to);
         let (cause, detail) = match why {

@@ -119,6 +119,8 @@ pub struct Elector {
     heartbeat: Limit,
     lease: Limit,
     stall: Limit,
+    /// The wait for a successor. Settings that tolerate a slow leader must tolerate a slow successor too.
+    takeover: Limit,
     stalls: Stalls,
     paces: ByPeer<NodeId, Pace>,
     /// The times of small durable writes on this node, and their median.
@@ -199,6 +201,7 @@ impl Elector {
             stood_at: MonotonicTime::default(),
             contacts: Contacts::default(),
             stabiliser: Stabiliser::new(election),
+            takeover: Limit::ELECTION.at_least(election.suspicion_min / 2),
             transfer: Transfer::default(),
             resigned_in: 0,
             watchdog: Watchdog::new(seed),
