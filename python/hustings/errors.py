@@ -19,6 +19,7 @@
     ├── NoQuorumError (TimeoutError)   nobody led until the deadline; nothing was accepted
     ├── WaitTimeoutError (TimeoutError) the answer is unknown: sending the same id again is safe
     │   └── UnacceptedError            what was submitted and not accepted; ``task_ids``
+    ├── DroppedTasksError              a cluster in memory has ended with unfinished tasks
     ├── QueueFullError                 refused before acceptance; ``retry_after_s``
     ├── TooManyParentsError            too many tasks of a node wait for tasks of their own
     ├── DeadlockError                  a task waits for one that needs its limit, key or resource
@@ -152,6 +153,10 @@ class UnacceptedError(WaitTimeoutError):
     def __init__(self, message: str = "", task_ids: Iterable[str] = ()) -> None:
         super().__init__(message)
         self.task_ids = list(task_ids)
+
+
+class DroppedTasksError(HustingsError):
+    """A cluster without a data directory has ended, and could not finish all accepted tasks."""
 
 
 class QueueFullError(HustingsError):

@@ -29,6 +29,11 @@ def is_handled(*, at_exit: bool = False) -> bool:
     return isinstance(sys.exc_info()[1] or last, KeyboardInterrupt)
 
 
+def is_clean_exit(error: BaseException | None) -> bool:
+    """Return True if a ``with`` block has ended without an exception, or by ``sys.exit(0)``."""
+    return error is None or (isinstance(error, SystemExit) and not error.code)
+
+
 def find_time_limit() -> float | None:
     """Return ``PATIENCE_S`` if Ctrl-C is being handled or has ended the script."""
     # The main thread counts as ended while the functions of `atexit` run.

@@ -75,6 +75,8 @@ class BaseCluster:
     """The cluster itself, if it is an inline one."""
     _has_submitted = False
     """Set by each ``submit``. The end of a ``with`` clears it to learn whether callbacks submit."""
+    _is_ending = False
+    """True while the end of the script waits for the tasks."""
     _streams: weakref.WeakSet[Stream[Any]]
     """Streams that may still have a reader."""
     _streamed: list[_core.Future[Any]]
@@ -640,6 +642,8 @@ class BaseCluster:
         if self._is_nested and not is_recorded and (workflow := parent.task.recorded_calls()):
             recorded = functools.partial(self._submit, call, args, kwargs, is_recorded=True)
             return workflow.submit(call, args, kwargs, recorded)
+        if self._is_ending:
+            self._check_open()
         self._has_submitted = True
         keyless = call._keyless
         plain = keyless or call

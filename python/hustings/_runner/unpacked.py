@@ -1,8 +1,9 @@
 """The folders into which runners unpack bundles: one for each bundle, shared on a machine.
 
 A runner holds a shared lock on its folder. Each runner that unpacks or exits removes the folders
-that nobody holds, so those of killed runners go too. On a launched node the folder has only a link
-to the files, which are in the run folder; there all stays that tasks have written.
+that nobody holds, so those of killed runners go too. On a launched node, and with data files, the
+folder has only a link to the files. Those are in the run folder or in the state folder, where all
+stays that tasks have written.
 
 Some cleaners of the temporary folder ignore locks. The folder has a marker that is as old as its
 oldest file, and without that the files are written again.
@@ -38,16 +39,24 @@ class UnpackedCopy:
         self.root = self._folder / "tree"
         self._busy: int | None = None
         self._kept: Path | None = None
+        self._is_launched = False
         if bundle.origin is not None and (run := os.environ.get(relay.RUN_FOLDER)):
-            self._folder = self._folder.with_name(f"{name}-{zlib.crc32(os.fsencode(run))}")
-            self._kept = Path(run, "files", name[:16])
-            # With all folders above them, so that no path from a module's `__file__` leads outside.
-            self.root = self._kept / "tree" / bundle.origin.root.lstrip("/")
+            self._keep(Path(run, "files"), name, bundle.origin.root, bundle.origin.folder)
+            self._is_launched = True
+        elif bundle.manifest.folder is not None:
+            self._keep(_find_lasting_folder(), name, "/", f"/{bundle.manifest.folder}")
         self._held: int | None = None
         self._marker = str(self._folder / _MARKER)
         self._marked_ns: int | None = None
         """When the marker was made that this process has seen last."""
         atexit.register(self._release, os.getpid())
+
+    def _keep(self, copies: Path, name: str, root: str, script_folder: str) -> None:
+        """Put the files below ``copies``. ``root`` is their place in the tree."""
+        self._folder = self._folder.with_name(f"{name}-{zlib.crc32(os.fsencode(copies.parent))}")
+        self._kept, self._origin = copies / name[:16], (root, script_folder)
+        # With all folders above them, so that no path from a module's `__file__` leads outside.
+        self.root = self._kept / "tree" / root.lstrip("/")
 
     def prepare(self, client: int | None) -> None:
         """Before a client's first task on this machine, write the files that are missing or that
@@ -87,7 +96,7 @@ class UnpackedCopy:
 
     def begin_attempt(self) -> None:
         """Until :meth:`end_attempt`, no other client restores the files of a launched node."""
-        if self._kept is not None and self._busy is None:
+        if self._is_launched and self._busy is None:
             with suppress(FileNotFoundError):  # a cleaner has removed the folder
                 self._busy = os.open(self._folder / "began", os.O_RDONLY)
                 lock(self._busy, shared=True)
@@ -106,31 +115,36 @@ class UnpackedCopy:
 
     def _prepare_kept(self, kept: Path, time: int) -> bool:
         """Return False if the files must stay as they are."""
-        origin = self._bundle.origin
-        assert origin is not None
-        run = kept.parents[1]
-        if not kept.exists() and (earlier := _written_earlier(run, origin.folder)):
+        (root, folder), changed = self._origin, written_files.changed_in(kept)
+        if self._is_launched and not self._tell_scripts(kept, changed):
+            return False
+        kept.mkdir(parents=True, exist_ok=True)
+        with suppress(FileExistsError):
+            (self._folder / _KEPT).symlink_to(kept)
+        written_files.set_aside(kept, changed)
+        sizes = {os.path.join(root, x): size for x, size in self._bundle.sizes().items()}
+        fresh = kept / "shipped.new"
+        fresh.write_text(json.dumps({"folder": folder, "time": time, "sizes": sizes}))
+        fresh.replace(kept / written_files.SHIPPED)
+        return True
+
+    def _tell_scripts(self, kept: Path, changed: list[str]) -> bool:
+        """Say what becomes of the files of earlier tasks. Return False if tasks still use them."""
+        run, folder = kept.parents[1], self._origin[1]
+        if not kept.exists() and (earlier := _written_earlier(run, folder)):
             text = (
                 "tasks have a new copy of your changed project, without files of earlier tasks, "
                 f"such as {earlier}. If they need those, fetch them and give them in files="
             )
             relay.append(run, "notices", [(text, "new copy")])
-        kept.mkdir(parents=True, exist_ok=True)
-        with suppress(FileExistsError):
-            (self._folder / _KEPT).symlink_to(kept)
-        if changed := written_files.changed_in(kept):
-            what = f"shipped files such as {os.path.relpath(changed[0], origin.folder)}"
+        if changed:
+            what = f"shipped files such as {os.path.relpath(changed[0], folder)}"
             if self._is_busy():
                 text = f"tasks of two scripts share {what}, which those of the first have changed"
                 relay.append(run, "warnings", [[text]])
                 return False
-            written_files.set_aside(kept, changed)
             text = f"earlier tasks had changed {what}. They are restored; a fetch gets the changes"
             relay.append(run, "notices", [(text, "restored")])
-        sizes = {os.path.join(origin.root, x): size for x, size in self._bundle.sizes().items()}
-        fresh = kept / "shipped.new"
-        fresh.write_text(json.dumps({"folder": origin.folder, "time": time, "sizes": sizes}))
-        fresh.replace(kept / written_files.SHIPPED)
         return True
 
     def _is_held(self) -> bool:
@@ -144,6 +158,20 @@ class UnpackedCopy:
             os.close(self._held)
             with suppress(OSError), _locked(self._folder.parent):
                 _remove_unused(self._folder.parent)
+
+
+def _find_lasting_folder() -> Path:
+    """Return the folder for the copies with data files, on a node that no launcher has started."""
+    from .._launch.records import state_dir  # not at the top, so that runners start quickly
+
+    # Only runners that share their locks may share a copy.
+    locks = zlib.crc32(os.fsencode(private_folder(_PREFIX)))
+    with suppress(OSError, RuntimeError):  # a service may have no home folder
+        folder = state_dir().absolute() / "files" / f"{os.uname().nodename}-{locks:08x}"
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if os.access(folder, os.W_OK):
+            return folder
+    return private_folder("hustings-files")
 
 
 def _written_earlier(run: Path, script_folder: str) -> str:

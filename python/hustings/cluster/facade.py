@@ -22,7 +22,7 @@ from .._base.durations import Duration, as_seconds
 from .._base.imports import asyncio
 from .._base.texts import check_texts
 from .._base.warning import warn
-from .._client import current, interrupts, parent, retries, selection
+from .._client import current, interrupts, parent, retries, script_end, selection
 from .._client.option_types import CallOptions, Unpack
 from .._client.registry import check_modules, warn_of_undeclared
 from .._client.stream import Stream
@@ -62,7 +62,7 @@ from . import connections
 from .deployment import Deployment, LaunchedDeployment
 from .events import EventBuffer
 from .local import LocalDeployment
-from .shutdown import Shutdown, close_with_process
+from .shutdown import Shutdown
 from .startup import claim_name, make_shipment, open_client, parse_addresses
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ MAX_SHOWN = 12
 CLOSE_TIMEOUT_S = 60.0
 """How long a connection that is closed waits for the acceptance of what was submitted."""
 ON_EXIT = ("finish", "cancel")
-"""The choices for unfinished tasks at the end of a local cluster's ``with``."""
+"""The choices for unfinished tasks at the end of a local cluster's ``with`` or script."""
 UNNAMED = "local"
 """The name of a local cluster that was given none."""
 _CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
@@ -172,7 +172,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
             self._script, self._local_runners = plan.script, plan.runners
             self._initializer_key = plan.initializer_key
         if is_listed:
-            close_with_process()
+            script_end.close_with_process()
             with current.lock:
                 current.open_clusters[name] = self
                 current.kept.add(self)
@@ -201,7 +201,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         if self._shipping is not None:
             self._shipping.send_again()
         self._use(Deployment(client), "finish")
-        close_with_process()
+        script_end.close_with_process()
 
     def __del__(self) -> None:
         # A `ModuleCluster` would pass the question on to another cluster.
@@ -235,9 +235,10 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
     ) -> Cluster:
         """Starts ``n`` nodes on this machine.
 
-        The end of its ``with`` waits for everything that was submitted, as executors do; faults
-        made on purpose are repaired first. What is delayed until later is cancelled then, and so
-        is everything after an exception, or with ``on_exit="cancel"``.
+        The end of its ``with``, or of the script, waits for everything that was submitted, as
+        executors do; faults made on purpose are repaired first. Delayed and sleeping tasks are
+        waited for if they are due within 60 s. Others are dropped with a ``DroppedTasksError``.
+        After an exception, or with ``on_exit="cancel"``, nothing is waited for.
 
         Common parameters:
 
@@ -250,8 +251,8 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
           with the same one, the cluster goes on where it ended. Its stored voters always start,
           those beyond ``n`` without slots. Raises ``StorageError`` and its kinds.
         - ``name``: a cluster of the same name is closed first, so that a notebook cell can be run
-          again. Without one, clusters stay that are inside their ``with`` or belong to other
-          threads.
+          again. Without one, it replaces only an unnamed cluster that is idle or has the same
+          ``data_dir``, and none that is inside its ``with`` or belongs to another thread.
         - ``config``: the settings of the nodes. ``config.faults`` makes them fail at random, see
           :meth:`fail_randomly`.
         - ``client``: as for :meth:`connect`.
@@ -297,7 +298,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         )
         specs = plan_nodes(shared, count, voting, slots, positions, labels, resources, idle)
         plan = LocalPlan(specs, check_data_dir(data_dir), initializer, initargs)
-        name = claim_name(name, is_default=name == UNNAMED)
+        name = claim_name(name, is_default=name == UNNAMED, data_dir=plan.data_dir)
         nodes = LocalDeployment(plan, isolated=isolated)
         made = cls(
             nodes.client,
@@ -651,6 +652,10 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
     def _check_open(self) -> None:
         if not self._open:
             raise StoppedError(f"cluster {self.name!r} is closed; start or connect a new one")
+        if self._is_ending and script_end.is_left_behind():
+            raise StoppedError(
+                f"cluster {self.name!r} ends with its script; join this daemon thread before that"
+            )
 
     def _open_faults(self) -> Supervisor[LocalNode]:
         self._check_open()
@@ -1188,9 +1193,9 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         """Whether that was the last ``with`` of this cluster; a forked child has none."""
         return self._pid == os.getpid() and current.leave(self)
 
-    def _end_with_script(self) -> None:
+    def _end_with_script(self, is_last: bool) -> None:
         if self._pid == os.getpid():
-            self._shutdown.end_with_script()
+            self._shutdown.end_with_script(is_last)
 
     def __repr__(self) -> str:
         if not self._open:

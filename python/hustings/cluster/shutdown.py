@@ -2,43 +2,36 @@
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import math
 import os
-import re
 import shlex
 import sys
 import threading
 import time
-import uuid
 import weakref
-from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .._base.warning import say
-from .._client import current, interrupts
+from .._client import current, interrupts, script_end
 from .._client.callbacks import after_callbacks
 from .._client.earlier_work import EarlierWork
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
+from .._client.selection import MAX_LISTED
 from .._client.stream import Stream
 from .._local.nodes import running_addresses
 from .._local.supervisor import STATUS_TIMEOUT_S
 from .._serialization import repeated
-from ..errors import HustingsError, UnacceptedError
+from ..errors import DroppedTasksError, HustingsError, UnacceptedError
 from .deployment import Deployment
+from .later_work import DUE_S, LaterWork, name_functions, without_schedules
 
 if TYPE_CHECKING:
     from . import Cluster
 
-MAX_PRINTED = 10_000
-"""Ids printed at the end of a script."""
 _POLL_S = 0.02
 _BATCH = 1_000
-_MAX_LISTED = 100_000
-_STEP_RETRY = re.compile(r"it waits another \S+ s for retry ")
-"""See ``core/scheduler/explain/suspension.rs``."""
 _HELD = "it is held until"
 """See ``core/scheduler/explain/explanation.rs``."""
 _LAST_LOOK_S = 1.0
@@ -64,6 +57,9 @@ class Shutdown:
         self._closing = threading.RLock()
         self._is_script_over = False
         self._is_interrupted = False
+        self._later = LaterWork(self._client)
+        self._counters: dict[str, int] = {}
+        """Those that ``_unfinished`` has read last."""
         self.cleanups: list[Callable[[], None]] = []
         """Called when the nodes have ended."""
         self.last_status: dict[str, Any] | None = None
@@ -81,11 +77,13 @@ class Shutdown:
         self._owner = weakref.ref(cluster)
 
     def report_refusals(self, *, last: bool = False) -> None:
-        """Print the refused tasks whose futures nobody has read, where nothing can be raised."""
+        """Report the refused tasks whose futures nobody has read, where nothing can be raised."""
         try:
             self._client.flush(0.0, last=last)
-        except UnacceptedError as rest:
-            _say_all(rest)
+            return
+        except UnacceptedError as refused:
+            error = refused
+        script_end.fail(error)
 
     def _notify(self, text: str) -> None:
         say(f"cluster {self._cluster.name!r} {text}")
@@ -107,7 +105,7 @@ class Shutdown:
                     timeout = min(timeout, interrupts.PATIENCE_S)
             if is_interrupted and not (cancel or self._deployment.owns_nodes):
                 self._report_running()
-            self._finish_maps(timeout)
+            unsent = self._finish_maps(0.0 if self._deployment.owns_nodes else timeout)
             self._cluster._open = False
             current.kept.discard(self._cluster)
             with current.lock:
@@ -118,11 +116,14 @@ class Shutdown:
                 if self._deployment.owns_nodes:
                     self.keep_last_state()
                     if reports and self._on_exit != "cancel":
-                        self._report("by close()", _count_accepted(self.last_status), "dropped")
+                        unfinished = _count_accepted(self.last_status)
+                        self._report("by close()", unfinished, "dropped")
                     self.download_deferred(timeout)
                 else:
                     try:
                         self._flush_last(timeout)
+                        if unsent and not is_interrupted:
+                            raise _unsent_calls(unsent)
                     finally:
                         self.download_deferred(timeout)
                 self._cluster._report_cache()
@@ -142,25 +143,23 @@ class Shutdown:
             return
         name = self._cluster.client_name
         with contextlib.suppress(HustingsError, KeyboardInterrupt):  # it must still be closed
-            if rows := self._cluster.tasks("assigned", _MAX_LISTED, _LAST_LOOK_S, client=name):
+            if rows := self._cluster.tasks("assigned", MAX_LISTED, _LAST_LOOK_S, client=name):
                 self._notify(
                     f"goes on with {len(rows)} tasks of this client after Ctrl-C. They keep their "
                     "slots, so later calls may wait. End them with: "
                     f"hustings cancel --client {shlex.quote(name)} --kill"
                 )
 
-    def _finish_maps(self, timeout: float) -> None:
-        """Wait for the maps that submit in chunks as they go, and report unfinished calls."""
-        end = time.monotonic() + (0.0 if self._deployment.owns_nodes else timeout)
-        feeders = [x for x in self._cluster._feeders if not x.is_cancelled]
+    def _finish_maps(self, timeout: float) -> int:
+        """Wait for the maps that submit in chunks as they go. Return their unfinished calls."""
+        end = time.monotonic() + timeout
         with contextlib.suppress(KeyboardInterrupt):  # the cluster must still be closed
-            while any(x.ended < x.added for x in feeders) and time.monotonic() < end:
+            while self._count_in_maps() and time.monotonic() < end:
                 time.sleep(_POLL_S)
-        if (left := sum(x.added - x.ended for x in feeders)) and self._on_exit != "cancel":
-            self._notify(
-                f'closes with {left} unfinished calls of map(chunksize="auto"), which '
-                "may never run; read its results first"
-            )
+        return self._count_in_maps()
+
+    def _count_in_maps(self) -> int:
+        return sum(x.added - x.ended for x in self._cluster._feeders if not x.is_cancelled)
 
     def download_deferred(self, timeout: float | None = None) -> None:
         """Download the results that were only passed on, so that their futures stay readable."""
@@ -217,26 +216,68 @@ class Shutdown:
                     if waits:
                         self._wait_callbacks(self._close_timeout)  # they may submit
             except UnacceptedError as rest:
-                if error is None:
+                if interrupts.is_clean_exit(error):
                     raise
                 # The caller shall see what ended the block.
                 say(str(rest))
             return
         if self._on_exit == "cancel" or not self._cluster._open:
             return self._cluster.close()
-        if error is not None and not (isinstance(error, SystemExit) and not error.code):
+        if not interrupts.is_clean_exit(error):
             return self.end(type(error).__name__)
+        self.finish_and_close()
+
+    def finish_and_close(self, limit_s: float = math.inf) -> None:
+        """Wait for the tasks, and close. Raises ``DroppedTasksError`` or ``UnacceptedError`` if
+        some are neither finished nor kept on disk."""
+        reason = self._finish_or_cancel(limit_s)
+        if not self._cluster._open:
+            return
+        if self._data_dir is not None:
+            return self._close_with_disk(reason, 0.0)
         try:
-            lost = self.finish()
+            left = self._count_left(None) if reason else 0
+            if dropped := self._describe_dropped(left, reason):
+                remedy = self._deployment.how_to_keep_data()
+                raise DroppedTasksError(
+                    f"cluster {self._cluster.name!r} ends and drops {dropped}. Wait for them or "
+                    f"cancel them before its end; to keep them, {remedy}"
+                )
+            if not reason:
+                self.check_accepted(0.0)
+        finally:
+            self.close(cancel=bool(reason))
+
+    def _finish_or_cancel(self, limit_s: float = math.inf) -> str:
+        try:
+            return self.finish(limit_s)
         except BaseException as interrupt:
             self._is_interrupted = isinstance(interrupt, KeyboardInterrupt)
             self.end("Ctrl-C" if self._is_interrupted else repr(interrupt))
             raise
+
+    def _close_with_disk(self, reason: str, timeout: float) -> None:
+        """A disk keeps only what the cluster has accepted."""
         try:
-            if self._cluster._open and not lost:
-                self._client.flush(0.0)
+            self.check_accepted(timeout)
         finally:
-            self.end(lost)
+            self.end(reason)
+
+    def check_accepted(self, timeout: float) -> None:
+        """Raise ``UnacceptedError`` unless an open cluster has accepted all calls in time."""
+        unsent = self._finish_maps(timeout)
+        self._client.flush(timeout)
+        if unsent:
+            raise _unsent_calls(unsent)
+
+    def _describe_dropped(self, left: int = 0, reason: str = "") -> str:
+        told = [f"{left} unfinished tasks ({reason})"] if left > 0 else []
+        if rows := self._later.dropped:
+            told.append(
+                f"{len(rows)} delayed or sleeping tasks ({name_functions(rows)}), since it waits "
+                f"at most {DUE_S:g} s for those"
+            )
+        return " and ".join(told)
 
     def end(self, why: str) -> None:
         """Close at once. If ``why`` is not empty, print it with the number of unfinished tasks."""
@@ -244,22 +285,31 @@ class Shutdown:
             self._report(why, None, "cancelled")
         self.close(cancel=bool(why) and self._data_dir is None)
 
-    def _report(self, why: str, unfinished: int | None, fate: str) -> None:
-        """Print what becomes of the unfinished tasks; ``None``: ask the cluster how many."""
+    def _count_left(self, unfinished: int | None) -> int:
+        """Count all unfinished work. ``unfinished``: the cluster's part; ``None``: ask for it."""
         # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
         streamed = sum(not future._is_done() for future in self._cluster._streamed)
         in_executors = 0
         if unfinished is None:
             in_executors, unfinished = self._count_in_executors(), _count_accepted(self._status())
-        # A disk keeps only what the cluster has accepted.
-        unsent = 0 if self._data_dir is None else self._client.unanswered()
-        # The leader counts a task before its answer is here, so a sum could count that task twice.
-        left = max(unfinished + unsent, self._client.pending()) + in_executors - streamed
         if counted := self._count_with_earlier():
-            left = counted[0] + unsent - streamed
+            return counted[0] + self._count_unsent() - streamed
+        # The leader counts a task before its answer is here, so a sum could count that task twice.
+        left = max(unfinished + self._count_unsent(), self._client.pending())
+        return left + in_executors - streamed
+
+    def _count_unsent(self) -> int:
+        """A disk keeps only what the cluster has accepted."""
+        return 0 if self._data_dir is None else self._client.unanswered()
+
+    def _report(self, why: str, unfinished: int | None, fate: str) -> None:
+        """Print what becomes of the unfinished tasks; ``None``: ask the cluster how many."""
+        unsent, left = self._count_unsent(), self._count_left(unfinished) + len(self._later.dropped)
         fate = fate if self._data_dir is None else f"kept in {self._data_dir}"
         told = [f"{left - unsent} unfinished tasks are {fate}"] if left > unsent else []
         told += [f"{unsent} tasks were not accepted; submit them again"] if unsent else []
+        if calls := self._count_in_maps():
+            told.append(f'{calls} calls of map(chunksize="auto") are unfinished')
         if told:
             self._notify(f"ends ({why}): {'; '.join(told)}")
 
@@ -281,9 +331,26 @@ class Shutdown:
             self._notify(text)
         return found
 
+    def is_idle(self) -> bool:
+        """Return True if closing would drop no work."""
+        if self._count_in_executors() or self._count_in_maps() or self._client.unanswered():
+            return False
+        if self._deployment.why_lost():
+            return not self._client.pending()
+        try:
+            # A task may return from its node between two lists.
+            states = ("pending", "assigned", "pending")
+            lists = (self._client.tasks(x, _BATCH, STATUS_TIMEOUT_S) for x in states)
+            if any(map(without_schedules, lists)):
+                return False
+            self._settle()
+        except HustingsError:
+            return False
+        return True
+
     def finish(self, limit_s: float = math.inf) -> str:
-        """Wait for all tasks but the delayed ones, and for their done callbacks. Return the reason
-        if the wait ends early."""
+        """Wait for the tasks and their done callbacks. A disk keeps delayed and sleeping tasks;
+        without one, ``LaterWork`` decides about them. Return the reason if the wait ends early."""
         self._supervisor.repair()
         began, cluster = time.monotonic(), self._cluster
         while True:
@@ -299,7 +366,9 @@ class Shutdown:
     def _finish_tasks(self, began: float, limit_s: float) -> str:
         patience = time.monotonic() - began + _PATIENCE_S
         untouched: dict[Stream[Any], tuple[int, float]] = {}
-        while self._cluster._open and ((left := self._unfinished()) != 0 or self._has_more()):
+        while self._cluster._open and (
+            (left := self._unfinished()) != 0 or self._has_more(began + limit_s)
+        ):
             now = time.monotonic()
             if reason := self._deployment.why_lost():
                 return reason
@@ -332,12 +401,12 @@ class Shutdown:
         status = self._status()
         if status is None or not status["leader_ready"]:
             return None
-        counts = status["counters"]
+        counts = self._counters = status["counters"]
         later = counts["delayed"]
         left = int(here + _count_accepted(status) - later)
-        # What still waits then, waits for held calls.
+        # What still waits then, waits for delayed tasks or for held calls.
         is_idle = later and left == counts["blocked"]
-        return 0 if is_idle and self._count_held() else left
+        return 0 if is_idle and (self._data_dir is None or self._count_held()) else left
 
     def _count_held(self) -> int:
         return (self._count_with_earlier() or (0, 0))[1]
@@ -350,10 +419,11 @@ class Shutdown:
             rows = self._cluster.tasks("assigned", _BATCH) + self._cluster.tasks("pending", _BATCH)
             rows = [x for x in rows if _HELD not in (x["waits_for"] or "")]
             if rows:
-                kinds = Counter(str(row["function"]) for row in rows).most_common(3)
-                most = ", ".join(f"{count} of {name}" for name, count in kinds)
                 first = self._cluster.why(rows[0]["task_id"])
-                return f"{left} are left, {most}; the first one: {first}. Ctrl-C cancels them"
+                return (
+                    f"{left or len(rows)} are left, {name_functions(rows)}; the first one: "
+                    f"{first}. Ctrl-C cancels them"
+                )
         if left is None:
             return "no node answers now. Ctrl-C cancels the tasks"
         return f"{left or 'some'} are left. Ctrl-C cancels them"
@@ -367,29 +437,19 @@ class Shutdown:
             elif threading.active_count() == 1 or now - since > _UNREAD_S:
                 stream.close()
 
-    def _has_more(self) -> bool:
-        """Called when no task is left to wait for."""
+    def _has_more(self, give_up_at: float) -> bool:
+        """Called when only delayed or sleeping tasks are left, if any."""
         with contextlib.suppress(HustingsError):
             if (earlier := self._cluster._earlier_work) is not None and earlier.finish():
                 return True
-        return self._cancel_delayed()
-
-    def _cancel_delayed(self) -> bool:
-        """Cancels the tasks that are delayed or suspended, unless a disk keeps them. Returns True
-        if there were any: their cleanups may have to run."""
-        with contextlib.suppress(HustingsError):
-            if self._data_dir is None and (later := self._cluster.metrics()["delayed"]):
-                rows = self._cluster.tasks("pending", _MAX_LISTED)
-                # The retry of a step is waited for, like that of a task. It may just have begun.
-                retries = any(_STEP_RETRY.match(x["waits_for"] or "") for x in rows)
-                if retries or self._unfinished():
-                    return True
-                ids = [uuid.UUID(x["task_id"]).bytes for x in rows]
-                for start in range(0, len(ids), _BATCH):
-                    self._client.cancel(ids[start : start + _BATCH])
-                self._notify(f"ends: {later} tasks delayed until later are cancelled")
-                return True
-        return False
+        if self._data_dir is not None or not self._counters["delayed"]:
+            return False
+        # A callback may signal one of them.
+        self._wait_callbacks(min(self._close_timeout, give_up_at - time.monotonic()))
+        with contextlib.suppress(HustingsError):  # the next look may find a leader
+            if runs := self._later.look(self._counters, give_up_at):
+                self._notify(f"ends: {runs} delayed or sleeping runs of schedules are cancelled")
+        return True  # also after a cancellation, since cleanups may have to run
 
     def _settle(self) -> str:
         """Wait until the outcomes of all finished tasks have reached their futures."""
@@ -408,17 +468,24 @@ class Shutdown:
             time.sleep(_POLL_S / 10)
         return ""
 
-    def end_with_script(self) -> None:
-        """Close a cluster that is still open when the interpreter exits."""
-        if self._cluster._pid != os.getpid():
+    def end_with_script(self, is_last: bool) -> None:
+        """One pass of ``script_end`` for a cluster that is still open."""
+        cluster = self._cluster
+        self._is_script_over = is_last
+        if not cluster._open:
             return
-        self._is_script_over = True
-        if self._deployment.owns_nodes:
-            return self.end("" if self._on_exit == "cancel" else "with its script")
+        if not self._deployment.owns_nodes or self._on_exit == "cancel":
+            return self.close() if is_last else None
+        if reason := script_end.why_cancelled():
+            return self.end(reason) if is_last else None
+        if self._data_dir is not None:
+            timeout = 0.0 if self._deployment.why_lost() else self._close_timeout
+            return self._close_with_disk("with its script", timeout) if is_last else None
+        cluster._is_ending = True
         try:
-            self._cluster.close()
-        except UnacceptedError as rest:
-            _say_all(rest)
+            self.finish_and_close() if is_last else self._finish_or_cancel()
+        finally:
+            cluster._is_ending = False
 
 
 def _count_accepted(status: dict[str, Any] | None) -> int:
@@ -428,31 +495,8 @@ def _count_accepted(status: dict[str, Any] | None) -> int:
     return int(status["counters"]["pending"] + status["counters"]["assigned"])
 
 
-def _say_all(rest: UnacceptedError) -> None:
-    """Print the unaccepted tasks where no exception can be raised."""
-    ids = rest.task_ids[:MAX_PRINTED]
-    more = len(rest.task_ids) - len(ids)
-    say("\n  ".join([str(rest), *ids, *([f"... and {more} more"] if more else [])]))
-
-
-@atexit.register
-def _close_all() -> None:
-    for cluster in dict.fromkeys([*current.open_clusters.values(), *current.kept.copy()]):
-        cluster._end_with_script()
-
-
-_closing_in = 0
-"""The child process that closes its clusters at its end."""
-
-
-def close_with_process() -> None:
-    """Closes the clusters of a process that ``multiprocessing`` started: most of them end without
-    what is registered by ``atexit``."""
-    global _closing_in
-    started = sys.modules.get("multiprocessing.process")
-    if started is None or started.parent_process() is None or _closing_in == os.getpid():
-        return
-    from multiprocessing.util import Finalize
-
-    _closing_in = os.getpid()
-    Finalize(None, _close_all, exitpriority=1)
+def _unsent_calls(count: int) -> UnacceptedError:
+    return UnacceptedError(
+        f'{count} calls of map(chunksize="auto") are unfinished and may never run, since the '
+        "script sends them as earlier ones end; read its results before the cluster is closed"
+    )

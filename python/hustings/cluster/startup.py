@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import itertools
 import os
+import re
 import threading
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .. import _core
 from .._client import current
@@ -18,18 +19,34 @@ if TYPE_CHECKING:
     from .._serialization.shipping.shipment import Shipment
 
 
-def claim_name(name: str, *, is_default: bool) -> str:
+def claim_name(name: str, *, is_default: bool, data_dir: str | None = None) -> str:
     """Close the cluster of this name, and return the name. A default name gets a number instead if
     a cluster in use has it."""
-    me = threading.get_ident()
     with current.lock:
-        used = {x.name for x in current.open_clusters.values() if x._entries or x._thread != me}
-        if is_default and name in used:
-            name = next(x for i in itertools.count(2) if (x := f"{name}-{i}") not in used)
-        namesake = current.open_clusters.get(name)
-    if namesake is not None:
-        namesake.close()
+        clusters = dict(current.open_clusters)
+    if is_default:
+        name = _choose_default(name, clusters, data_dir)
+    if name in clusters:
+        clusters[name].close()
     return name
+
+
+def _choose_default(stem: str, clusters: dict[str, Any], data_dir: str | None) -> str:
+    unused = {
+        name: cluster
+        for name, cluster in clusters.items()
+        if re.fullmatch(rf"{stem}(-\d+)?", name)
+        and not cluster._entries
+        and cluster._thread == threading.get_ident()
+    }
+    for name, cluster in unused.items():
+        if data_dir is not None and cluster._deployment.data_dir == data_dir:
+            return name
+    for name, cluster in unused.items():
+        if cluster._pid != os.getpid() or cluster._shutdown.is_idle():
+            return name
+    names = itertools.chain([stem], (f"{stem}-{i}" for i in itertools.count(2)))
+    return next(name for name in names if name not in clusters)
 
 
 def parse_addresses(given: Sequence[str]) -> tuple[str, ...]:

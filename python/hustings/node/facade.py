@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import pickle
 import signal
@@ -23,6 +24,7 @@ from .._base.imports import asyncio
 from .._base.texts import check_texts
 from .._base.warning import warn
 from .._client import current
+from .._client.interrupts import is_clean_exit
 from .._client.kept_tasks import KeptTasks
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, register
@@ -45,11 +47,19 @@ from .._local.scoring import ScoreFn, check_score_fn
 from .._local.seats import wait_seat
 from .._platform import log_streams, orphans, require_processes, signals
 from ..config import Config, with_store
-from ..errors import ConfigError, InvalidPeersError, StoppedError, WaitTimeoutError
+from ..errors import (
+    ConfigError,
+    DroppedTasksError,
+    HustingsError,
+    InvalidPeersError,
+    StoppedError,
+    WaitTimeoutError,
+)
 from ..history.members import Leader, Member, Snapshot, html_table, score_text
 from ..loads import LoadSource, source_of
 from ..options import check_labels, check_resources
 from ..tasks import Task, as_task
+from . import ending
 from .blocking import call_blocking
 from .callbacks import Callbacks
 from .group import NodeGroup, TaskMethods, started_alone
@@ -62,6 +72,7 @@ if TYPE_CHECKING:
 
 C = TypeVar("C", bound=Callback)
 
+_GRACE_S = 30.0
 _INHERITED = (
     "tasks slots allow_pickle allow_threads allow_faults config initializer initargs "
     "external_store "
@@ -214,6 +225,9 @@ class Node(TaskMethods, FixedSettings):
     A node that has stopped keeps its address, term, score, history, callbacks and functions, and
     :meth:`start` starts it again. A node that starts replaces this process's node of the same name
     and address, so a notebook's cell can run again.
+
+    If it is the only voter and has no ``data_dir``, the end of its ``with`` or of the script waits
+    for the tasks, as that of ``Cluster.local`` does.
 
     Its settings are fixed: an assignment such as ``node.slots = 4`` raises ``AttributeError``.
     """
@@ -383,6 +397,7 @@ class Node(TaskMethods, FixedSettings):
         """
         self._require_vote("on_elected")
         self._callbacks.add("on_elected", fn)
+        self._single.has_jobs = True
         self._keep_for_jobs()
         return fn
 
@@ -561,6 +576,23 @@ class Node(TaskMethods, FixedSettings):
             raise
         return self._stop(left) and is_whole
 
+    def _finish_and_stop(self, limit_s: float = math.inf) -> None:
+        """:meth:`stop`, but first finish the tasks that would end with this node. Raises
+        ``DroppedTasksError`` or ``UnacceptedError`` for those that are lost."""
+        end = time.monotonic() + _GRACE_S
+        try:
+            self._callbacks.finish(self._node, _GRACE_S)
+            left = max(0.0, end - time.monotonic())
+            self._group._finish_alone(limit_s)
+        except HustingsError as error:
+            self.stop(0.0 if isinstance(error, DroppedTasksError) else _GRACE_S)
+            raise
+        except BaseException:  # interrupted: nobody would finish it
+            self.abort()
+            raise
+        with ending.reporting_last_voter([self._single]):
+            self.stop(left)
+
     def _finish_script(self, grace: float) -> tuple[bool, float]:
         """Return whether the callbacks have returned, and what is left of ``grace``."""
         end = time.monotonic() + grace
@@ -618,6 +650,9 @@ class Node(TaskMethods, FixedSettings):
         A signal is only heard in the main thread, and if the script neither handles nor ignores it.
         Called there, it also makes stdout and stderr drop what nobody reads. As process 1 it
         collects orphans. Raises :attr:`failure` if the node ends by itself.
+
+        After SIGTERM or SIGHUP, the last voter of a cluster in memory gives the tasks 30 s, and
+        raises ``DroppedTasksError`` if some are left.
         """
         logs.prints_failures = True
         gone = threading.Event()
@@ -644,7 +679,9 @@ class Node(TaskMethods, FixedSettings):
                 if self.failure is not None:
                     raise self.failure
                 is_ready = is_ready or self._becomes_ready(0.2)
-            if self.state != "bound":
+            if gone.is_set() and self.state == "running":
+                self._finish_and_stop(_GRACE_S)
+            elif self.state != "bound":
                 self.stop()
         except KeyboardInterrupt:
             self.stop()
@@ -771,14 +808,26 @@ class Node(TaskMethods, FixedSettings):
     def __enter__(self) -> Node:
         return self if self.state in ("running", *DOWN) else self.start()
 
-    def __exit__(self, *_: object) -> None:
-        self.stop()
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if is_clean_exit(error) and self.state == "running":
+            self._finish_and_stop()
+        else:
+            self.stop()
 
     async def __aenter__(self) -> Node:
         return self if self.state in ("running", "frozen") else await self.start_async()
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop_async()
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if not is_clean_exit(error) or self.state != "running":
+            await self.stop_async()
+            return
+        try:
+            await asyncio.to_thread(self._finish_and_stop)
+        except asyncio.CancelledError:  # nobody would finish it
+            self._callbacks.hurry()
+            self.abort()
+            self._node.abort()
+            raise
 
     def __repr__(self) -> str:
         return f"Node({self.name!r}, {self.state}, {self.address or 'not listening'})"

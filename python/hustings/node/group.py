@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import gc
 import itertools
@@ -18,7 +17,8 @@ from .. import _core
 from .._base.durations import Duration
 from .._base.texts import check_texts
 from .._base.warning import warn
-from .._client import current
+from .._client import current, script_end
+from .._client.interrupts import is_clean_exit
 from .._client.kept_tasks import KeptTasks
 from .._client.option_types import DecoratorOptions, Unpack
 from .._local.arguments import FixedSettings
@@ -36,6 +36,7 @@ from ..history.layout import Layout, all_members
 from ..history.members import Leader, Member, Snapshot, html_table
 from ..history.tasks import TaskEvent
 from ..tasks import Task, task
+from . import ending
 from .group_access import GroupAccess
 from .single import DOWN, NAMES, count_running
 
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
     from . import Node
 
 _POLL_S = 0.01
+_ACCEPT_S = 30.0
+"""How long a node that ends waits for the acceptance of what was submitted through it."""
 _NO_MAJORITY = ". Too many voters are down; restart() them"
 
 _started: list[weakref.ref[NodeGroup]] = []
@@ -94,8 +97,8 @@ class NodeGroup(Sequence["Node"], TaskMethods, FaultMethods["Node"], FixedSettin
     """The nodes of ``Node.start_all``, by index or by name. They run tasks, break and are plotted
     as those of ``Cluster.local`` are.
 
-    The end of its ``with`` waits for the tasks that were submitted through it, and stops the nodes.
-    They can be inspected and plotted afterwards, and started again.
+    The end of its ``with`` waits for the tasks as that of a local cluster does, and stops the
+    nodes. They can be inspected and plotted afterwards, and started again.
     """
 
     _STATE = ()
@@ -374,11 +377,41 @@ class NodeGroup(Sequence["Node"], TaskMethods, FaultMethods["Node"], FixedSettin
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        singles, is_clean = [x._single for x in self._nodes], is_clean_exit(error)
         try:
+            if self._connection is None and is_clean:
+                self._connection = ending.connect_if_busy(singles, self._open_faults())
             if self._connection is not None:
                 self._connection._shutdown.leave(error)
-        finally:
+        except BaseException:
             self.stop()
+            raise
+        with ending.reporting_last_voter(singles if is_clean else ()):
+            self.stop()
+
+    def _finish_alone(self, limit_s: float) -> None:
+        """Finish the tasks that would end with the only node of this group."""
+        if self._connection is None:
+            self._connection = ending.connect_if_busy([self._nodes[0]._single])
+        if self._connection is not None and self._connection._open:
+            deployment, shutdown = self._connection._deployment, self._connection._shutdown
+            if deployment.owns_nodes and deployment.data_dir is None:
+                shutdown.finish_and_close(limit_s)
+            elif deployment.owns_nodes:
+                shutdown.check_accepted(_ACCEPT_S)
+            else:
+                shutdown.close(_ACCEPT_S)
+
+    def _end_with_script(self, is_last: bool) -> None:
+        # Jobs of a leadership may submit until their own exit handler has ended them.
+        if not is_last and any(x._single.has_jobs for x in self._nodes):
+            return
+        try:
+            if self._connection is not None:
+                self._connection._end_with_script(is_last)
+        finally:
+            if is_last:
+                self._supervisor.recovery.stop()
 
     def __repr__(self) -> str:
         return f"NodeGroup({', '.join(f'{node.name} {node.state}' for node in self._nodes)})"
@@ -424,9 +457,9 @@ def _find_cluster() -> Cluster | None:
 current.find_group_cluster = _find_cluster
 
 
-@atexit.register
-def _end_with_script() -> None:
-    for group in [*_groups(), *(node._group for node in _lone_nodes())]:
-        if group._connection is not None:
-            group._connection._end_with_script()
-        group._supervisor.recovery.stop()
+def _find_steps() -> list[script_end.Step]:
+    groups = [*_groups(), *(node._group for node in _lone_nodes())]
+    return [*(group._end_with_script for group in groups), *ending.find_steps()]
+
+
+script_end.find_node_steps = _find_steps

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import threading
 import time
@@ -14,6 +15,7 @@ from .. import _core
 from .._base.imports import asyncio
 from .._base.random_failures import RandomFailures
 from .._client.kept_tasks import MAX_KEPT, KeptTasks
+from .._client.script_end import close_with_process
 from .._local.injector import FailureInjector, fault_row
 from .._local.node_spec import NodeSpec, create_native
 from .._local.nodes import IN_USE, LocalNode
@@ -47,6 +49,12 @@ _replaced_at = 0.0
 """When a node of this process was last replaced."""
 _kept: set[SingleNode] = set()
 """Nodes that run on although nothing else refers to them."""
+
+
+def running_nodes() -> list[SingleNode]:
+    """Return the nodes of this process that were started and not stopped."""
+    with _lock:
+        return [x for x in _nodes if x.state in ("running", *DOWN)]
 
 
 def count_running(name: str) -> int:
@@ -88,6 +96,8 @@ class SingleNode(LocalNode):
         self.may_defer = False
         """Its starter does not wait, and so may replace more nodes."""
         self.loops = Loops()
+        self.has_jobs = False
+        """A callback is registered for ``on_elected``."""
 
     @property
     def id(self) -> str:
@@ -162,6 +172,7 @@ class SingleNode(LocalNode):
     def enter_cluster(self) -> None:
         """Found or join the cluster, and begin to fail at random."""
         founders = self._choose_founders()
+        close_with_process()
         self.loops.of_start = asyncio._get_running_loop() or self.loops.of_start
         with _lock:
             self._entered_with = founders
@@ -242,9 +253,31 @@ class SingleNode(LocalNode):
         _kept.add(self)
 
     def release(self) -> None:
-        """Its ``Node`` is gone. The thread of its failures must not keep it alive."""
-        if self._injector is not None and self not in _kept:
+        """Its ``Node`` is gone, so it ends, unless its cluster in memory has unfinished tasks."""
+        if self in _kept:
+            return
+        if self._injector is not None:  # its thread must not keep the node alive
             self._injector.cancel()
+        if threading.main_thread().is_alive() and self._is_needed():
+            # `threading` takes locks, which the code that the collector has interrupted may hold.
+            _thread.start_new_thread(self._stay_while_needed, ())
+
+    def _stay_while_needed(self) -> None:
+        while self._is_needed():
+            time.sleep(_SLICE_S)
+
+    def _is_needed(self) -> bool:
+        with contextlib.suppress(HustingsError):  # it has ended by itself, or this is a fork
+            if self.answers():
+                with _lock:
+                    voters = [x for x in (self, *self._peers()) if x.voter and x.answers()]
+                return any(x.spec.data_dir is None and x.has_unfinished_tasks() for x in voters)
+        return False
+
+    def has_unfinished_tasks(self) -> bool:
+        """Return True if it knows of any."""
+        counters = self.last_status().get("counters", {})
+        return bool(counters.get("pending") or counters.get("assigned"))
 
     def leave(self, *, is_orderly: bool = True) -> str:
         """From now on it counts as stopped, and fails no more. Return its state before."""

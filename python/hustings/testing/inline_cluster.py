@@ -175,8 +175,9 @@ class InlineCluster(ClusterMethods):
         if not self._open:
             raise StoppedError("the inline cluster was closed: its `with` is over")
 
-    def _end_with_script(self) -> None:
-        self.close()
+    def _end_with_script(self, is_last: bool) -> None:
+        if is_last:
+            self.close()
 
     # --- for the methods whose names end with `_async`
 

@@ -64,7 +64,12 @@ def address(tmp_path_factory):
         "app",
     )
     with running_node(
-        folder, address, *options, TMPDIR=str(folder), PYTHONPATH=str(folder / "site")
+        folder,
+        address,
+        *options,
+        TMPDIR=str(folder),
+        PYTHONPATH=str(folder / "site"),
+        HUSTINGS_STATE_DIR=str(folder / "state"),
     ):
         yield address
     assert not list(folder.glob("hustings-code-*/*")), "a node that stops leaves no copies"
@@ -184,6 +189,31 @@ def test_each_connection_finds_the_files_as_it_has_shipped_them(address, tmp_pat
                 c.submit(damage).result()
         """,
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_home", [True, False])
+def test_what_tasks_write_beside_their_files_outlasts_the_node(tmp_path, has_home):
+    write(tmp_path, {"project/rows.txt": "rows", "project/read.txt": "read", "node/file": ""})
+    node, address = tmp_path / "node", f"127.0.0.1:{free_ports(1)[0]}"
+    state = node / ("state" if has_home else "file/state")
+    options = "--slots", "1", "--allow-pickle", "--in-memory"
+    with running_node(node, address, *options, TMPDIR=str(node), HUSTINGS_STATE_DIR=str(state)):
+        run(
+            tmp_path / "project",
+            address,
+            """
+            import pathlib
+            def train(name):
+                pathlib.Path(name).write_text(pathlib.Path("rows.txt").read_text() + " trained")
+            for name in ("rows.txt", "model.txt"):
+                with connect(files=["rows.txt", "read.txt"]) as c:
+                    c.submit(train, name).result()
+            """,
+        )
+    kept = state if has_home else next(node.glob("hustings-files-*"))
+    found = {x.name: x.read_text() for x in kept.rglob("*.txt")}
+    assert found == {"rows.txt": "rows trained", "model.txt": "rows trained"}
 
 
 @pytest.mark.slow

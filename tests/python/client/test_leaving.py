@@ -4,6 +4,7 @@ left."""
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import os
 import signal
@@ -23,6 +24,7 @@ import hustings as hs
 import sample_tasks
 from clusters import local_cluster, steady_config
 from harness import TASKS, eventually, run_script
+from hustings.cluster import later_work
 from processes import Group, Spec
 
 CI = hs.Config.ci()
@@ -108,7 +110,7 @@ def test_a_connection_left_with_tasks_that_nobody_accepts_names_them(
             "for _ in range(12): print(c.submit('fault_tasks.echo', 'late').task_id)"
         )
         done = run_script(script, alone.places[0], str(alone["n1"].pid))
-        assert len(done.stdout.split()) == 12
+        assert (len(done.stdout.split()), done.returncode) == (12, 1)
         assert all(task in done.stderr for task in done.stdout.split()), done.stderr
 
 
@@ -192,16 +194,70 @@ async def test_leaving_asynchronously_finishes_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_what_is_delayed_until_later_is_cancelled_and_counted(
-    capfd: pytest.CaptureFixture[str],
+def test_what_is_due_soon_is_waited_for_and_the_rest_is_an_error() -> None:
+    with hs.Cluster.local(1, name="leaving", config=CI) as c:
+        soon = c.options(delay=0.5).submit(pow, 2, 3)
+        after = c.submit(abs, soon)
+    assert after.result(0) == 8
+    dropped = r"drops 5 delayed or sleeping tasks \(4 of builtins.pow, 1 of builtins.abs\)"
+    c = hs.Cluster.local(1, name="leaving", config=CI)
+    with pytest.raises(hs.DroppedTasksError, match=dropped), c:  # noqa: PT012
+        later = [c.options(delay=3600).submit(pow, 2, 3) for _ in range(4)]
+        later.append(c.submit(abs, later[0]))
+        soon = c.options(delay=0.5).submit(pow, 2, 3)
+    assert all(f.cancelled() for f in later)
+    assert soon.result(0) == 8
+
+
+@hs.workflow
+def sleep_for_ever(path: str, seconds: float) -> None:
+    try:
+        while True:
+            hs.get_context().sleep(seconds)
+    finally:
+        hs.get_context().step(save, path)
+
+
+@hs.workflow
+def await_signal() -> object:
+    return hs.get_context().wait_for("go")
+
+
+def send_signal(task: str) -> None:
+    hs.current_cluster().signal(task, "go", 7)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [0.01, 0.7])
+def test_the_time_for_sleeping_workflows_is_counted_once(
+    seconds: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(later_work, "DUE_S", 1.5)
+    c = hs.Cluster.local(1, name="leaving", config=CI)
+    with pytest.raises(hs.DroppedTasksError, match="1 of .*sleep_for_ever"), c:
+        c.submit(sleep_for_ever, str(tmp_path / "cleaned"), seconds)
+    assert (tmp_path / "cleaned").exists()
+
+
+@pytest.mark.slow
+def test_a_workflow_gets_a_signal_that_is_due_and_is_dropped_without_one() -> None:
+    with hs.Cluster.local(1, name="leaving", config=CI) as c:
+        waiting = c.submit(await_signal)
+        c.options(delay=1).submit(send_signal, waiting.task_id)
+    assert waiting.result(0) == 7
+    c = hs.Cluster.local(1, name="leaving", config=CI)
+    with pytest.raises(hs.DroppedTasksError, match="1 of .*await_signal"), c:
+        c.submit(await_signal)
+
+
+@pytest.mark.slow
+def test_a_sleeping_run_of_a_schedule_is_cancelled_without_an_error(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     with hs.Cluster.local(1, name="leaving", config=CI) as c:
-        later = [c.options(delay=3600).submit(pow, 2, 3) for _ in range(4)]
-        soon = c.options(delay=0.2).submit(pow, 2, 3)
-        c.submit(time.sleep, 1)
-    assert "4 tasks delayed until later are cancelled" in capfd.readouterr().err
-    assert all(f.cancelled() for f in later)
-    assert soon.result(0) == 8, "it was due while others ran"
+        c.schedule(sleep_for_ever, str(tmp_path / "cleaned"), 30, every="1d").run_now()
+        eventually(lambda: c.metrics()["delayed"])
+    assert "1 delayed or sleeping runs of schedules are cancelled" in capfd.readouterr().err
 
 
 @pytest.mark.slow
@@ -246,17 +302,15 @@ def test_on_exit_cancel_waits_for_nothing() -> None:
 
 
 @pytest.mark.slow
-def test_without_a_majority_the_rest_is_cancelled_and_counted(
-    capfd: pytest.CaptureFixture[str],
-) -> None:
-    with hs.Cluster.local(3, name="leaving", config=CI) as c:
+def test_without_a_majority_the_rest_is_an_error() -> None:
+    c = hs.Cluster.local(3, name="leaving", config=CI)
+    dropped = r"1 unfinished tasks \(a majority of its voters is gone\)"
+    with pytest.raises(hs.DroppedTasksError, match=dropped), c:  # noqa: PT012
         c.wait_leader()
         rest = c.submit(time.sleep, 3600)
         assert rest.accepted(30)
         for name in ("n1", "n2"):
             c.kill(name)
-    said = capfd.readouterr().err
-    assert "(a majority of its voters is gone): 1 unfinished tasks are cancelled" in said
     assert rest.cancelled()
 
 
@@ -310,17 +364,6 @@ def test_a_cluster_entered_twice_ends_with_the_outer_block() -> None:
         assert c.submit(pow, 2, 3).result(30) == 8
     with pytest.raises(hs.StoppedError):
         c.submit(pow, 2, 3)
-
-
-def test_a_script_that_ends_without_closing_says_what_it_leaves() -> None:
-    script = (
-        "import time, hustings as hs\n"
-        "c = hs.Cluster.local(1, config=hs.Config.ci())\n"
-        "for _ in range(3): c.submit(time.sleep, 3600).accepted()\n"
-    )
-    done = run_script(script)
-    assert done.returncode == 0
-    assert "3 unfinished tasks are cancelled" in done.stderr
 
 
 # --- threads
@@ -414,6 +457,21 @@ def test_a_cluster_without_a_name_ends_no_other_that_is_in_use() -> None:
         with hs.Cluster.local(1, config=CI) as inner:
             assert inner.submit(len, "xy").result(60) == 2
         assert outer.submit(len, "xyz").result(60) == 3
+
+
+@pytest.mark.slow
+def test_a_cluster_without_a_name_replaces_only_an_idle_one(tmp_path: Path) -> None:
+    with contextlib.closing(hs.Cluster.local(1, config=CI)) as busy:
+        later = busy.options(delay=3600).submit(abs, 1)
+        idle = hs.Cluster.local(1, config=CI)
+        assert idle.submit(abs, -1).result(60) == 1
+        on_disk = hs.Cluster.local(1, config=CI, data_dir=tmp_path)
+        assert "closed" in repr(idle)
+        assert on_disk.options(delay=3600).submit(abs, 1).accepted(60)
+        with hs.Cluster.local(1, config=CI, data_dir=tmp_path) as again:
+            assert "closed" in repr(on_disk)
+            assert len(again.tasks("pending")) == 1
+        assert (later.done(), len(busy.tasks("pending"))) == (False, 1)
 
 
 WAYS: dict[str, Callable[[hs.Cluster], list[int]]] = {

@@ -175,8 +175,9 @@ def test_a_rolling_restart_in_memory_keeps_the_accepted_tasks(is_crash):
 
 
 @pytest.mark.slow
-def test_a_group_whose_only_logs_are_dead_says_so_and_ends(capsys):
-    with start() as nodes:
+def test_a_group_whose_only_logs_are_dead_says_so_and_ends():
+    lost = pytest.raises(hs.DroppedTasksError, match="majority of its voters is gone")
+    with lost, start() as nodes:
         nodes.register("sleep", "time:sleep")
         nodes.submit("sleep", 600)
         nodes.cluster.flush()
@@ -186,7 +187,6 @@ def test_a_group_whose_only_logs_are_dead_says_so_and_ends(capsys):
             nodes.restart(name)
         with pytest.raises(hs.WaitTimeoutError, match="Too many voters are down"):
             nodes.wait_leader(0)
-    assert "majority of its voters is gone" in capsys.readouterr().err
 
 
 @pytest.mark.slow
