@@ -234,7 +234,7 @@ def test_the_time_for_sleeping_workflows_is_counted_once(
 ) -> None:
     monkeypatch.setattr(later_work, "DUE_S", 1.5)
     c = hs.Cluster.local(1, name="leaving", config=CI)
-    with pytest.raises(hs.DroppedTasksError, match="1 of .*sleep_for_ever"), c:
+    with pytest.raises(hs.DroppedTasksError, match=r"1 of .*sleep_for_ever"), c:
         c.submit(sleep_for_ever, str(tmp_path / "cleaned"), seconds)
     assert (tmp_path / "cleaned").exists()
 
@@ -246,7 +246,7 @@ def test_a_workflow_gets_a_signal_that_is_due_and_is_dropped_without_one() -> No
         c.options(delay=1).submit(send_signal, waiting.task_id)
     assert waiting.result(0) == 7
     c = hs.Cluster.local(1, name="leaving", config=CI)
-    with pytest.raises(hs.DroppedTasksError, match="1 of .*await_signal"), c:
+    with pytest.raises(hs.DroppedTasksError, match=r"1 of .*await_signal"), c:
         c.submit(await_signal)
 
 
