@@ -138,11 +138,7 @@ print(fs[3].result(60))
 def test_short_scripts_exit_cleanly_with_work_in_flight() -> None:
     for i in range(4 * int(os.environ.get("EXIT_ROUNDS", "1"))):
         done = run_script(SHORT.format(isolated=i % 2 == 0))
-        assert (done.returncode, done.stdout) == (0, "9\n"), (i, done)
-        # Those that had no outcome by then are told, in one line.
-        told = done.stderr.splitlines()
-        assert len(told) <= 1, (i, done)
-        assert all("unfinished tasks are cancelled" in line for line in told), (i, done)
+        assert (done.returncode, done.stdout, done.stderr) == (0, "9\n", ""), (i, done)
 
 
 def test_an_unused_import_exits_cleanly_and_imports_little() -> None:

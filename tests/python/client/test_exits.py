@@ -22,7 +22,7 @@ LIMIT_S = 100.0
 BEGIN = """
 import asyncio, os, signal, sys, threading
 import hustings as hs, sample_tasks
-c = hs.Cluster.local(2, isolated={isolated}, config=hs.Config.ci())
+c = hs.Cluster.local(2, isolated={isolated}, on_exit={on_exit!r}, config=hs.Config.ci())
 c.wait_leader()
 """
 # What the script does then, and the code it ends with; below 0: the signal.
@@ -107,9 +107,12 @@ def test_a_script_ends_whatever_it_was_doing(
     state: str, isolated: bool, record_property: Any
 ) -> None:
     text, code = STATES[state]
+    # These would wait for their endless tasks.
+    is_endless = state in ("running futures", "pending awaits", "sys.exit", "a waiting thread")
+    begin = BEGIN.format(isolated=isolated, on_exit="cancel" if is_endless else "finish")
     for round_ in range(ROUNDS):
         process = subprocess.Popen(
-            [sys.executable, "-W", "ignore", "-c", BEGIN.format(isolated=isolated) + text],
+            [sys.executable, "-W", "ignore", "-c", begin + text],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
