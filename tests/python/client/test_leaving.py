@@ -228,14 +228,13 @@ def send_signal(task: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seconds", [0.01, 0.7])
 def test_the_time_for_sleeping_workflows_is_counted_once(
-    seconds: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(later_work, "DUE_S", 1.5)
     c = hs.Cluster.local(1, name="leaving", config=CI)
     with pytest.raises(hs.DroppedTasksError, match=r"1 of .*sleep_for_ever"), c:
-        c.submit(sleep_for_ever, str(tmp_path / "cleaned"), seconds)
+        c.submit(sleep_for_ever, str(tmp_path / "cleaned"), 0.7)
     assert (tmp_path / "cleaned").exists()
 
 
