@@ -57,8 +57,8 @@ pub fn run(spec: &YearSpec) -> YearRun {
     config.limits.cache_bytes = CACHE_BYTES;
     config.limits.failure_ttl = config.limits.failure_ttl.min(month);
     config.limits.id_memory = config.limits.id_memory.min(month / 2);
-    config.limits.remembered_ids =
-        std::env::var("IDS").map_or(2_000_000, |it| it.parse().unwrap_or(1));
+    // Ids without a time stay until there are too many. This limit is reached within two months.
+    config.limits.remembered_ids = 100 + 4 * month.div_duration_f64(HOUR) as u64;
     let hours = (month * MONTHS[1]).div_duration_f64(HOUR);
     let mut sim = HoursSim::open(&HoursSpec { hours, seed, bug }, Pace::sparse(leaders), config);
     sim.cluster.plan_at(START, Action::ReplaceWorker);
