@@ -736,7 +736,11 @@ class Client:
     def latest_tasks(self, limit: int, timeout: float) -> TaskList:
         """The tasks that were accepted last."""
     def failed(
-        self, filter: dict[str, Any], limit: int | None = None, whole: bool = False, timeout: float = ...
+        self,
+        filter: dict[str, Any],
+        limit: int | None = None,
+        whole: bool = False,
+        timeout: float = ...,
     ) -> tuple[list[dict[str, Any]], int, int]:
         """Failed tasks, the latest first; how many fit the filter; and how many evicted ones may
         have. The filter is ``{task_ids, name, key, node, since_ms, until_ms}``, all optional.

@@ -8,8 +8,7 @@ from functools import cached_property
 from typing import Any
 
 from .. import _core
-from .._base.warning import warn
-from ..errors import ConfigError, TaskNotFoundError, did_you_mean
+from ..errors import ConfigError, HustingsError, TaskNotFoundError, did_you_mean
 from ..history.tasks import TaskEvent, build_history
 from ..options import task_id_bytes
 
@@ -37,11 +36,14 @@ class KeptTasks:
         text_id: str = "",
         **equal: str,
     ) -> list[dict[str, Any]]:
-        """Return the tasks that fit, as ``Cluster.tasks`` does. Warns if earlier ones are gone."""
+        """Return the tasks that fit, as ``Cluster.tasks`` does."""
         if state is not None and state not in _STATES:
             raise ConfigError(f"state={state!r}: no such state{did_you_mean(state, _STATES)}")
-        if (kept := len(self._by_id)) < self._listed.total:
-            warn(f"only the latest {kept} of {self._listed.total} tasks are kept")
+        if limit is None and (kept := len(self._by_id)) < self._listed.total:
+            raise HustingsError(
+                f"only the latest {kept} of {self._listed.total} tasks are kept after the end; "
+                "call tasks() before the end, or give limit="
+            )
         return [
             dict(task)
             for task, _ in self._by_id.values()

@@ -55,7 +55,7 @@ from ..errors import (
 )
 from ..future import Deadline
 from ..history.members import Leader, Member, Snapshot, html_table, quorum_text
-from ..history.tasks import AnyTask, FailedTasks, When, build_failed, build_filter, describe_evicted
+from ..history.tasks import AnyTask, FailedTasks, When, build_failed, build_filter
 from ..loads import LoadsArgument, LoadSource, source_of
 from ..options import check_key, suffix_of, task_id_bytes
 from . import connections
@@ -85,7 +85,6 @@ UNNAMED = "local"
 _CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
 _POLL_S = 0.02
 _serials = itertools.count()
-_LISTED = 1_000
 """Default limit of a task list."""
 
 
@@ -752,22 +751,18 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         client, and ``limit_key`` those whose :class:`Limit` has that key. ``text_id`` selects
         those whose text id contains it, in any case.
 
-        At most ``limit``, up to 100 000. Without one 1 000, and a warning if there are more.
+        All that fit, or at most ``limit``.
 
         Never an old view: a quorum confirms the leader first. Raises ``NoQuorumError``. A cluster
-        that has ended with this object still lists its latest 5 000 tasks.
+        that has ended with this object keeps its latest 5 000 tasks; if it had more, give
+        ``limit``.
         """
         check_texts(Cluster.tasks, locals())
         only = selection.check_filter(name, key, client, limit_key, text_id)
         timeout = _seconds(timeout)
         if self._shutdown.kept_tasks is not None:
             return self._shutdown.kept_tasks.tasks(state, limit, **only)
-        if limit is not None:
-            return self._client.tasks(state, limit, timeout, only)
-        rows = self._client.tasks(state, _LISTED + 1, timeout, only)
-        if len(rows) > _LISTED:
-            warn(f"tasks(): there are more than the {_LISTED} that are listed; give limit=")
-        return rows[:_LISTED]
+        return self._client.tasks(state, limit, timeout, only)
 
     async def tasks_async(self, *args: Any, **options: Any) -> list[dict[str, Any]]:
         """Like :meth:`tasks`, but never blocks the event loop."""
@@ -1060,7 +1055,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         client: str | None = None,
         limit_key: str | None = None,
         text_id: str | None = None,
-        limit: int = 1000,
+        limit: int | None = None,
         timeout: Duration = 10.0,
     ) -> FailedTasks:
         """Failed tasks, which are kept for ``limits.failure_ttl_s`` (7 days), the latest first:
@@ -1100,7 +1095,8 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
 
         Raises:
             ConfigError: Neither tasks nor a filter was given.
-            HustingsError: One of ``tasks`` cannot be run again; the others are.
+            HustingsError: One of ``tasks`` cannot be run again, or tasks that may fit the filters
+                were evicted. The others run again.
         """
         check_texts(Cluster.retry, locals())
         names = selection.check_filter(client=client, limit_key=limit_key)
@@ -1118,10 +1114,10 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         refused = [f"{x.task_id}: {x.refused}" for x in told if x.refused]
         if refused and tasks:
             raise HustingsError("; ".join(refused[:10]))
+        if evicted:
+            raise HustingsError(retries.describe_missed(told, evicted))
         if refused:
             warn(f"retry(): {len(refused)} tasks cannot be run again, such as {refused[0]}")
-        if evicted:
-            warn(f"retry(): {describe_evicted(evicted)}")
         new_ids = dict.fromkeys(x.new for x in told if x.new)
         return [self._client.future(task_id_bytes(new)) for new in new_ids]
 

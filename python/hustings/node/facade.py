@@ -793,7 +793,7 @@ class Node(TaskMethods, FixedSettings):
         """Its own view of the cluster."""
         return Snapshot.from_status(self._single.status())
 
-    def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
+    def tasks(self, state: str | None = None, limit: int | None = None) -> list[dict[str, Any]]:
         """Tasks as this node knows them, as ``Cluster.tasks`` has them: a follower may be behind,
         and a node that does not vote knows none. One that does not run has its latest 5 000."""
         check_texts(Node.tasks, locals())

@@ -191,7 +191,7 @@ class NodeGroup(Sequence["Node"], TaskMethods, FaultMethods["Node"], FixedSettin
         """The cluster-wide counters, as ``Cluster.metrics`` has them."""
         return self._access.best_informed().metrics()
 
-    def tasks(self, state: str | None = None, limit: int = 1000) -> list[dict[str, Any]]:
+    def tasks(self, state: str | None = None, limit: int | None = None) -> list[dict[str, Any]]:
         """Tasks as ``Cluster.tasks`` has them; after the end, the latest 5 000."""
         return self._access.best_informed().tasks(state, limit)
 

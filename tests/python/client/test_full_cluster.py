@@ -55,7 +55,7 @@ def test_evicted_failures_are_those_of_the_largest_group_and_are_reported():
         for words in (["status"], ["failed"], ["retry", "--name", "abs"]):
             told = run_command(*words, "--connect", cluster.leader.address)
             assert "20 failed tasks were evicted" in told.stdout + told.stderr
-        assert told.returncode == 1 and told.stdout.count("runs again as") == 9
+        assert (told.returncode, told.stdout.count("runs again as")) == (1, 9)
         cluster.wait_idle(60)
         with pytest.raises(hs.HustingsError, match="9 tasks run again, but 20 failed tasks were"):
             cluster.retry(name="abs")
