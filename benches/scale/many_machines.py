@@ -48,6 +48,7 @@ def cluster_on(hosts: Hosts, environment: dict[str, str]) -> Iterator[hs.Cluster
                 "hustings",
                 "node",
                 "--allow-pickle",
+                "--in-memory",
                 "--profile=ci",
                 f"--tls={folder}/n{at}",
             ]

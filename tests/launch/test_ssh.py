@@ -190,7 +190,9 @@ def test_a_script_that_waits_learns_that_its_cluster_was_stopped(hosts):
     with hs.Cluster.ssh(["a"], name="lab", keep=True, ship_code=False) as cluster:
         waiting = cluster.submit(time.sleep, 600)
         waiting.accepted(30)
-        assert run_command("down", "lab", "--grace", "0.1").returncode == 0
+        refused = run_command("down", "lab")
+        assert (refused.returncode, "1 unfinished task" in refused.stderr) == (1, True), refused
+        assert run_command("down", "lab", "--grace", "0.1", "--force").returncode == 0
         with pytest.raises(hs.StoppedError):
             waiting.result(30)
     assert_nothing_left(hosts)
@@ -324,7 +326,8 @@ def test_changed_files_outlast_other_scripts_a_reboot_and_the_cluster(hosts, cap
     assert "tasks have written new1, new2, table" in capfd.readouterr().err
     hosts.kill("a")
     hosts.boot("a")
-    assert "hustings fetch" in run_command("down").stderr
+    assert "cannot tell" in run_command("down").stderr
+    assert "hustings fetch" in run_command("down", "--force").stderr
     assert "put beside" in run_command("fetch", f"--into={hosts.laptop}").stderr
     found = [x.read_text() for x in sorted(Path().glob("[nt]*"))]
     assert found == ["1\n", "2\n", "0\n", "0\n2\n", "0\n1\n"]

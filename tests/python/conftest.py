@@ -6,6 +6,7 @@ import importlib
 import logging
 import signal
 import sys
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -68,6 +69,20 @@ def no_other_test_modules(request: pytest.FixtureRequest) -> Iterator[None]:
             if name.startswith("test_") and module is not request.module:
                 patch.delitem(sys.modules, name)
         yield
+
+
+def _own_state_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Voters keep their data there, and must not find that of the user or of another test."""
+    folder = tmp_path_factory.getbasetemp() / f"state-{uuid.uuid4().hex}"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HUSTINGS_STATE_DIR", str(folder))
+        yield folder
+
+
+state_folder = pytest.fixture(_own_state_folder, name="state_folder", autouse=True)
+state_folder_of_shared_nodes = pytest.fixture(
+    _own_state_folder, scope="module", name="state_folder_of_shared_nodes", autouse=True
+)
 
 
 @pytest.fixture(scope="module")

@@ -83,7 +83,7 @@ class Reader:
         """Nodes of ``hustings up`` outlive a terminal, which may be stuck after a failure."""
         if any("hustings up" in x.text for x in self._steps if isinstance(x, Command)):
             with contextlib.closing(Terminal(self.folder, scratch, environment)) as terminal:
-                terminal.run("hustings down")
+                terminal.run("hustings down --force")
 
 
 def _free_in_place_of(ports: list[str]) -> dict[str, str]:

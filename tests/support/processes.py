@@ -103,6 +103,8 @@ class NodeProcess:
         options += ["--grace", str(spec.grace_s), *spec.options]
         if spec.disk and self.voter:
             options += ["--data-dir", str(self.data_dir)]
+        elif self.voter:
+            options += ["--in-memory"]
         self.command = [sys.executable, "-m", "hustings", "node", *options]
 
     @property

@@ -29,7 +29,7 @@ def separate_nodes(folder, slots=2):
     command += [sys.executable, "-m", "hustings", "node", "--allow-pickle", "--slots", str(slots)]
     environment = {**os.environ, "TMPDIR": str(folder), "PYTHONPATH": os.pathsep.join(sys.path)}
     with contextlib.ExitStack() as stack:
-        for more in (["--listen", first], ["--listen", second, "--join", first]):
+        for more in (["--listen", first, "--in-memory"], ["--listen", second, "--join", first]):
             node = subprocess.Popen([*command, *more], env=environment, stdout=subprocess.DEVNULL)
             stack.enter_context(node)
             stack.callback(node.kill)

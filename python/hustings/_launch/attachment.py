@@ -13,6 +13,7 @@ from typing import Any
 from .. import _core
 from .._base.warning import say, warn
 from .._local import external_store
+from .._local.held_work import pending_work
 from ..errors import (
     ConfigError,
     HustingsError,
@@ -22,7 +23,7 @@ from ..errors import (
     WaitTimeoutError,
 )
 from .launcher import GONE, STOPPED, RemoteLauncher
-from .records import DEFAULT_NAME, Record, all_runs
+from .records import DEFAULT_NAME, STOPPING, Record, all_runs
 from .slurm import SlurmLauncher
 from .ssh import SshLauncher
 
@@ -30,6 +31,8 @@ _LAUNCHERS: dict[str, type[RemoteLauncher]] = {x.kind: x for x in (SshLauncher, 
 _FOLLOW_S = 1.0
 """Time between two looks at the addresses of the nodes."""
 _CONNECT_S = 2.0
+_LOOK_S = 10.0
+"""How long a cluster may take to say what a stop would drop."""
 _LISTED = 5
 _PRIVATE = ("env", "host_options", "requirements", "packages", "setup", "contents of wheels")
 """Options whose values no message shows."""
@@ -54,6 +57,7 @@ class Attachment:
         self._is_stopped = False
         self._tls = launcher.record.client_certificate(launcher.authority)
         self.client = self._connect(timeout, is_start)
+        launcher.record.unused_mark.unlink(missing_ok=True)
         self._follower = threading.Thread(target=self._follow, name="hustings-follow", daemon=True)
         self._follower.start()
 
@@ -162,6 +166,7 @@ def launch(
         if known is None:
             record.remove()  # what a start has left that was killed
             record.lock()
+            record.unused_mark.touch()
             known = {"id": identity, "kind": kind, "plan": plan, "keep": keep}
             _tell_of_abandoned()
             known |= {"began": time.time(), "folder": os.getcwd()}
@@ -240,6 +245,22 @@ def attach(name: str, timeout: float) -> Attachment:
     except BaseException:
         launcher.detach()
         raise
+
+
+def find_losses(launcher: RemoteLauncher) -> str:
+    """Return why :func:`stop` may drop accepted work; empty if it does not."""
+    record = launcher.record
+    if record.name.startswith(STOPPING) or record.unused_mark.exists():
+        return ""
+    try:
+        attached = Attachment(launcher, _LOOK_S, is_owner=False, is_start=False)
+        attached.stop_following()
+        # The launcher keeps its logins for the stop.
+        with contextlib.closing(attached.client) as client:
+            work = pending_work(client, _LOOK_S)
+    except HustingsError as error:
+        return f"it cannot tell whether it has unfinished tasks or unread results ({error})"
+    return f"it has {', '.join(work)}" if work else ""
 
 
 def stop(launcher: RemoteLauncher, grace: float) -> dict[str, str]:

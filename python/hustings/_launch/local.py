@@ -18,6 +18,8 @@ from .. import _core
 from .._base.json_text import parse_json
 from .._base.written_files import write_private
 from .._local.arguments import usual_voters
+from .._local.held_work import held_work
+from .._local.kept_data import KeptData, voter_dir
 from .._local.plan import node_dir
 from .._local.runners import package_env, runner_argv
 from .._local.startup import FIRST_LOOK_S, refuse_incomplete
@@ -25,7 +27,7 @@ from .._platform.processes import start_time
 from ..errors import ConfigError, HustingsError
 from .launcher import GONE, STOPPED, Launcher
 from .node_options import free_ports
-from .records import state_dir
+from .records import state_dir, voters_dir
 
 STILL_RUNNING = "still running"
 """Result of :meth:`LocalLauncher.stop` for a node that SIGKILL has not ended."""
@@ -42,7 +44,7 @@ _POLL_S = 0.02
 @dataclass(frozen=True, kw_only=True)
 class LocalOptions:
     """The options of all nodes. Ports are consecutive, on loopback. With ``data_dir``, each node
-    has a folder of its own below it."""
+    has a folder of its own below it; by default, each voter has one in the state folder."""
 
     tasks: list[str] = field(default_factory=list)
     allow_pickle: bool = False
@@ -52,8 +54,14 @@ class LocalOptions:
     reload: bool = False
     external_store: str | None = None
     data_dir: str | None = None
+    in_memory: bool = False
     first_metrics_port: int | None = None
     first_http_port: int | None = None
+
+    @property
+    def uses_state_folder(self) -> bool:
+        """Whether the voters keep their data there."""
+        return self.data_dir is None and not self.in_memory
 
     def words(self, name: str, index: int) -> list[str]:
         """Return them as arguments of ``hustings node``, for the node at this index."""
@@ -64,6 +72,7 @@ class LocalOptions:
         words += [f"--external-store={self.external_store}"] if self.external_store else []
         words += ["--profile", self.profile] if self.profile else []
         words += ["--data-dir", folder] if (folder := node_dir(self.data_dir, name)) else []
+        words += ["--in-memory"] if self.in_memory else []
         for flag, port in ("--metrics", self.first_metrics_port), ("--http", self.first_http_port):
             words += [flag, f"127.0.0.1:{port + index}"] if port else []
         return words
@@ -78,7 +87,11 @@ class LocalLauncher(Launcher):
         self._count, self._options = count, options or LocalOptions()
         self._path = state_dir() / "up.json"
         self.known = _read(self._path)
-        """The ``nodes``, the options that they were ``made`` with, and their first ``leader``."""
+        """The ``nodes``, the options that they were ``made`` with, and their first ``leader``.
+        Also their ``data``, if it is in the state folder."""
+        self.kept = KeptData(voters_dir() / "up")
+        self.continues = False
+        """Whether :meth:`start` has found the data of earlier nodes in the state folder."""
 
     @property
     def _nodes(self) -> list[dict[str, Any]]:
@@ -97,28 +110,60 @@ class LocalLauncher(Launcher):
 
     def start(self, timeout: float) -> None:
         """Start the nodes that do not run, and wait for their leader. If a new cluster does not get
-        one, none of its nodes remains."""
+        one, none of its nodes remains, nor the data that they have begun."""
         if running := self.running():
             return self._start_again(running, timeout)
-        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        ports = self._prepare_folders()
         self.known = {"nodes": [], "made": asdict(self._options)}
+        if self._options.uses_state_folder:
+            self.known["data"] = str(self.kept.folder)
         try:
-            for node in self._plan_nodes():
+            for node in self._plan_nodes(ports):
                 self.known["nodes"].append(node | _spawn(node, "wb"))
                 self._write()
             self._await_leader(timeout)
         except BaseException:
             self._end([])
+            if self._options.uses_state_folder and not self.continues:
+                self._discard_new_data()
             raise
 
-    def _plan_nodes(self) -> list[dict[str, Any]]:
-        count, voters, first = self._count, usual_voters(self._count), self._options.first_port
-        ports = free_ports(count) if first is None else range(first, first + count)
+    def _prepare_folders(self) -> list[int]:
+        """Return the ports of the nodes, by which the folders of voters are named."""
+        count, options, first = self._count, self._options, self._options.first_port
+        if options.uses_state_folder and (
+            ports := self.kept.find_ports(count, first, options.tasks)
+        ):
+            self.continues = True
+            return ports
+        ports = free_ports(count) if first is None else list(range(first, first + count))
+        try:
+            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if options.uses_state_folder:
+                self.kept.create(ports, options.tasks)
+        except OSError as error:
+            raise ConfigError(
+                f"{self._path.parent} cannot be written ({error}); set HUSTINGS_STATE_DIR to "
+                "another folder, which `up` needs also with --data-dir or --in-memory"
+            ) from None
+        return ports
+
+    def _discard_new_data(self) -> None:
+        """A client that waited for these nodes may have had a task accepted already."""
+        with contextlib.suppress(HustingsError):  # not all voters have come as far as a log
+            if self.kept.work():
+                return
+        self.kept.discard()
+
+    def _plan_nodes(self, ports: list[int]) -> list[dict[str, Any]]:
+        count, voters = self._count, usual_voters(self._count)
         addresses, nodes = [f"127.0.0.1:{port}" for port in ports], []
         for index, address in enumerate(addresses):
             name = f"n{index + 1}"
             words = ["--name", name, "--listen", address, "--join", ",".join(addresses[:voters])]
             words += ["--voters", str(voters)] if index < voters else []
+            if index < voters and self._options.uses_state_folder:
+                words += ["--data-dir", str(voter_dir(self.kept.folder, address))]
             words += ["--http-start", _up_command(count)] if self._options.first_http_port else []
             words += self._options.words(name, index)
             nodes.append({"name": name, "address": address, "options": words, "cwd": os.getcwd()})
@@ -131,7 +176,8 @@ class LocalLauncher(Launcher):
         if not gone:
             raise ConfigError(f"{names} are running already; stop them first with: hustings down")
         given = asdict(self._options).items()
-        if self._count != count or any(x and x != self.known["made"][name] for name, x in given):
+        made = self.known["made"]
+        if self._count != count or any(x and x != made.get(name) for name, x in given):
             raise ConfigError(
                 f"{names} are running already, of {count} nodes with other options; "
                 f"start the others again with: hustings up {count}, or stop all with: hustings down"
@@ -144,7 +190,7 @@ class LocalLauncher(Launcher):
 
     def _await_leader(self, timeout: float) -> None:
         end, look_at = time.monotonic() + timeout, time.monotonic() + FIRST_LOOK_S
-        is_on_disk = self.known["made"]["data_dir"] is not None
+        is_on_disk = self.known["made"]["data_dir"] is not None or "data" in self.known
         while True:
             for node in self._nodes:
                 if not _exists(node):
@@ -169,6 +215,39 @@ class LocalLauncher(Launcher):
         """End the nodes: SIGTERM, after ``grace`` seconds once more, so that they hand back what
         still runs, and then SIGKILL. Their data directories stay."""
         return self._end([grace, _HAND_BACK_S])
+
+    def stop_and_tidy(self, grace: float, *, force: bool) -> tuple[dict[str, str], str]:
+        """Stop the nodes, and remove their data in the state folder unless it holds work. Also
+        returns a sentence about that data, unless there is none or it held nothing."""
+        folder = self.kept.folder
+        work = [] if force else self._ask_for_work()
+        ended = self.stop(grace)
+        if STILL_RUNNING in ended.values() or not folder.exists():
+            return ended, ""
+        if force:
+            self.kept.discard()
+            return ended, f"discarded the data in {folder}"
+        try:
+            # Tasks are accepted until the last moment, so only the disks show that none is left.
+            reason = ", ".join(work or self.kept.work())
+        except HustingsError as error:
+            reason = f"data that cannot be checked ({error})"
+        if not reason:
+            self.kept.discard()
+            return ended, ""
+        return ended, (
+            f"kept {reason} in {folder}\n"
+            "the same `hustings up` continues it; discard it with: hustings down --force"
+        )
+
+    def _ask_for_work(self) -> list[str]:
+        """Return what the running cluster holds, if it tells. That spares reading a large log."""
+        if "data" in self.known and any(map(_exists, self._nodes)):
+            with contextlib.suppress(HustingsError):
+                client = _core.Client(self.addresses(), timeout=_ASK_S, watch=False)
+                with contextlib.closing(client):
+                    return held_work(client, _ASK_S)
+        return []
 
     def _end(self, waits_s: list[float]) -> dict[str, str]:
         """Send SIGTERM before each of these waits, and SIGKILL after the last one."""
@@ -253,7 +332,7 @@ def _read(path: Path) -> dict[str, Any]:
             raise ValueError(f"it is larger than {_RECORD_LIMIT_BYTES} bytes")
         if not isinstance(known := parse_json(path.read_text(encoding="utf-8")), dict):
             raise ValueError("it is not a state file")
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return {}
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path} cannot be read ({error}); remove it") from error

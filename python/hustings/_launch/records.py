@@ -20,17 +20,27 @@ from ..errors import ConfigError
 DEFAULT_NAME = "default"
 STOPPING = "stopping-"
 """Begins the name of a cluster that could not be stopped everywhere."""
+OTHER_PLACES = "give --data-dir DIR, or --in-memory to keep nothing"
+"""The remedy for voters that cannot use the state folder."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _FILE = "cluster.json"
 
 
 def state_dir() -> Path:
-    """Return HUSTINGS_STATE_DIR, else a folder below XDG_STATE_HOME."""
+    """Return HUSTINGS_STATE_DIR, else a folder below XDG_STATE_HOME. Raises ``ConfigError``."""
     given = os.environ.get("HUSTINGS_STATE_DIR")
     if given:
         return Path(given)
     base = os.environ.get("XDG_STATE_HOME")
-    return (Path(base) if base else Path.home() / ".local" / "state") / "hustings"
+    try:
+        return (Path(base) if base else Path.home() / ".local" / "state") / "hustings"
+    except RuntimeError:
+        raise ConfigError("this user has no home; set HUSTINGS_STATE_DIR to a folder") from None
+
+
+def voters_dir() -> Path:
+    """Return where the voters of this host keep their data. Hosts may share a state folder."""
+    return state_dir().absolute() / "voters" / socket.gethostname()
 
 
 def remember_run(name: str, known: dict[str, Any]) -> None:
@@ -116,6 +126,11 @@ class Record:
             (self.folder / "owner").unlink(missing_ok=True)
             self._lock.close()
             self._lock = None
+
+    @property
+    def unused_mark(self) -> Path:
+        """A file that exists until the first client has connected."""
+        return self.folder / "unused"
 
     def client_certificate(self, authority: Path) -> Path:
         """Return the folder with this machine's certificate, which is issued if necessary."""

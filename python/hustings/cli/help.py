@@ -24,6 +24,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
             "end the nodes that `hustings up` started, and only those",
             "down",
             "down --grace 2m",
+            "down --force",
             "down lab",
         ],
         "fetch": [
@@ -33,7 +34,7 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         ],
         "node": [
             "run one node in the foreground",
-            "node --tasks app --data-dir state",
+            "node --tasks app",
             "node --tasks app --listen 127.0.0.1:7401 --join 127.0.0.1:7400",
             "node --tasks app --tls lab --listen lab2:7400 --join lab1:7400",
             "node --tasks app --token @token --join 10.0.0.1:7400 --exit-when-idle 10m",

@@ -23,7 +23,7 @@ from .arguments import FAILED, MAX_PORT, OK, Usage
 
 MAX_UP = 64
 """Nodes that one ``hustings up`` starts."""
-_LOCAL = ("allow_threads", "data_dir", "metrics", "http", "reload")
+_LOCAL = ("allow_threads", "data_dir", "in_memory", "metrics", "http", "reload")
 _SSH = ("package", "requirements", "host_option", "python", "wheel", "ssh_option", "port")
 _SLURM = ("max_nodes", "time", "sbatch", "idle_timeout")
 _BOTH = ("name", "slots", "voters", "env", "setup", "folder")
@@ -66,6 +66,7 @@ def _up_here(arguments: argparse.Namespace) -> int:
         reload=arguments.reload,
         external_store=arguments.external_store,
         data_dir=arguments.data_dir and str(Path(arguments.data_dir).absolute()),
+        in_memory=arguments.in_memory,
         first_metrics_port=arguments.metrics,
         first_http_port=arguments.http,
     )
@@ -84,6 +85,8 @@ def _up_here(arguments: argparse.Namespace) -> int:
     for node in known["nodes"]:
         log = terminal.escape(node["log"])
         print(f"{node['name']}  {node['address']}  pid {node['pid']}  log {log}")
+    if "data" in known:
+        terminal.show(f"data: {known['data']}{' (continued)' if launcher.continues else ''}")
     if arguments.http is not None:
         print(f"page: http://127.0.0.1:{arguments.http}/")
     if "started_again" in known:
@@ -208,30 +211,43 @@ def down(arguments: argparse.Namespace) -> int:
     """Stop the cluster of this name; without one, the local, the default and all abandoned ones.
 
     Prints what became of each node, and a sentence about each cluster that is left. Fails unless
-    all these nodes have ended.
+    all these nodes have ended. Without ``--force``, no unfinished work is dropped.
     """
-    name, grace = arguments.name, arguments.grace
-    here = LocalLauncher().stop(grace) if name is None else {}
+    name, grace, force = arguments.name, arguments.grace, arguments.force
+    here, data = ({}, "") if name is not None else LocalLauncher().stop_and_tidy(grace, force=force)
     launchers = [attachment.find(name)] if name is not None else attachment.abandoned()
     is_listed = any(launcher.record.name == DEFAULT_NAME for launcher in launchers)
     if name is None and not is_listed and has_default():
         launchers.append(attachment.find(DEFAULT_NAME))
     ended: dict[str, str] = {}
-    notes = []
+    notes, refused = [data] if data else [], []
     for launcher in launchers:
+        if not force and (reason := attachment.find_losses(launcher)):
+            launcher.detach()
+            launcher.record.unlock()
+            refused.append(own := launcher.record.name)
+            terminal.report(
+                f"cluster {own} was not stopped: {reason}. To drop all its tasks and results: "
+                f"hustings down {own} --force",
+                "red",
+            )
+            continue
         nodes = attachment.stop(launcher, grace)
         ended |= {f"{launcher.record.name}/{node}": how for node, how in nodes.items()}
     for record in Record.all():
         if record.name.startswith(STOPPING):
             notes.append(f"run this again when all hosts answer, or remove {record.folder}")
-        elif name is None:
+        elif name is None and record.name not in refused:
             notes.append(
                 f"cluster {record.name} goes on; stop it with: hustings down {record.name}"
             )
-    is_complete = STILL_RUNNING not in here.values() and not attachment.left_of(ended)
+    is_complete = not (STILL_RUNNING in here.values() or attachment.left_of(ended) or refused)
     ended = here | ended
     told = "\n".join([*(f"{node}: {how}" for node, how in ended.items()), *notes])
-    terminal.answer(arguments, ended, told or "no node that `hustings up` started is running")
+    if told or arguments.json or not refused:
+        terminal.answer(arguments, ended, told or "no node that `hustings up` started is running")
+    if data and arguments.json:
+        terminal.warn(data)
     return OK if is_complete else FAILED
 
 

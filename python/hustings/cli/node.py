@@ -16,7 +16,6 @@ from pathlib import Path
 from .. import _core, certs, loads
 from .._base import logs
 from .._base.text_file import read_text
-from .._base.warning import warn
 from .._client.registry import import_initializer
 from .._local import release
 from .._platform import files, log_streams, orphans
@@ -33,7 +32,7 @@ from ..errors import (
 )
 from ..node import Node
 from ..options import check_labels, check_resources
-from . import reloading
+from . import reloading, terminal, voter_folder
 from .arguments import OK
 from .service import ServiceManager
 
@@ -89,13 +88,19 @@ def _serve(
     if arguments.reload:
         reloading.check(arguments.tasks, allow_threads=arguments.allow_threads)
         os.environ["HUSTINGS_RELOADS"] = "1"
+    if arguments.data_dir is None and _votes(arguments) and not arguments.in_memory:
+        arguments.data_dir = voter_folder.default_dir(arguments.listen, arguments.name)
+    if needs_claim := voter_folder.needs_claim(arguments.data_dir):
+        config = config._with({"limits.shared_data_dir": True})
     node = _node(arguments, config, tls)
+    if needs_claim:
+        cleanup.enter_context(voter_folder.claimed(arguments.data_dir))
+        cleanup.callback(node.abort)  # it must write no more when the claim is released
     address = node.bind()
     if waiter.came:
         node.abort()  # it is no member yet: there is nothing to hand over
         return OK
     resumed = node.founded
-    _warn_of_memory(arguments)
     node.notify_failure(waiter.descriptor)
     logs.prints_failures = True
     logs.leave_task_records_to_runners()
@@ -105,13 +110,13 @@ def _serve(
             reloading.watching(node._node, arguments.tasks, allow_pickle=arguments.allow_pickle)
         )
     if arguments.json:
-        print(json.dumps(_ready(node)), flush=True)
+        print(json.dumps(_ready(node, arguments.data_dir)), flush=True)
     else:
         what = "resumes its cluster" if resumed else _describe(arguments)
         many = "1 task" if node.task_count == 1 else f"{node.task_count} tasks"
-        print(f"node {node.name} listens on {address}, {what}; {many}{_looks(node)}", flush=True)
-    if resumed and arguments.join and arguments.voters is None:
-        _warn_of_own_cluster(node, arguments)
+        data = f"; data in {terminal.escape(arguments.data_dir)}" if arguments.data_dir else ""
+        line = f"node {node.name} listens on {address}, {what}; {many}{_looks(node)}{data}"
+        print(line, flush=True)
     manager.ready(node)
     if arguments.exit_when_idle is not None:
         threading.Thread(
@@ -173,15 +178,15 @@ def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None)
     )
 
 
-def _ready(node: Node) -> dict[str, object]:
-    served = {"metrics": node.metrics_address, "http": node.http_address}
+def _ready(node: Node, data_dir: str | None) -> dict[str, object]:
+    optional = {"metrics": node.metrics_address, "http": node.http_address, "data_dir": data_dir}
     return {
         "name": node.name,
         "address": node.address,
         "client_address": node.client_address,
         "id": node.id,
         "pid": os.getpid(),
-        **{what: address for what, address in served.items() if address is not None},
+        **{what: place for what, place in optional.items() if place is not None},
     }
 
 
@@ -231,24 +236,6 @@ def _token(argument: str | None) -> str | None:
 
 def _votes(arguments: argparse.Namespace) -> bool:
     return bool(arguments.voter or arguments.voters is not None or not arguments.join)
-
-
-def _warn_of_memory(arguments: argparse.Namespace) -> None:
-    if _votes(arguments) and arguments.data_dir is None:
-        warn(
-            "state is in memory only: tasks survive while a majority of the voters keeps running; "
-            "give --data-dir DIR to keep them on disk"
-        )
-
-
-def _warn_of_own_cluster(node: Node, arguments: argparse.Namespace) -> None:
-    """Started without ``--join`` once, it founded a cluster, and its directory keeps that."""
-    # Its members are known only once it has applied its log again.
-    if node.snapshot().seats == 1:
-        warn(
-            f"{node.name} does not join {arguments.join}: {arguments.data_dir} makes it the only "
-            "voter of a cluster of its own; remove that folder to join another one"
-        )
 
 
 def _describe(arguments: argparse.Namespace) -> str:

@@ -33,7 +33,8 @@ class Network:
         name = f"n{i}"
         certs.issue("peer", name, ca=self.folder / "ca", out=self.folder / name)
         options = f"--name {name} --listen {self.hosts.address(i)}:{PORT} --slots {slots}"
-        options += f" --join {','.join(self.voters)} --allow-pickle" + " --voters 3" * (i < 3)
+        options += f" --join {','.join(self.voters)} --allow-pickle --in-memory"
+        options += " --voters 3" * (i < 3)
         command = [sys.executable, "-m", "hustings", "node", *options.split()]
         self.hosts.run(i, [*command, "--tls", self.folder / name], self.folder / f"{name}.log")
 

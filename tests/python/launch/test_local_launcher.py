@@ -38,4 +38,4 @@ def test_a_start_that_fails_says_why_and_leaves_no_record(tmp_path):
             "up", "1", "--port", port, "--timeout=100", HUSTINGS_STATE_DIR=str(tmp_path)
         )
     assert (up.returncode, "n1 ended at once" in up.stderr, port in up.stderr) == (1, True, True)
-    assert [path.name for path in tmp_path.iterdir()] == ["n1.log"]
+    assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["n1.log"]

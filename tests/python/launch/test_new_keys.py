@@ -72,4 +72,4 @@ def test_up_renews_the_keys_and_keeps_accepted_work(tmp_path, monkeypatch):
             shown = "".join([*logs, wrong.stdout, wrong.stderr, renewed.stdout, renewed.stderr])
             assert not [x for x in ("hidden", *NEW_KEYS.values()) if x in shown]
         finally:
-            run_command("down", "--grace=0")
+            run_command("down", "--grace=0", "--force")

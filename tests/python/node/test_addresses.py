@@ -234,7 +234,7 @@ def test_the_end_of_a_certificate_is_told_in_time(start, tls, tmp_path):
 @pytest.mark.slow
 def test_a_worker_joins_a_cluster_that_is_founded_anew_only_at_a_given_address(start):
     voter, gate = addresses(2)
-    head = start("a", "--listen", voter)
+    head = start("a", "--listen", voter, "--in-memory")
     worker = start("w", "--listen", "127.0.0.1:0", "--join", voter)
     # This one was given only a node that is gone by then.
     gone = start("gate", "--listen", gate, "--join", voter)
@@ -245,7 +245,7 @@ def test_a_worker_joins_a_cluster_that_is_founded_anew_only_at_a_given_address(s
         wait_until("its end", lambda: "gate" not in alive(cluster))
     head.kill()
     head.wait()
-    start("a", "--listen", voter)
+    start("a", "--listen", voter, "--in-memory")
     assert late.wait(60) == 1
     with hs.Cluster.connect(voter, timeout=30) as cluster:
         wait_until("the worker", lambda: "w" in alive(cluster))

@@ -285,22 +285,18 @@ def foreground(*arguments: str) -> subprocess.Popen[str]:
 
 
 @pytest.mark.slow
-def test_the_command_warns_of_memory_and_refuses_a_folder_that_is_taken(tmp_path: Path) -> None:
-    folder = str(tmp_path / "data")
-    for arguments, warned in ((("--data-dir", folder), False), ((), True)):
-        process = foreground(*arguments)
-        try:
-            assert process.stdout is not None
-            ready = json.loads(process.stdout.readline())
-            if not warned:
-                taken = run_command("node", "--listen", "127.0.0.1:0", "--data-dir", folder)
-                assert taken.returncode == 2
-                assert f"in use by process {ready['pid']}" in taken.stderr
-        finally:
-            process.terminate()
-            _, said = process.communicate(timeout=60)
-        assert process.returncode == 0
-        assert ("state is in memory only" in said) is warned
+def test_the_command_refuses_a_folder_that_is_taken(tmp_path: Path) -> None:
+    process = foreground("--data-dir", folder := str(tmp_path / "data"))
+    try:
+        assert process.stdout is not None
+        ready = json.loads(process.stdout.readline())
+        taken = run_command("node", "--listen", "127.0.0.1:0", "--data-dir", folder)
+        assert taken.returncode == 2
+        assert f"in use by process {ready['pid']}" in taken.stderr
+    finally:
+        process.terminate()
+        process.communicate(timeout=60)
+    assert process.returncode == 0
 
 
 @pytest.mark.slow

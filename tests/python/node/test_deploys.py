@@ -183,29 +183,6 @@ def test_a_founder_with_another_list_does_not_become_one_more_voter(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_a_node_whose_directory_is_a_cluster_of_its_own_says_that_it_does_not_join(
-    tmp_path: Path,
-) -> None:
-    command = [sys.executable, "-m", "hustings", "node", "--listen", "127.0.0.1:0"]
-    command += ["--name", "alone", "--data-dir", str(tmp_path / "data"), "--profile", "ci"]
-    log = tmp_path / "log"
-    said = "alone does not join 127.0.0.1:1"
-    for more, expected in (([], "FOUNDS A CLUSTER OF ITS OWN"), (["--join", "127.0.0.1:1"], said)):
-        with log.open("wb") as out:
-            node = subprocess.Popen([*command, *more], stdout=out, stderr=out, cwd=TASKS)
-        try:
-            eventually(lambda expected=expected: expected in log.read_text())  # type: ignore[misc]
-            if not more:
-                # It has a cluster once it leads it.
-                place = log.read_text().partition("listens on ")[2].partition(",")[0]
-                with hs.Cluster.connect(place) as client:
-                    client.wait_leader()
-        finally:
-            node.terminate()
-            node.wait(60)
-
-
-@pytest.mark.slow
 def test_a_node_that_finds_nobody_says_whom_it_asked(tmp_path: Path) -> None:
     listen, silent = (f"127.0.0.1:{port}" for port in free_ports(2))
     command = [sys.executable, "-m", "hustings", "node", "--listen", listen, "--join", silent]

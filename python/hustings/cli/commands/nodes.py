@@ -24,9 +24,7 @@ def define_up(p: ArgumentParser) -> Run:
     )
     add_list(p, "--tasks", "MODULE", _TASKS_HELP)
     add_running(p)
-    p.add_argument(
-        "--data-dir", metavar="DIR", help="keep log and state below it (default: in memory only)"
-    )
+    add_data(p, "below it")
     p.add_argument(
         "--port", type=port, help="the first of N consecutive ports (default: free ones)"
     )
@@ -41,6 +39,7 @@ def define_up(p: ArgumentParser) -> Run:
 def define_down(p: ArgumentParser) -> Run:
     p.add_argument("name", nargs="?", metavar="NAME", help="only this cluster of SSH or Slurm")
     add_time(p, "--grace", "before SIGKILL (default 10s)", 10.0)
+    add_flag(p, "--force", "discard all tasks and results, but never a --data-dir")
     return run_of("launch", "down")
 
 
@@ -77,9 +76,7 @@ def define_node(p: ArgumentParser) -> Run:
     add_flag(p, "--allow-faults", "take fault calls: cut links, wrong clocks")
     p.add_argument("--profile", help="timing: lan (default), lan_fast, ci, wan, raft, classic")
     p.add_argument("--config", metavar="FILE", help="knobs as TOML")
-    p.add_argument(
-        "--data-dir", metavar="DIR", help="keep log and state there (default: in memory only)"
-    )
+    add_data(p, "there")
     add_time(p, "--grace", "for running tasks at SIGTERM (default 30s)", 30.0)
     add_certificate(p)
     return run_of("node")
@@ -111,6 +108,17 @@ def add_launchers(parser: ArgumentParser) -> None:
     slurm.add_argument("--time", metavar="TIME", help="of each job: 4h or 4:00:00 (default 1h)")
     add_list(slurm, "--sbatch", "WORDS", "for sbatch: --sbatch=--mem=8G")
     add_time(slurm, "--idle-timeout", "until a spare node ends (default 5m)")
+
+
+def add_data(parser: ArgumentParser, where: str) -> None:
+    """Where ``up`` and ``node`` keep their data."""
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument(
+        "--data-dir",
+        metavar="DIR",
+        help=f"keep log and state {where} (default for voters: in the user's state folder)",
+    )
+    add_flag(either, "--in-memory", "keep nothing on disk: tasks end with a majority of the voters")
 
 
 def add_running(parser: ArgumentParser) -> None:

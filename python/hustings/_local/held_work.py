@@ -1,0 +1,62 @@
+"""Tells what would be lost with the data of a cluster, while it runs or after it has stopped."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from .. import _core
+from ..errors import StorageError
+from .node_spec import NodeSpec
+
+_REPLAY_S = 60.0
+"""How long a node may take to apply a stored log."""
+_READER = {"limits.shared_data_dir": True, "limits.unread_ttl_s": 3_650 * 86_400.0}
+"""The settings of the node that reads a copy. It must let no result expire. It takes none from the
+environment, since it would delete values in the cluster's external store."""
+
+
+def pending_work(client: _core.Client, timeout: float) -> list[str]:
+    """Count the unfinished tasks and unread results, in words. Raises without a leader."""
+    status = client.wait_leader(timeout)
+    unfinished = status["counters"]["pending"] + status["counters"]["assigned"]
+    return _count(unfinished, "unfinished task") + _count(status["unread_results"], "unread result")
+
+
+def held_work(client: _core.Client, timeout: float) -> list[str]:
+    """Like :func:`pending_work`, with failed tasks and schedules."""
+    return [
+        *pending_work(client, timeout),
+        *_count(client.failed({}, 1, timeout=timeout)[1], "failed task"),
+        *_count(len(client.schedules(timeout)), "schedule"),
+    ]
+
+
+def stored_work(folders: Sequence[Path]) -> list[str]:
+    """Like :func:`held_work`, from the data directories of all voters, which stay unchanged.
+    Raises ``HustingsError`` if one of them is in use or cannot be read."""
+    logs = {folder: _core.force_new_cluster(folder, None, True) for folder in folders}
+    latest = max(folders, key=lambda folder: logs[folder][2:4])  # it has all that was accepted
+    with contextlib.ExitStack() as cleanup:
+        try:
+            copy = cleanup.enter_context(tempfile.TemporaryDirectory(dir=latest.parent))
+            shutil.copytree(latest, copy, dirs_exist_ok=True)
+        except OSError as error:
+            raise StorageError(f"{latest} cannot be copied: {error}") from None
+        _core.force_new_cluster(copy, logs[latest][0], True)
+        config = _core.resolve_config("lan", _READER)
+        node = _core.Node(NodeSpec(name="reader", slots=0, config=config, data_dir=copy))
+        cleanup.callback(node.abort)
+        address = node.bind()
+        node.enter()
+        node.wait_ready(_REPLAY_S)
+        client = _core.Client([address], timeout=_REPLAY_S, watch=False)
+        cleanup.callback(client.close)
+        return held_work(client, _REPLAY_S)
+
+
+def _count(number: int, what: str) -> list[str]:
+    return [f"{number} {what}{'' if number == 1 else 's'}"] if number else []
