@@ -14,8 +14,12 @@ from .node_spec import NodeSpec
 
 _REPLAY_S = 60.0
 """How long a node may take to apply a stored log."""
-_READER = {"limits.shared_data_dir": True, "limits.unread_ttl_s": 3_650 * 86_400.0}
-"""The settings of the node that reads a copy. It must let no result expire. It takes none from the
+_READER = {
+    "limits.shared_data_dir": True,
+    "limits.unread_ttl_s": 3_650 * 86_400.0,
+    "limits.failure_ttl_s": 365 * 86_400.0,
+}
+"""The settings of the node that reads a copy. It must let nothing expire. It takes none from the
 environment, since it would delete values in the cluster's external store."""
 
 

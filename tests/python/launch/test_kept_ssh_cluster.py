@@ -1,4 +1,5 @@
-"""``hustings up`` gives new AWS keys to a kept SSH cluster, here with a stand-in for ssh."""
+"""A kept SSH cluster, here with a stand-in for ssh: ``up`` gives it new AWS keys, and ``down``
+drops none of its work."""
 
 from __future__ import annotations
 
@@ -7,7 +8,7 @@ import os
 import pytest
 
 import hustings as hs
-from harness import run_command
+from harness import eventually, run_command
 from hustings._launch import ssh_plan
 from s3_server import BUCKET, NEW_KEYS, S3Server
 from skips import program
@@ -29,16 +30,45 @@ def test_only_keys_are_taken_over_and_only_where_new_ones_are_given():
     assert ssh_plan.with_keys_of({"env": None} | own, old) == old | own
 
 
-@pytest.mark.slow
-def test_up_renews_the_keys_and_keeps_accepted_work(tmp_path, monkeypatch):
+@pytest.fixture
+def site(tmp_path, monkeypatch):
     (tmp_path / "ssh").write_text(SSH)
     (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("SITE", str(tmp_path))
+
+
+@pytest.mark.slow
+def test_down_drops_unfinished_tasks_and_unread_results_only_by_force(site):
+    def refusal():
+        done = run_command("down")
+        assert (done.returncode, "hustings down default --force" in done.stderr) == (1, True), done
+        return done.stderr
+
+    try:
+        with hs.Cluster.ssh("a", slots=1, keep=True, ship_code=False) as cluster:
+            (late := cluster.options(delay="1h").submit(abs, -1)).accepted(60)
+            assert "it has 1 unfinished task." in refusal()
+            assert late.cancel()
+            cluster.options(task_id="unread", delay=1).submit(abs, -2).accepted(60)
+            cluster.close()
+        with hs.Cluster.attach(ship_code=False) as cluster:
+            eventually(lambda: cluster.tasks("succeeded"), 60)
+            assert "it has 1 unread result." in refusal()
+            assert cluster.future("unread").result(60) == 2
+        assert run_command("down").stdout == "default/a: stopped\n"
+        with hs.Cluster.ssh("a", slots=1, keep=True, ship_code=False) as cluster:
+            cluster.options(delay="1h").submit(abs, -1).accepted(60)
+    finally:
+        forced = run_command("down", "--grace=0", "--force")
+    assert (forced.returncode, forced.stdout) == (0, "default/a: stopped\n")
+
+
+@pytest.mark.slow
+def test_up_renews_the_keys_and_keeps_accepted_work(site, tmp_path, monkeypatch):
     weed = program("weed", package="seaweedfs of conda-forge")
     for name in [x for x in os.environ if x.startswith("AWS_")]:
         monkeypatch.delenv(name)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    monkeypatch.setenv("SITE", str(tmp_path))
-    monkeypatch.setenv("HUSTINGS_STATE_DIR", str(tmp_path / "state"))
     gate = str(tmp_path / "gate")
 
     def key_after_gate(data):
