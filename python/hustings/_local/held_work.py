@@ -25,6 +25,9 @@ environment, since it would delete values in the cluster's external store."""
 
 def pending_work(client: _core.Client, timeout: float) -> list[str]:
     """Count the unfinished tasks and unread results, in words. Raises without a leader."""
+    leader = client.wait_leader(timeout)["me"]
+    # That a result was read enters the log only with the next command. This one changes nothing.
+    client.move_member(leader["id"], (leader["x"], leader["y"]), timeout)
     status = client.wait_leader(timeout)
     unfinished = status["counters"]["pending"] + status["counters"]["assigned"]
     return _count(unfinished, "unfinished task") + _count(status["unread_results"], "unread result")
