@@ -9,11 +9,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from .. import _core
+from .._base import logs
 from ..errors import StorageError
 from .node_spec import NodeSpec
 
 _REPLAY_S = 60.0
 """How long a node may take to apply a stored log."""
+_READER_NAME = "reader-of-a-copy"
 _READER = {
     "limits.shared_data_dir": True,
     "limits.unread_ttl_s": 3_650 * 86_400.0,
@@ -45,17 +47,18 @@ def held_work(client: _core.Client, timeout: float) -> list[str]:
 def stored_work(folders: Sequence[Path]) -> list[str]:
     """Like :func:`held_work`, from the data directories of all voters, which stay unchanged.
     Raises ``HustingsError`` if one of them is in use or cannot be read."""
-    logs = {folder: _core.force_new_cluster(folder, None, True) for folder in folders}
-    latest = max(folders, key=lambda folder: logs[folder][2:4])  # it has all that was accepted
+    found = {folder: _core.force_new_cluster(folder, None, True) for folder in folders}
+    latest = max(folders, key=lambda folder: found[folder][2:4])  # it has all that was accepted
     with contextlib.ExitStack() as cleanup:
         try:
             copy = cleanup.enter_context(tempfile.TemporaryDirectory(dir=latest.parent))
             shutil.copytree(latest, copy, dirs_exist_ok=True)
         except OSError as error:
             raise StorageError(f"{latest} cannot be copied: {error}") from None
-        _core.force_new_cluster(copy, logs[latest][0], True)
+        _core.force_new_cluster(copy, found[latest][0], True)
+        logs.listeners.append(_hide_reader)  # it stays, since lines are delivered late
         config = _core.resolve_config("lan", _READER)
-        node = _core.Node(NodeSpec(name="reader", slots=0, config=config, data_dir=copy))
+        node = _core.Node(NodeSpec(name=_READER_NAME, slots=0, config=config, data_dir=copy))
         cleanup.callback(node.abort)
         address = node.bind()
         node.enter()
@@ -63,6 +66,11 @@ def stored_work(folders: Sequence[Path]) -> list[str]:
         client = _core.Client([address], timeout=_REPLAY_S, watch=False)
         cleanup.callback(client.close)
         return held_work(client, _REPLAY_S)
+
+
+def _hide_reader(rows: list[logs.Row], _dropped: int) -> None:
+    """The recovery of a copy is no event of the user's cluster."""
+    rows[:] = [row for row in rows if _READER_NAME not in row[2]]
 
 
 def _count(number: int, what: str) -> list[str]:

@@ -56,7 +56,7 @@ def test_down_drops_unfinished_tasks_and_unread_results_only_by_force(site):
             eventually(lambda: cluster.tasks("succeeded"), 60)
             assert "it has 1 unread result." in refusal()
             assert cluster.future("unread").result(60) == 2
-        assert run_command("down").stdout == "default/a: stopped\n"
+        assert (done := run_command("down")).stdout == "default/a: stopped\n", done.stderr
         with hs.Cluster.ssh("a", slots=1, keep=True, ship_code=False) as cluster:
             cluster.options(delay="1h").submit(abs, -1).accepted(60)
     finally:
