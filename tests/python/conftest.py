@@ -95,7 +95,8 @@ def cluster() -> Iterator[hs.Cluster]:
 @pytest.fixture
 def isolated() -> Iterator[hs.Cluster]:
     """Three nodes in processes of their own, for one test to break."""
-    with local_cluster(3, name="isolated", isolated=True, config=hs.Config.ci()) as made:
+    config = hs.Config.ci()
+    with local_cluster(3, name="isolated", isolated=True, config=config, on_exit="cancel") as made:
         yield made
 
 

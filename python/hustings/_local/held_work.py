@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import shutil
 import tempfile
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,7 +13,6 @@ from .._base import logs
 from ..errors import StorageError
 from .node_spec import NodeSpec
 
-_POLL_S = 0.01
 _REPLAY_S = 60.0
 """How long a node may take to apply a stored log."""
 _READER_NAME = "reader-of-a-copy"
@@ -30,14 +28,6 @@ environment, since it would delete values in the cluster's external store."""
 def pending_work(client: _core.Client, timeout: float) -> list[str]:
     """Count the unfinished tasks and unread results, in words. Raises without a leader."""
     status = client.wait_leader(timeout)
-    if status["unread_results"]:
-        # That a result was read enters the log only with the next command. This changes nothing.
-        leader, last, end = status["me"], status["last_log_index"], time.monotonic() + timeout
-        client.move_member(leader["id"], (leader["x"], leader["y"]), timeout)
-        while (status := client.wait_leader(timeout))["applied_index"] <= last:
-            if time.monotonic() > end:
-                break
-            time.sleep(_POLL_S)
     unfinished = status["counters"]["pending"] + status["counters"]["assigned"]
     return _count(unfinished, "unfinished task") + _count(status["unread_results"], "unread result")
 

@@ -53,7 +53,7 @@ def test_functions_and_classes_of_main_reach_isolated_nodes(tmp_path: Path) -> N
 
 WAITING = """
 import hustings as hs, sample_tasks
-c = hs.Cluster.local(1, isolated=True, config=hs.Config.ci())
+c = hs.Cluster.local(1, isolated=True, config=hs.Config.ci(), on_exit="cancel")
 c.wait_leader()
 f = sample_tasks.loop_for_ever.submit()
 try:

@@ -218,16 +218,17 @@ def test_what_tasks_write_beside_their_files_outlasts_the_node(tmp_path, has_hom
 
 @pytest.mark.slow
 def test_a_runner_outlives_a_cleaner_that_ignores_locks(address, tmp_path):
-    write(tmp_path, {"rows.txt": "rows", "late.py": "NAME = 'late'"})
+    write(tmp_path, {"early.py": "", "late.py": "NAME = 'late'"})
     run(
         tmp_path,
         address,
         """
-        import pathlib, shutil
+        import early, pathlib, shutil
         def copies():
-            return next(x for x in pathlib.Path.cwd().parents if "hustings-code" in x.name)
+            folders = pathlib.Path(early.__file__).parents
+            return next(x for x in folders if "hustings-code" in x.name)
         def read():
-            return pathlib.Path("rows.txt").read_text()
+            return pathlib.Path(early.__file__).with_name("late.py").read_text()
         def import_late():
             shutil.rmtree(copies())
             import late
@@ -235,11 +236,11 @@ def test_a_runner_outlives_a_cleaner_that_ignores_locks(address, tmp_path):
         def remove_files(folder):
             for path in [x for x in folder.rglob("*") if x.is_file()]:
                 path.unlink()
-        with connect(files=["rows.txt"]) as c:
+        with connect() as c:
             folder = c.submit(copies).result()
             for clean in (remove_files, shutil.rmtree):
                 clean(folder)
-                assert [c.submit(read).result() for _ in range(2)] == ["rows", "rows"]
+                assert [c.submit(read).result() for _ in range(2)] == ["NAME = 'late'"] * 2
             assert c.submit(import_late).result() == "late"
         """,
     )

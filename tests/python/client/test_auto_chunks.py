@@ -127,7 +127,7 @@ def test_a_connection_finishes_an_unread_map_or_says_so(cluster, tmp_path, capsy
     with hs.Cluster.local(1, name="closed early", slots=1) as own:
         own.map(time.sleep, [60] * 100, **AUTO)
         own.close()
-    assert "100 unfinished calls" in capsys.readouterr().err
+    assert '100 calls of map(chunksize="auto") are unfinished' in capsys.readouterr().err
 
 
 @pytest.mark.slow

@@ -16,7 +16,6 @@ import hustings as hs
 from harness import SUPPORT, TASKS, environment_with, eventually, run_command, running_node
 from processes import free_ports
 
-pytestmark = pytest.mark.slow
 
 PRELUDE = """
 import asyncio, atexit, os, signal, sys, threading, time
@@ -94,7 +93,8 @@ FATES = {
     "hustings up": {"kept": ["hustings down"], "cancelled": ["hustings down --force"]},
 }
 ROWS = [(x, end, fate) for x, row in FATES.items() for fate, ends in row.items() for end in ends]
-SERVICE = "--slots", "1", "--tasks", "ending_tasks"
+TASKS_OPTION = "--tasks", "ending_tasks"
+SERVICE = "--slots", "1", *TASKS_OPTION
 
 
 def run(text: str, folder: Path, address: str = "") -> subprocess.CompletedProcess[str]:
@@ -157,7 +157,7 @@ def end_service(start: str, end: str, fate: str, folder: Path) -> None:
         with running_node(folder, address, *options, **environment):
             assert finishes(folder)
         return
-    up = "up", "1", "--port", str(port), *SERVICE
+    up = "up", "1", "--port", str(port), *TASKS_OPTION
     try:
         command(*up)
         submit()
@@ -172,6 +172,7 @@ def end_service(start: str, end: str, fate: str, folder: Path) -> None:
         command("down", "--force", "--grace", "0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start", "end", "fate"), ROWS)
 def test_no_end_drops_work_in_silence(start, end, fate, tmp_path, request):
     if start.startswith("hustings"):
@@ -244,6 +245,7 @@ SCRIPTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SCRIPTS)
 def test_the_end_of_a_script_finishes_work_of_any_kind(kind, tmp_path):
     start = f"c, NAMES = {STARTS['local']}, {[f'{x}.done' for x in ALL]}\n"
@@ -252,6 +254,7 @@ def test_the_end_of_a_script_finishes_work_of_any_kind(kind, tmp_path):
     assert (done_in(tmp_path), done.returncode) == (ALL, 0), done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", ["local", "data_dir", "node", "connect"])
 def test_a_script_with_a_task_that_was_never_accepted_fails(start, tmp_path, service):
     done = run(f"it = {STARTS[start]}; it.submit('nobody.knows_it')", tmp_path, service)
@@ -259,6 +262,7 @@ def test_a_script_with_a_task_that_was_never_accepted_fails(start, tmp_path, ser
     assert "UnacceptedError: 1 tasks were refused" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_connection_that_ends_before_its_map_fails(tmp_path):
     text = """
         if __name__ == "__main__":
@@ -272,6 +276,7 @@ def test_a_connection_that_ends_before_its_map_fails(tmp_path):
     assert 'calls of map(chunksize="auto") are unfinished and may never run' in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_a_child_of_multiprocessing_finishes_or_fails(method, tmp_path):
     text = f"""
@@ -289,6 +294,7 @@ def test_a_child_of_multiprocessing_finishes_or_fails(method, tmp_path):
     assert (done.stdout, done_in(tmp_path)) == ("1\n", {"runs", "waits"}), done.stderr
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_the_wait_of_a_script(tmp_path):
     text = f"""
         submit_all({STARTS["local"]}, folder, 3600)
@@ -304,6 +310,7 @@ def test_ctrl_c_ends_the_wait_of_a_script(tmp_path):
     assert "ends (Ctrl-C): 3 unfinished tasks are cancelled" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_kernel_does_not_wait(tmp_path):
     manager = pytest.importorskip("jupyter_client").KernelManager(
         transport="ipc", ip=str(tmp_path / "kernel")
@@ -337,11 +344,13 @@ FOUNDERS = """
 """
 
 
+@pytest.mark.slow
 def test_a_script_finishes_the_tasks_of_nodes_that_it_has_started_one_by_one(tmp_path):
     done = run(FOUNDERS.replace("SECONDS", "1") + "    del nodes", tmp_path)
     assert (done_in(tmp_path), done.returncode) == (ALL, 0), done.stderr
 
 
+@pytest.mark.slow
 def test_only_the_last_voter_reports_the_tasks_in_memory(tmp_path):
     end = """
     with nodes[0]:
@@ -354,6 +363,7 @@ def test_only_the_last_voter_reports_the_tasks_in_memory(tmp_path):
     assert "DroppedTasksError: node 'a' is the last voter" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_node_whose_workers_have_stopped_does_not_wait_for_them(tmp_path):
     text = """
         with node(slots=0) as head, node("worker", join=[head.address]):

@@ -57,7 +57,6 @@ def make(gate):
     return bytes(SIZE)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_followed", [False, True])
 def test_a_done_future_has_a_value_that_is_not_reserved_for_its_script(tmp_path, is_followed):
     gate = tmp_path / "gate"

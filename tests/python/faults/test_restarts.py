@@ -474,10 +474,11 @@ def test_a_local_cluster_that_is_restored_beside_its_other_voters_says_so(tmp_pa
 
 @pytest.mark.slow
 def test_tasks_that_were_not_accepted_are_not_reported_as_kept(tmp_path, capsys):
-    with hs.Cluster.local(3, slots=1, config=hs.Config.ci(), data_dir=tmp_path) as cluster:
-        accept_delayed_call(cluster)
-        for node in cluster.nodes:
-            cluster.kill(node)
+    cluster = hs.Cluster.local(3, slots=1, config=hs.Config.ci(), data_dir=tmp_path)
+    accept_delayed_call(cluster)
+    for node in cluster.nodes:
+        cluster.kill(node)
+    with pytest.raises(hs.UnacceptedError), cluster:
         cluster.submit(fault_tasks.echo, "never")
     told = capsys.readouterr().err
     assert f"1 unfinished tasks are kept in {tmp_path}; 1 tasks were not accepted" in told
@@ -511,11 +512,13 @@ def test_the_first_voter_may_die_as_soon_as_the_third_counts_as_one():
 @pytest.mark.slow
 @pytest.mark.parametrize(("killed", "restarted"), [(2, 0), (3, 2)])
 def test_a_script_that_has_killed_the_majority_of_its_cluster_ends(killed, restarted):
-    with hs.Cluster.local(3, slots=1, config=hs.Config.ci()) as cluster:
-        future = cluster.submit(fault_tasks.breathe, 3600)
-        future.accepted(60)
-        for node in cluster.nodes[:killed]:
-            cluster.kill(node)
-        for node in cluster.nodes[:restarted]:
-            cluster.restart(node)
+    cluster = hs.Cluster.local(3, slots=1, config=hs.Config.ci())
+    future = cluster.submit(fault_tasks.breathe, 3600)
+    future.accepted(60)
+    for node in cluster.nodes[:killed]:
+        cluster.kill(node)
+    for node in cluster.nodes[:restarted]:
+        cluster.restart(node)
+    with pytest.raises(hs.DroppedTasksError, match="drops 1 unfinished"), cluster:
+        pass
     assert future.cancelled()

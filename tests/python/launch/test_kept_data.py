@@ -19,7 +19,6 @@ from hustings._launch import local
 from hustings._launch.claims import Claim
 from processes import free_ports
 
-pytestmark = pytest.mark.slow
 
 SQUARE = "sample_tasks.square"
 OPTIONS = ("--tasks", "sample_tasks", "--profile", "ci")
@@ -74,6 +73,7 @@ def waiting(cluster):
     return [row["task_id"] for row in cluster.tasks("pending")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL])
 def test_a_voter_without_options_keeps_its_tasks_over_a_restart(end, address, state_folder):
     with node("--listen", address) as (process, first), hs.Cluster.connect(address) as cluster:
@@ -87,6 +87,7 @@ def test_a_voter_without_options_keeps_its_tasks_over_a_restart(end, address, st
         assert (waiting(cluster), second["id"]) == ([task], first["id"])
 
 
+@pytest.mark.slow
 def test_founders_without_names_continue_their_cluster():
     places = [f"127.0.0.1:{port}" for port in free_ports(3)]
     tasks = []
@@ -102,6 +103,7 @@ def test_founders_without_names_continue_their_cluster():
                 eventually(lambda: len(cluster.members()) == 3 and "3 of 3" in cluster.quorum, 60)
 
 
+@pytest.mark.slow
 def test_a_worker_and_a_voter_in_memory_write_nothing(address, state_folder):
     with (
         node("--listen", address, "--in-memory") as (_, voter),
@@ -111,6 +113,7 @@ def test_a_worker_and_a_voter_in_memory_write_nothing(address, state_folder):
     assert not state_folder.exists()
 
 
+@pytest.mark.slow
 def test_voters_at_port_0_are_told_apart_by_their_names():
     anywhere = ("--listen", "127.0.0.1:0")
     with node(*anywhere, "--name=a") as (process, a), node(*anywhere, "--name=b") as (_, b):
@@ -119,6 +122,7 @@ def test_voters_at_port_0_are_told_apart_by_their_names():
         assert (twin.returncode, f"process {process.pid} still uses" in twin.stderr) == (2, True)
 
 
+@pytest.mark.slow
 def test_a_claim_keeps_a_voter_out_of_a_folder_that_is_not_locked(address, state_folder):
     folder = state_folder / "voters" / socket.gethostname() / address.replace(":", "_")
     folder.mkdir(parents=True)
@@ -139,6 +143,7 @@ def test_a_state_folder_that_cannot_be_made_is_refused_with_the_remedies(command
     assert all(x in done.stderr for x in (str(tmp_path), "--data-dir", "--in-memory"))
 
 
+@pytest.mark.slow
 def test_a_sole_voter_that_is_to_join_another_cluster_names_its_folder(address, tmp_path):
     with node("--listen", address) as (_, alone), hs.Cluster.connect(address) as cluster:
         leave_task(cluster)
@@ -148,6 +153,7 @@ def test_a_sole_voter_that_is_to_join_another_cluster_names_its_folder(address, 
     assert (refused.returncode, alone["data_dir"] in refused.stderr) == (2, True), refused
 
 
+@pytest.mark.slow
 def test_down_removes_data_that_holds_nothing():
     folder = Path(up("3")["data"])
     assert run_command("submit", SQUARE, "[3]").stdout == "9\n"
@@ -155,6 +161,7 @@ def test_down_removes_data_that_holds_nothing():
     assert list(folder.parent.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_up_continues_what_down_has_kept_and_refuses_other_nodes_or_tasks():
     with connect(first := up("4")) as cluster:
         task = leave_task(cluster)
@@ -175,6 +182,7 @@ def test_up_continues_what_down_has_kept_and_refuses_other_nodes_or_tasks():
         assert waiting(cluster) == []
 
 
+@pytest.mark.slow
 def test_down_counts_unread_results_failed_tasks_and_schedules_also_after_a_crash():
     with connect(known := up("1")) as cluster:
         assert cluster.submit("sample_tasks.fail", 3).exception(60)
@@ -190,6 +198,7 @@ def test_down_counts_unread_results_failed_tasks_and_schedules_also_after_a_cras
     assert held in down()
 
 
+@pytest.mark.slow
 def test_a_task_that_is_accepted_just_before_the_stop_is_kept(monkeypatch):
     known, stop = up("3"), local.LocalLauncher.stop
 
@@ -202,6 +211,7 @@ def test_a_task_that_is_accepted_just_before_the_stop_is_kept(monkeypatch):
     assert "kept 1 unfinished task" in local.LocalLauncher().stop_and_tidy(10, force=False)[1]
 
 
+@pytest.mark.slow
 def test_down_keeps_data_that_it_cannot_read():
     os.kill((known := up("1"))["nodes"][0]["pid"], signal.SIGKILL)
     (identity,) = Path(known["data"]).glob("*/data/identity")
@@ -210,6 +220,7 @@ def test_down_keeps_data_that_it_cannot_read():
     assert identity.exists()
 
 
+@pytest.mark.slow
 def test_force_spares_a_data_dir_and_the_folder_of_a_single_node(address, tmp_path):
     with node("--listen", address) as (_, single), hs.Cluster.connect(address) as cluster:
         leave_task(cluster)
@@ -224,6 +235,7 @@ def test_force_spares_a_data_dir_and_the_folder_of_a_single_node(address, tmp_pa
         assert waiting(cluster) == [task]
 
 
+@pytest.mark.slow
 def test_up_in_memory_writes_no_data(state_folder):
     assert "data" not in up("1", "--in-memory")
     assert not (state_folder / "voters").exists()

@@ -319,8 +319,9 @@ def test_only_the_latest_tasks_are_kept_and_that_is_said(monkeypatch):
         futures = [cluster.submit(time.sleep, 0.002)]
         futures[0].result(60)
         futures += [cluster.submit(abs, -1) for _ in range(2)]
-    with pytest.warns(hs.HustingsWarning, match="latest 2 of 3"):
-        assert {task["task_id"] for task in cluster.tasks()} == {x.task_id for x in futures[1:]}
+    with pytest.raises(hs.HustingsError, match="latest 2 of 3"):
+        cluster.tasks()
+    assert {task["task_id"] for task in cluster.tasks(limit=3)} == {x.task_id for x in futures[1:]}
     with pytest.raises(hs.TaskNotFoundError):
         cluster.history(futures[0])
 

@@ -25,7 +25,7 @@ PROMISES = {
 ONLY_SLOW = {
     *("test_cpython_suite", "test_generated", "test_process_generators", "test_programs"),
     *("test_namespaces", "test_real_networks", "test_shop", "test_thumbnails"),
-    *("test_five_servers", "test_labels"),
+    *("test_five_servers", "test_labels", "test_second_cluster"),
     *("test_failing_disk", "test_fault_copied_data", "test_fault_crowd", "test_fault_full_disk"),
     *("test_fault_majority_loss", "test_fault_one_way", "test_fault_partial"),
     *("test_fault_partition", "test_fault_payloads", "test_fault_slow_reader"),
