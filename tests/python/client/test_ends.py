@@ -16,7 +16,6 @@ import hustings as hs
 from harness import SUPPORT, TASKS, environment_with, eventually, run_command, running_node
 from processes import free_ports
 
-
 PRELUDE = """
 import asyncio, atexit, os, signal, sys, threading, time
 import hustings as hs

@@ -19,7 +19,6 @@ from hustings._launch import local
 from hustings._launch.claims import Claim
 from processes import free_ports
 
-
 SQUARE = "sample_tasks.square"
 OPTIONS = ("--tasks", "sample_tasks", "--profile", "ci")
 
