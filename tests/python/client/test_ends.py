@@ -147,6 +147,8 @@ def end_service(start: str, end: str, fate: str, folder: Path) -> None:
 
     def submit() -> None:
         with hs.Cluster.connect(address, timeout=60) as client:
+            for _ in range(client.members()[0].slots - 1):  # `up` has a slot for each core
+                client.submit(ending_tasks.runs, str(folder)).accepted(60)
             ending_tasks.submit_all(client, str(folder), 1)
 
     if start == "hustings node":

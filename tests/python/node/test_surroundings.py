@@ -68,7 +68,8 @@ COMMAND = [
 PROGRAM = [
     "-c",
     "import sys, hustings as hs\n"
-    "hs.Node(listen=sys.argv[1], tasks=['app'], slots=1, allow_threads=True).run_forever()",
+    "options = dict(tasks=['app'], slots=1, allow_threads=True, data_dir='data')\n"
+    "hs.Node(listen=sys.argv[1], **options).run_forever()",
 ]
 both_ways = pytest.mark.parametrize("way", [COMMAND, PROGRAM], ids=["command", "run_forever"])
 

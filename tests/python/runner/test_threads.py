@@ -269,7 +269,7 @@ def test_a_script_ends_whatever_its_threads_do(state: str, tmp_path: Path) -> No
                     held.acquire()
                     held.acquire()
 
-            cluster = hs.Cluster.local(1, config=hs.Config.ci(), slots=2)
+            cluster = hs.Cluster.local(1, config=hs.Config.ci(), slots=2, on_exit="cancel")
             jobs = [cluster.submit(stay, {state!r}) for _ in range(2)]
             while not any(m.running for m in cluster.members()) and not jobs[0].done():
                 time.sleep(0.01)

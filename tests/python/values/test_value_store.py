@@ -158,6 +158,7 @@ def test_a_ref_is_stored_once_for_tasks_that_are_called_by_name():
             cluster.options(delay=3600).submit("length", table)
         assert cluster.submit("length", table).result(60) == 5 * MIB
         assert store(cluster)["bytes"] < 6 * MIB
+        cluster.cancel_all(name="length")
 
 
 def test_a_result_is_mapped_by_the_next_task_and_may_be_changed_there():
@@ -287,7 +288,7 @@ def test_arguments_of_tasks_that_are_cancelled_at_once_leave_room_for_others():
 
 @pytest.mark.slow
 def test_results_of_scripts_that_have_left_expire():
-    with small_store(3, limits={"outcome_ttl_s": 1}) as cluster:
+    with small_store(3, limits={"outcome_ttl_s": 1, "unread_ttl_s": 1}) as cluster:
         for node in cluster.nodes * 4:
             with hs.Cluster.connect(node.address, allow_pickle=True) as script:
                 script.options(delay=0.1).submit(os.urandom, 100_000)
