@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 import tempfile
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from .._base import logs
 from ..errors import StorageError
 from .node_spec import NodeSpec
 
+_POLL_S = 0.01
 _REPLAY_S = 60.0
 """How long a node may take to apply a stored log."""
 _READER_NAME = "reader-of-a-copy"
@@ -28,6 +30,14 @@ environment, since it would delete values in the cluster's external store."""
 def pending_work(client: _core.Client, timeout: float) -> list[str]:
     """Count the unfinished tasks and unread results, in words. Raises without a leader."""
     status = client.wait_leader(timeout)
+    if status["unread_results"]:
+        # A request for the status makes the leader log which results were read last.
+        time.sleep(_POLL_S)
+        last, end = client.wait_leader(timeout)["last_log_index"], time.monotonic() + timeout
+        status = client.wait_leader(timeout)
+        while status["applied_index"] < last and time.monotonic() < end:
+            time.sleep(_POLL_S)
+            status = client.wait_leader(timeout)
     unfinished = status["counters"]["pending"] + status["counters"]["assigned"]
     return _count(unfinished, "unfinished task") + _count(status["unread_results"], "unread result")
 

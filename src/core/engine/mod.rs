@@ -314,7 +314,7 @@ impl Engine {
             announcements.tell_members(now, &env.state(), &self.voters, out);
         }
         self.send_status(now, env);
-        while let Some(commands) = self.next_entry(now, env) {
+        while let Some(commands) = self.next_entry(env) {
             let batch = Batch { at_ms: self.scheduler.log_ms(now), commands };
             self.out.push(Effect::Propose { term: self.scheduler.term(), batch });
         }
@@ -322,17 +322,22 @@ impl Engine {
 
     /// The commands of the next entry, if one may be proposed now. All commands wait until the log is at
     /// [`OLDEST_LEVEL`], so none is applied by the rules of an earlier release.
-    fn next_entry(&mut self, now: MonotonicTime, env: &impl Environment) -> Option<Vec<Command>> {
+    fn next_entry(&mut self, env: &impl Environment) -> Option<Vec<Command>> {
         if !self.is_level_reached && self.scheduler.follows_log() {
             let state = env.state();
             self.is_level_reached = state.level() >= OLDEST_LEVEL;
             if !self.is_level_reached {
                 let may_raise = self.in_flight.is_empty() && self.scheduler.leads();
                 let mut raise = may_raise.then(|| state.raise_to_oldest_level().collect())?;
-                return self.in_flight.next_entry(now, &mut raise);
+                return self.in_flight.next_entry(&mut raise);
             }
         }
-        self.in_flight.next_entry(now, &mut self.out.commands)
+        self.in_flight.next_entry(&mut self.out.commands)
+    }
+
+    /// Proposes the acknowledgements that wait for the next entry, so that their results stop counting as unread.
+    pub fn propose_acknowledgements(&mut self) {
+        self.in_flight.is_wanted = !self.out.commands.is_empty();
     }
 
     /// Returns the next effect to perform.
@@ -352,7 +357,6 @@ impl Engine {
             self.announcements.next_deadline(),
             self.worker.next_deadline(),
             self.starts_due,
-            self.in_flight.next_deadline(now),
         ];
         timers.into_iter().flatten().fold(self.next_status, MonotonicTime::min)
     }

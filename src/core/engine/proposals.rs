@@ -1,10 +1,8 @@
 //! Collects commands into log entries; several entries may be in flight. There is no timer.
 
-use crate::MonotonicTime;
 use crate::batching::is_enough;
 use crate::state::command::Command;
 use std::collections::VecDeque;
-use std::time::Duration;
 
 /// Maximum number of commands in one entry.
 const PER_ENTRY: usize = 256;
@@ -12,30 +10,23 @@ const PER_ENTRY: usize = 256;
 const ENTRY_BYTES: usize = 1 << 20;
 /// Maximum number of entries in flight. At the limit, the queue grows and the next entry is larger.
 pub const ENTRIES_IN_FLIGHT: usize = 8;
-/// So many acknowledgements wait for the next entry instead of causing one, which would delay the next task.
+/// So many acknowledgements wait for the next entry instead of causing one. They only say which outcomes to drop first,
+/// and how many are unread.
 const WAITING_ACKNOWLEDGEMENTS: usize = 16;
-/// They wait at most this long, since their results count as unread meanwhile.
-const ACKNOWLEDGEMENTS_WAIT: Duration = Duration::from_millis(100);
 
 /// Counts the entries that were proposed and have not ended, and their commands.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     entries: usize,
     commands: usize,
-    /// When the queued commands stop waiting for others.
-    due: Option<MonotonicTime>,
+    /// The next entry is proposed even if it has only acknowledgements.
+    pub(super) is_wanted: bool,
 }
 
 impl InFlight {
     /// Takes the commands of the next entry from `queue`, if one may be proposed now.
-    pub(super) fn next_entry(
-        &mut self,
-        now: MonotonicTime,
-        queue: &mut VecDeque<Command>,
-    ) -> Option<Vec<Command>> {
-        let due = self.due.take().unwrap_or(now.after(ACKNOWLEDGEMENTS_WAIT));
-        if queue.is_empty() || !self.may_propose(queue, now >= due) {
-            self.due = (!queue.is_empty()).then_some(due);
+    pub(super) fn next_entry(&mut self, queue: &mut VecDeque<Command>) -> Option<Vec<Command>> {
+        if !self.may_propose(queue) {
             return None;
         }
         let mut commands = Vec::with_capacity(queue.len().min(PER_ENTRY));
@@ -47,14 +38,10 @@ impl InFlight {
             }
             commands.extend(queue.pop_front());
         }
+        self.is_wanted = false;
         self.entries += 1;
         self.commands += commands.len();
         Some(commands)
-    }
-
-    /// Once that time has passed, only the end of an entry can allow the next one.
-    pub(super) fn next_deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
-        self.due.filter(|due| *due > now)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -67,9 +54,10 @@ impl InFlight {
         self.commands = self.commands.saturating_sub(commands);
     }
 
-    fn may_propose(&self, queue: &VecDeque<Command>, is_due: bool) -> bool {
+    fn may_propose(&self, queue: &VecDeque<Command>) -> bool {
         let can_wait = |command: &Command| matches!(command, Command::Acknowledge { .. });
-        (is_due || queue.len() > WAITING_ACKNOWLEDGEMENTS || !queue.iter().all(can_wait))
+        let may_wait = if self.is_wanted { 0 } else { WAITING_ACKNOWLEDGEMENTS };
+        (queue.len() > may_wait || !queue.iter().all(can_wait))
             && self.entries < ENTRIES_IN_FLIGHT
             && is_enough(queue.len(), self.commands)
     }
@@ -80,14 +68,12 @@ mod tests {
     use super::*;
     use crate::ids::{SessionId, TaskId};
 
-    const START: MonotonicTime = MonotonicTime(0);
-
     #[test]
     fn a_few_acknowledgements_wait_for_the_next_entry() {
         let (mut in_flight, mut queue) = (InFlight::default(), VecDeque::new());
         let mut propose = |commands: Vec<Command>| {
             queue.extend(commands);
-            in_flight.next_entry(START, &mut queue).unwrap_or_default()
+            in_flight.next_entry(&mut queue).unwrap_or_default()
         };
         let read = Command::Acknowledge { session: SessionId(1), tasks: vec![TaskId(1)] };
         let other = Command::Cancel { task: TaskId(2) };
@@ -98,13 +84,11 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_gets_its_own_entry_if_no_other_comes() {
+    fn an_acknowledgement_gets_its_own_entry_once_that_is_wanted() {
         let read = Command::Acknowledge { session: SessionId(1), tasks: vec![TaskId(1)] };
-        let (mut in_flight, mut queue) = (InFlight::default(), VecDeque::from([read.clone()]));
-        assert_eq!(in_flight.next_entry(START, &mut queue), None);
-        let due = in_flight.next_deadline(START).unwrap();
-        assert_eq!(in_flight.next_entry(due, &mut queue), Some(vec![read]));
-        assert_eq!(in_flight.next_deadline(START), None);
+        let mut in_flight = InFlight { is_wanted: true, ..InFlight::default() };
+        let mut propose = || in_flight.next_entry(&mut VecDeque::from([read.clone()]));
+        assert_eq!([propose(), propose()], [Some(vec![read.clone()]), None]);
     }
 
     #[test]
@@ -112,11 +96,11 @@ mod tests {
         let mut in_flight = InFlight::default();
         let count = (ENTRIES_IN_FLIGHT + 2) * PER_ENTRY;
         let mut queue = VecDeque::from(vec![Command::Cancel { task: TaskId(1) }; count]);
-        let entries = std::iter::from_fn(|| in_flight.next_entry(START, &mut queue));
+        let entries = std::iter::from_fn(|| in_flight.next_entry(&mut queue));
         let sizes: Vec<usize> = entries.map(|entry| entry.len()).collect();
         assert_eq!(sizes, [PER_ENTRY; ENTRIES_IN_FLIGHT]);
         in_flight.end(PER_ENTRY);
-        assert!(in_flight.next_entry(START, &mut queue).is_some());
-        assert!(in_flight.next_entry(START, &mut queue).is_none());
+        assert!(in_flight.next_entry(&mut queue).is_some());
+        assert!(in_flight.next_entry(&mut queue).is_none());
     }
 }

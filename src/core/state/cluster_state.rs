@@ -386,8 +386,9 @@ impl ClusterState {
             Command::Expire { task, cause } => self.expire(*task, *cause, out),
             Command::Acknowledge { session, tasks } => {
                 for task in tasks {
-                    self.retention.acknowledge(*task, *session, self.clock_ms, &mut self.blobs);
-                    if self.follows(ReplayRule::Readers) {
+                    let is_new =
+                        self.retention.acknowledge(*task, *session, self.clock_ms, &mut self.blobs);
+                    if !is_new && self.follows(ReplayRule::Readers) {
                         self.retention.note_reader(*task);
                     }
                 }

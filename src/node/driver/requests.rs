@@ -169,7 +169,10 @@ impl TaskLoop {
             Request::Schedules(name, answer) => {
                 reply(answer, scheduler.schedule_rows(&host.state(), &name))
             }
-            Request::Status(answer) => reply(answer, views::status(self)),
+            Request::Status(answer) => {
+                self.engine.propose_acknowledgements();
+                reply(answer, views::status(self));
+            }
             Request::Tasks(listed, explains, answer) => {
                 reply(answer, views::tasks(self, &listed, explains))
             }

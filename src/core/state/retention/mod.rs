@@ -344,26 +344,28 @@ impl Retention {
         }
     }
 
-    /// Notes that the submitter has read the outcome. It is dropped earlier if space is short.
+    /// Notes that the submitter has read the outcome. It is dropped earlier if space is short. Returns false if
+    /// nothing has changed.
     pub(super) fn acknowledge(
         &mut self,
         task: TaskId,
         session: SessionId,
         now_ms: u64,
         blobs: &mut ValueTable,
-    ) {
+    ) -> bool {
         let is_new =
             |done: &&mut Done| done.session == session && !done.acknowledged && done.keep_ms == 0;
-        let Some(done) = self.done.get_mut(&task).filter(is_new) else { return };
+        let Some(done) = self.done.get_mut(&task).filter(is_new) else { return false };
         if done.is_extended {
-            return self.forget_outcome(task, now_ms, blobs);
+            self.forget_outcome(task, now_ms, blobs);
+        } else if done.blob().is_some() {
+            self.change(task, blobs, |done| done.acknowledged = true);
+        } else {
+            self.unread -= u64::from(done.is_unread());
+            done.acknowledged = true;
+            self.acknowledged.push_back(task);
         }
-        if done.blob().is_some() {
-            return self.change(task, blobs, |done| done.acknowledged = true);
-        }
-        self.unread -= u64::from(done.is_unread());
-        done.acknowledged = true;
-        self.acknowledged.push_back(task);
+        true
     }
 
     /// Notes that any client has read the outcome. It stays as long as before, since its submitter may still need it.
