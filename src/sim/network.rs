@@ -545,9 +545,10 @@ impl Wire {
                     let sent = wire.pass_recorded(&instance, to.node, wire.me, content).await;
                     sent.map_err(|e| unreachable(&to, &e.to_string()))?;
                     let answer = answer.map_err(|e| refused(&to, &e))?;
-                    wire.world.trace(APPENDED, to.node, wire.me, &answer.encode_to_vec());
+                    let at = wire.world.elapsed();
+                    wire.world.trace_at(at, APPENDED, to.node, wire.me, &answer.encode_to_vec());
                     if answer.higher_vote.is_none() {
-                        wire.world.note(Fact::Answered { leader: wire.me, voter: to.node });
+                        wire.world.note_at(at, Fact::Answered { leader: wire.me, voter: to.node });
                     }
                     Ok(answer)
                 }

@@ -449,8 +449,14 @@ pub(super) fn digest(batch: &EncodedBatch) -> u64 {
 }
 
 /// Passes the changes of an entry to the diary and the invariants.
-fn note_changes(world: &World, name: &Arc<str>, node: NodeId, index: LogIndex, changes: &[Change]) {
-    let at = world.elapsed();
+fn note_changes(
+    world: &World,
+    at: Duration,
+    name: &Arc<str>,
+    node: NodeId,
+    index: LogIndex,
+    changes: &[Change],
+) {
     let news = world.diary(|diary| diary.begin_entry(name, index));
     for change in changes {
         let fact = match change {
@@ -494,12 +500,12 @@ async fn watch_applied(
             return;
         }
         world.note_logs();
-        let entry = voter.stores.log.entry(index);
+        let (at, entry) = (world.elapsed(), voter.stores.log.entry(index));
         if let Some(place) = &place {
             if let Some(entry) = &entry {
-                world.read(&voter, entry, &changes);
+                world.read(at, &voter, entry, &changes);
             }
-            note_changes(&world, &name, voter.id, index, &changes);
+            note_changes(&world, at, &name, voter.id, index, &changes);
             place.driver.handle(Event::Applied { index, changes });
         }
         // Entries that came in a snapshot or were already purged are not checked.
@@ -517,11 +523,7 @@ async fn watch_applied(
                 .collect();
             world.note(Fact::Grouped { node: voter.id, index, voters });
         }
-        world.note(Fact::Applied {
-            node: voter.id,
-            instance: number,
-            index,
-            entry: (term, content),
-        });
+        let entry = (term, content);
+        world.note_at(at, Fact::Applied { node: voter.id, instance: number, index, entry });
     }
 }

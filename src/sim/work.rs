@@ -265,7 +265,12 @@ pub fn word(outcome: &Outcome) -> String {
             let token = blob.id.0[8..].first_chunk().copied().map_or(0, u64::from_be_bytes);
             format!("value:{token}")
         }
-        Outcome::Value(value) => ["value:", &String::from_utf8_lossy(&value.body)].concat(),
+        Outcome::Value(value) => {
+            let mut word = String::with_capacity(32);
+            word.push_str("value:");
+            word.push_str(str::from_utf8(&value.body).unwrap_or("not text"));
+            word
+        }
         Outcome::Failure(failure) if failure.traceback.starts_with(BECAUSE) => {
             format!("input failed:{}", failure.message)
         }
@@ -279,6 +284,6 @@ pub fn word(outcome: &Outcome) -> String {
 
 /// The token in the word of an outcome, if there is one.
 pub(crate) fn attempt_of(word: &str) -> Option<FencingToken> {
-    let (kind, token) = word.split_once(':')?;
-    matches!(kind, "value" | "failure").then(|| token.parse().ok().map(FencingToken)).flatten()
+    let token = word.strip_prefix("value:").or_else(|| word.strip_prefix("failure:"))?;
+    token.parse().ok().map(FencingToken)
 }

@@ -465,7 +465,12 @@ impl World {
 
     /// Adds a message to the trace. Two runs with the same seed have the same trace.
     pub fn trace(&self, kind: u8, from: NodeId, to: NodeId, bytes: &[u8]) {
-        let at = self.elapsed().as_micros() as u64;
+        self.trace_at(self.elapsed(), kind, from, to, bytes);
+    }
+
+    /// [`World::trace`] for a caller that has read the clock already.
+    pub(crate) fn trace_at(&self, at: Duration, kind: u8, from: NodeId, to: NodeId, bytes: &[u8]) {
+        let at = at.as_micros() as u64;
         let mut seen = lock(&self.seen);
         let mut head = [0; 25];
         head[0] = kind;
@@ -516,7 +521,7 @@ impl World {
     }
 
     /// Passes an entry of the log to the invariants, if no node has applied it before.
-    pub(super) fn read(&self, voter: &SimVoter, entry: &Entry, changes: &[Change]) {
+    pub(super) fn read(&self, at: Duration, voter: &SimVoter, entry: &Entry, changes: &[Change]) {
         let index = entry.log_id.index();
         if self.read.fetch_max(index, SeqCst) >= index {
             return;
@@ -528,7 +533,7 @@ impl World {
         };
         let wall_ms = self.clock.today_us() / 1_000;
         let entry = LogEntry { index, wall_ms, batch: &batch, changes };
-        lock(&self.observer).read(self.elapsed(), &entry);
+        lock(&self.observer).read(at, &entry);
     }
 
     /// Gives access to the results of the invariants.

@@ -210,7 +210,9 @@ impl Client {
     }
 
     fn run_program(&mut self, streams: &Streams) {
-        self.use_held();
+        if !self.held.is_empty() {
+            self.use_held();
+        }
         while let Some(call) = self.program.next_call() {
             if call.attachments.values.is_empty() {
                 self.submit(call);

@@ -214,7 +214,7 @@ impl Program {
     pub(super) fn on_told(&self, task: TaskId, outcome: &Outcome) {
         let (at, word): (_, Arc<str>) = (self.world.elapsed(), word(outcome).into());
         self.world.diary(|diary| diary.outcome(at, task, &self.name, true, &word));
-        self.world.note(Fact::Task(TaskFact::Told { task, outcome: word }));
+        self.world.note_at(at, Fact::Task(TaskFact::Told { task, outcome: word }));
     }
 
     pub(super) fn on_settled(&mut self, task: TaskId, settled: &Settled) {
