@@ -59,7 +59,7 @@ class Shutdown:
         self._is_interrupted = False
         self._later = LaterWork(self._client)
         self._counters: dict[str, int] = {}
-        """Those that ``_unfinished`` has read last."""
+        """The counters that ``_unfinished`` has read last."""
         self.cleanups: list[Callable[[], None]] = []
         """Called when the nodes have ended."""
         self.last_status: dict[str, Any] | None = None

@@ -1,4 +1,4 @@
-"""Finishes or reports the tasks that would end with voters in memory, whoever has submitted them.
+"""Finishes or reports the tasks of all clients before voters without a disk stop.
 
 The functions take those nodes of one cluster that end together.
 """

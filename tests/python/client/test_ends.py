@@ -37,7 +37,7 @@ STARTS = {
     "connect": "hs.Cluster.connect(address)",
 }
 CLIENTS = {"default": "None", "node and client": "hs.Cluster.connect(it.address)"}
-"""What submits, if not the started object itself."""
+"""The client that submits, where that is not the started cluster or node."""
 ENDS = {
     "with": "with START as it:\n    WORK",
     "async with": "async def main():\n  async with START as it:\n    WORK\nasyncio.run(main())",
