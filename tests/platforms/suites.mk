@@ -14,12 +14,17 @@ cross_wheel = rm -rf $(2) && $(IN_CROSS) RUSTC_BOOTSTRAP=1 maturin build -Z buil
 # $(call guest_packages,PLATFORMS,FOLDER,PACKAGES): installs for the Python 3.11 of another system.
 guest_packages = $(PIP_INSTALL) --upgrade --only-binary :all: \
 	--python-version 3.11 $(1:%=--platform %) --target $(2) $(3)
-GUEST_PACKAGES := cloudpickle psutil tqdm matplotlib pytest pytest-asyncio pytest-timeout
+# pip chooses dependencies by its own Python, which needs no typing_extensions.
+GUEST_PACKAGES := cloudpickle psutil tqdm matplotlib pytest pytest-asyncio pytest-timeout typing_extensions
 GUEST_TESTS := -m pytest -v -p no:cacheprovider --timeout 900 --timeout-method thread \
 	tests/python/systems/test_everywhere.py
-WITH_LINUX_NODES = $(IN_VENV) $(BIN)/python tests/platforms/with_linux_nodes.py
+WITH_LINUX_NODES = target/python/3.11/bin/python tests/platforms/with_linux_nodes.py
 
-.PHONY: macos portable arm64 windows
+.PHONY: macos portable arm64 windows linux-nodes
+
+# Functions that travel by value need the guest's version of Python.
+linux-nodes:
+	$(MAKE) target/python/3.11/.built
 
 $(CROSS)/rust/.done:
 	$(call conda_forge,$(@D),$(patsubst %,%=$(CROSS_RUST),rust rust-src rust-std-aarch64-apple-darwin))
@@ -54,7 +59,7 @@ $(ARM)/.python: | $(BIN)/python
 	$(call guest_packages,$(ARM_PLATFORMS),$(ARM_SITE),$(GUEST_PACKAGES))
 	touch $@
 
-arm64: $(VENV)/.built $(CROSS)/rust/.done $(ARM)/.python  ## 9 min: a wheel for Linux on arm64, tested under qemu
+arm64: linux-nodes $(CROSS)/rust/.done $(ARM)/.python  ## 9 min: a wheel for Linux on arm64, tested under qemu
 	$(call debian,qemu-aarch64,qemu-user)
 	$(call debian,aarch64-linux-gnu-gcc,gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
 	export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc; \
@@ -79,7 +84,7 @@ $(WINDOWS)/.python: tests/platforms/process_prng.c | $(BIN)/python $(CROSS)/rust
 	x86_64-w64-mingw32-gcc -shared $< -ladvapi32 -o $(WINDOWS)/wine/drive_c/windows/system32/bcryptprimitives.dll
 	touch $@
 
-windows: $(VENV)/.built $(CROSS)/rust/.done $(WINDOWS)/.python  ## 5 min: a wheel for Windows, tested under Wine
+windows: linux-nodes $(CROSS)/rust/.done $(WINDOWS)/.python  ## 5 min: a wheel for Windows, tested under Wine
 	$(call cross_wheel,x86_64-pc-windows-gnu,$(WINDOWS)/wheel,dev)
 	$(call guest_packages,win_amd64,$(WINDOWS_SITE),--no-deps $(WINDOWS)/wheel/*.whl)
 	@# Python under Wine needs pipes as its standard streams.
