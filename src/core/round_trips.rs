@@ -97,7 +97,9 @@ impl Limit {
 
     /// The limit if one exchange takes `trip`.
     pub fn of(self, trip: Duration) -> Duration {
-        trip.min(LONGEST_EXCHANGE).mul_f64(self.trips).max(self.floor)
+        // Each step of an election asks several times, and `Duration::mul_f64` is slow.
+        let trip_ns = trip.min(LONGEST_EXCHANGE).as_nanos() as u64;
+        Duration::from_nanos((trip_ns as f64 * self.trips) as u64).max(self.floor)
     }
 
     /// The limit for a peer that was not measured.

@@ -82,6 +82,7 @@ impl Batch {
                 pb::Command::decode(encoded.clone()).map_err(|error| error.to_string())?;
             commands.push(read!(command, command.command, Some(keep)));
             if let Some((task, _)) = submission
+                && commands.len() < batch.commands.len()
                 && let Some(Command::Submit { spec, .. }) = commands.last()
             {
                 last.remember(spec, task);
