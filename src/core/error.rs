@@ -89,7 +89,7 @@ pub enum Error {
         hint: String,
     },
     /// No task has this id.
-    #[error("no task {task}: never accepted, or older than the retention window")]
+    #[error("no task {task}: never accepted, or its outcome has expired or was evicted for room")]
     TaskNotFound { task: String },
     /// The cluster accepted this client's task, and does not know it any more.
     #[error(

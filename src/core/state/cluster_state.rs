@@ -15,7 +15,7 @@ use super::limits::LimitedKeys;
 use super::notes::Notes;
 use super::outline::LogOutline;
 use super::requests::NodeRequests;
-use super::retention::{Done, Retention};
+use super::retention::{Done, Eviction, Retention};
 use super::schedules::Scheduled;
 use crate::ids::{FencingToken, FunctionHash, LogIndex, NodeId, TaskId};
 use crate::leadership::LeaseRecord;
@@ -321,8 +321,11 @@ impl ClusterState {
         self.limited_keys.expire(self.clock_ms);
         if let Some(rules) = &self.rules {
             let (now_ms, live_bytes) = (self.clock_ms, self.live_bytes());
-            let keeps_undated = self.follows(ReplayRule::LastingIds);
-            self.retention.expire(now_ms, rules, keeps_undated, &mut self.blobs);
+            let eviction = Eviction {
+                keeps_undated: self.follows(ReplayRule::LastingIds),
+                spares_small: self.follows(ReplayRule::LargeResultsFirst),
+            };
+            self.retention.expire(now_ms, rules, eviction, &mut self.blobs);
             self.cache.trim(rules, &mut self.blobs);
             let is_fair = self.follows(ReplayRule::FairEviction);
             for spec in self.failures.expire(now_ms, rules, is_fair, live_bytes, &mut self.blobs) {

@@ -54,6 +54,8 @@ pub(super) enum ReplayRule {
     LastingIds,
     /// A result records that any client has read it.
     Readers,
+    /// Large results that take most of the room for outcomes are evicted before small ones.
+    LargeResultsFirst,
 }
 
 impl ReplayRule {
@@ -74,7 +76,7 @@ impl ReplayRule {
             ForcedResumes | RunLevels | LastErrors => 16,
             ExternalStore => 18,
             Clients | UnstartedAttempts | Deploys | LargeArguments | StoreUpkeep => 19,
-            LastingIds | Readers => 20,
+            LastingIds | Readers | LargeResultsFirst => 20,
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! An outcome is kept for `outcome_ttl_ms` even if its submitter has received it, because others can ask for it by its
 //! id. If space is short, outcomes go earlier: first those that were received, in that order, then the oldest.
-//! An unread outcome may stay longer: see [`reservations`].
+//! If large results take most of the space, only they go. An unread outcome may stay longer: see [`reservations`].
 //!
 //! A small result reaches its client with the outcome, but a large one is downloaded afterwards. So these rules apply
 //! to a large result only once it is delivered. Large results take at most half of their store. A client may defer
@@ -51,6 +51,15 @@ use std::sync::Arc;
 const OWN_TIME: u64 = 1 << 63;
 /// Outcomes and ids that one entry may forget, so that no entry takes long.
 const FORGET_PER_ENTRY: usize = 4_096;
+
+/// The parts of the order of eviction that depend on the feature level.
+#[derive(Clone, Copy)]
+pub(super) struct Eviction {
+    /// An id without a time is forgotten only to make room.
+    pub(super) keeps_undated: bool,
+    /// While large results take most of the bytes, no small outcome is evicted for bytes.
+    pub(super) spares_small: bool,
+}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Retention {
@@ -440,7 +449,7 @@ impl Retention {
         &mut self,
         now_ms: u64,
         rules: &Rules,
-        keeps_undated: bool,
+        eviction: Eviction,
         blobs: &mut ValueTable,
     ) {
         let mut budget = FORGET_PER_ENTRY;
@@ -455,12 +464,12 @@ impl Retention {
             budget -= 1;
         }
         while budget > 0
-            && let Some(task) = self.next_to_go(now_ms, rules)
+            && let Some(task) = self.next_to_go(now_ms, rules, eviction.spares_small)
         {
             self.forget_outcome(task, now_ms, blobs);
             budget -= 1;
         }
-        self.forget_ids(now_ms, rules, keeps_undated, budget);
+        self.forget_ids(now_ms, rules, eviction.keeps_undated, budget);
     }
 
     /// True if an outcome must go at `now_ms`.
@@ -480,7 +489,7 @@ impl Retention {
     }
 
     /// The next outcome to drop, if any must go although its usual time is not the reason.
-    fn next_to_go(&mut self, now_ms: u64, rules: &Rules) -> Option<TaskId> {
+    fn next_to_go(&mut self, now_ms: u64, rules: &Rules, spares_small: bool) -> Option<TaskId> {
         while self.acknowledged.front().is_some_and(|task| !self.done.contains_key(task)) {
             self.acknowledged.pop_front();
         }
@@ -488,6 +497,10 @@ impl Retention {
         let due = expired.or_else(|| self.excess_large(rules));
         if due.is_some() || !self.is_crowded(rules) {
             return due;
+        }
+        let lacks_only_bytes = self.evictable() as u64 <= rules.outcomes;
+        if spares_small && lacks_only_bytes && rules.counted(self.large_bytes) > self.bytes {
+            return self.large.first().map(|(.., task)| *task);
         }
         self.reservations.oldest().or_else(|| {
             let (&(_, oldest), ()) = self.by_age.first_key_value()?;

@@ -109,6 +109,18 @@ fn extended_outcomes_take_only_room_that_nothing_else_needs() {
 }
 
 #[test]
+fn large_results_that_take_most_of_the_room_evict_no_small_one() {
+    let mut log =
+        Log::latest(|rules| (rules.outcome_bytes, rules.blobs_bytes) = (25_000, 1_000_000));
+    finish(&mut log, 1..=2);
+    for id in 3..=6 {
+        reserve(&mut log, id);
+        log.compute_large(id, 10_000);
+    }
+    assert_eq!(kept(&log), [1, 2, 5, 6]);
+}
+
+#[test]
 fn dropped_results_share_their_bound_and_others_stay() {
     let mut log = Log::latest(|rules| rules.dropped_bytes = 2_000);
     log.submit(&Arc::new(TaskSpec { keep_ms: 5_000, ..(*spec(1, 0)).clone() }), None);
