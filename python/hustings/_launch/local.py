@@ -219,6 +219,8 @@ class LocalLauncher(Launcher):
     def stop_and_tidy(self, grace: float, *, force: bool) -> tuple[dict[str, str], str]:
         """Stop the nodes, and remove their data in the state folder unless it holds work. Also
         returns a sentence about that data, unless there is none or it held nothing."""
+        if self.running() and "data" not in self.known:  # kept data is another cluster's
+            return self.stop(grace), ""
         folder = self.kept.folder
         work = [] if force else self._ask_for_work()
         ended = self.stop(grace)

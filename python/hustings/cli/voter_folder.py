@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from ..errors import ConfigError, DataDirLockedError
 
 def default_dir(listen: str, name: str | None) -> str:
     """Return the data directory of a voter that was given none."""
+    listen = re.sub("^localhost:", "127.0.0.1:", listen)
     # Port 0 does not tell the nodes of a host apart.
     is_named = name is not None and listen.endswith(":0")
     try:

@@ -17,6 +17,7 @@ import hustings as hs
 from harness import TASKS, eventually, run_command, running_node
 from hustings._launch import local
 from hustings._launch.claims import Claim
+from hustings.cli.voter_folder import default_dir
 from processes import free_ports
 
 SQUARE = "sample_tasks.square"
@@ -238,3 +239,17 @@ def test_force_spares_a_data_dir_and_the_folder_of_a_single_node(address, tmp_pa
 def test_up_in_memory_writes_no_data(state_folder):
     assert "data" not in up("1", "--in-memory")
     assert not (state_folder / "voters").exists()
+
+
+@pytest.mark.slow
+def test_force_spares_kept_data_while_another_cluster_runs():
+    with connect(first := up("1")) as cluster:
+        leave_task(cluster)
+    down()
+    up("1", "--in-memory")
+    assert down("--force") == "n1: stopped\n"
+    assert f"kept 1 unfinished task in {first['data']}" in down()
+
+
+def test_localhost_has_the_folder_of_its_address():
+    assert default_dir("localhost:7400", None) == default_dir("127.0.0.1:7400", None)
