@@ -3,7 +3,6 @@ over tasks of the cluster."""
 
 from __future__ import annotations
 
-import atexit
 import concurrent.futures
 import contextlib
 import functools
@@ -491,6 +490,7 @@ def _wait_at_exit() -> None:
 after_fork(_live.clear)  # nothing of the parent's is ever done in a child
 # As the standard library's executors: their calls end before any ``atexit`` hook runs, and the
 # cluster's own is one.
-getattr(threading, "_register_atexit", atexit.register)(_wait_at_exit)
+with contextlib.suppress(RuntimeError):  # the interpreter is exiting already
+    threading._register_atexit(_wait_at_exit)  # type: ignore[attr-defined]
 
 __all__ = ["Executor", "ExecutorFuture"]

@@ -5,12 +5,13 @@ They do not use the loop's executor, which an outage would fill.
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextvars
 import functools
 import threading
 from collections import deque
 from collections.abc import Callable, Hashable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from typing import Any, TypeVar, cast
 
 from .._base.imports import asyncio
@@ -31,7 +32,8 @@ class _Pool:
         after_fork(self._reset)
 
     def _reset(self) -> None:
-        self._threads = ThreadPoolExecutor(MAX_THREADS, "hustings-async")
+        # Made on first use, since its module cannot be imported in an exit handler.
+        self._threads: concurrent.futures.Executor | None = None
         self._lanes: dict[Hashable, deque[tuple[Future[Any], Callable[[], Any]]]] = {}
         self._lock = threading.Lock()
 
@@ -45,6 +47,8 @@ class _Pool:
         future: Future[R] = Future()
         lane = future if lane is None else lane
         with self._lock:
+            if self._threads is None:
+                self._threads = concurrent.futures.ThreadPoolExecutor(MAX_THREADS, "hustings-async")
             if lane not in self._lanes:
                 contextvars.Context().run(self._threads.submit, self._serve, lane)
             call = functools.partial(contextvars.copy_context().run, call)

@@ -48,8 +48,7 @@ class LaterWork:
             return 0
         end = min(self._deadline, give_up_at)
         rows = self._client.tasks("pending", MAX_LISTED, _TIMEOUT_S)
-        # The retry of a step is waited for, like that of a task.
-        if any(_UNDER_WAY.match(x["waits_for"] or "") for x in rows):
+        if any(map(is_under_way, rows)):
             self._look_at = now + _LOOK_S
             return 0
         runs = {x["last_run"] for x in self._client.schedules(_TIMEOUT_S)}
@@ -63,15 +62,20 @@ class LaterWork:
         # A task that has run meanwhile may have woken one of them.
         if now < end and self._client.status(None, _TIMEOUT_S)["counters"] != counters:
             return 0
-        if not cancel_ids(self._client, [_id_of(x) for x in rows], False, _TIMEOUT_S):
+        if not cancel_ids(self._client, [id_of(x) for x in rows], False, _TIMEOUT_S):
             return 0
         self.dropped += submitted
         return len(rows) - len(submitted)
 
     def _find_due_time(self, row: Row) -> float:
-        told = self._client.explain(_id_of(row), _TIMEOUT_S)
+        told = self._client.explain(id_of(row), _TIMEOUT_S)
         left_s = told["facts"].get("left_s", math.inf) if told["kind"] in _WAITING else 0.0
         return time.monotonic() + float(left_s)
+
+
+def is_under_way(row: Row) -> bool:
+    """Return True if a workflow waits for a step or its retry, which an end waits for too."""
+    return _UNDER_WAY.match(row["waits_for"] or "") is not None
 
 
 def without_schedules(rows: Iterable[Row]) -> list[Row]:
@@ -85,5 +89,6 @@ def name_functions(rows: Iterable[Row]) -> str:
     return ", ".join(f"{count} of {name}" for name, count in kinds)
 
 
-def _id_of(row: Row) -> bytes:
+def id_of(row: Row) -> bytes:
+    """Return the id of a listed task, as the native client takes it."""
     return uuid.UUID(row["task_id"]).bytes

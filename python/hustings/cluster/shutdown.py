@@ -26,6 +26,7 @@ from .._serialization import repeated
 from ..errors import DroppedTasksError, HustingsError, UnacceptedError
 from .deployment import Deployment
 from .later_work import DUE_S, LaterWork, name_functions, without_schedules
+from .stuck_work import StuckWork
 
 if TYPE_CHECKING:
     from . import Cluster
@@ -57,7 +58,7 @@ class Shutdown:
         self._closing = threading.RLock()
         self._is_script_over = False
         self._is_interrupted = False
-        self._later = LaterWork(self._client)
+        self._later, self._stuck = LaterWork(self._client), StuckWork(self._client)
         self._counters: dict[str, int] = {}
         """The counters that ``_unfinished`` has read last."""
         self.cleanups: list[Callable[[], None]] = []
@@ -105,7 +106,7 @@ class Shutdown:
                     timeout = min(timeout, interrupts.PATIENCE_S)
             if is_interrupted and not (cancel or self._deployment.owns_nodes):
                 self._report_running()
-            unsent = self._finish_maps(0.0 if self._deployment.owns_nodes else timeout)
+            unsent = self._send_held_calls(0.0 if self._deployment.owns_nodes else timeout)
             self._cluster._open = False
             current.kept.discard(self._cluster)
             with current.lock:
@@ -123,7 +124,7 @@ class Shutdown:
                     try:
                         self._flush_last(timeout)
                         if unsent and not is_interrupted:
-                            raise _unsent_calls(unsent)
+                            raise UnacceptedError(unsent)
                     finally:
                         self.download_deferred(timeout)
                 self._cluster._report_cache()
@@ -150,13 +151,28 @@ class Shutdown:
                     f"hustings cancel --client {shlex.quote(name)} --kill"
                 )
 
-    def _finish_maps(self, timeout: float) -> int:
-        """Wait for the maps that submit in chunks as they go. Return their unfinished calls."""
+    def _send_held_calls(self, timeout: float) -> str:
+        """Wait for the maps and executors that send calls as earlier ones end. Return the error
+        for the calls that are left, if any."""
         end = time.monotonic() + timeout
         with contextlib.suppress(KeyboardInterrupt):  # the cluster must still be closed
-            while self._count_in_maps() and time.monotonic() < end:
+            while self._describe_held_calls() and time.monotonic() < end:
                 time.sleep(_POLL_S)
-        return self._count_in_maps()
+        return self._describe_held_calls()
+
+    def _describe_held_calls(self) -> str:
+        why = "since the script sends them as earlier ones end"
+        if calls := self._count_in_maps():
+            return (
+                f'{calls} calls of map(chunksize="auto") are unfinished and may never run, {why}; '
+                "read its results before the cluster is closed"
+            )
+        if calls := self._count_in_executors():
+            return (
+                f"{calls} calls of an executor were not sent and will never run, {why}; call its "
+                "shutdown() before the cluster is closed"
+            )
+        return ""
 
     def _count_in_maps(self) -> int:
         return sum(x.added - x.ended for x in self._cluster._feeders if not x.is_cancelled)
@@ -265,10 +281,10 @@ class Shutdown:
 
     def check_accepted(self, timeout: float) -> None:
         """Raise ``UnacceptedError`` unless an open cluster has accepted all calls in time."""
-        unsent = self._finish_maps(timeout)
+        unsent = self._send_held_calls(timeout)
         self._client.flush(timeout)
         if unsent:
-            raise _unsent_calls(unsent)
+            raise UnacceptedError(unsent)
 
     def _describe_dropped(self, left: int = 0, reason: str = "") -> str:
         told = [f"{left} unfinished tasks ({reason})"] if left > 0 else []
@@ -370,7 +386,7 @@ class Shutdown:
             (left := self._unfinished()) != 0 or self._has_more(began + limit_s)
         ):
             now = time.monotonic()
-            if reason := self._deployment.why_lost():
+            if reason := self._deployment.why_lost() or self._why_stuck(left):
                 return reason
             if now - began >= limit_s:
                 return f"after {limit_s:g} s"
@@ -383,6 +399,13 @@ class Shutdown:
             return self._settle()
         except HustingsError as error:
             return str(error)
+
+    def _why_stuck(self, left: int | None) -> str:
+        # A launcher may still be waiting for its workers.
+        if left and self._supervisor.nodes:
+            with contextlib.suppress(HustingsError):  # the next look may find a leader
+                return self._stuck.look(self._counters)
+        return ""
 
     def _status(self) -> dict[str, Any] | None:
         try:
@@ -493,10 +516,3 @@ def _count_accepted(status: dict[str, Any] | None) -> int:
     if status is None or not status["leader_ready"]:
         return 0
     return int(status["counters"]["pending"] + status["counters"]["assigned"])
-
-
-def _unsent_calls(count: int) -> UnacceptedError:
-    return UnacceptedError(
-        f'{count} calls of map(chunksize="auto") are unfinished and may never run, since the '
-        "script sends them as earlier ones end; read its results before the cluster is closed"
-    )

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from .. import _core
+from .._base.warning import say
 from .._client import script_end
 from .._client.selection import MAX_LISTED
 from .._local.supervisor import Supervisor
@@ -58,6 +59,16 @@ def reporting_last_voter(nodes: Sequence[SingleNode]) -> Iterator[None]:
             f"unfinished tasks in memory: {name_functions(rows)}. Wait for them before you stop "
             "the voters, or give those a data_dir="
         )
+
+
+def report_interrupt(node: SingleNode) -> None:
+    """Say so if unfinished tasks have ended with this node, which Ctrl-C has stopped."""
+    counters = node.last_status().get("counters", {})
+    left = counters.get("pending", 0) + counters.get("assigned", 0)
+    if left and node.voter and node.spec.data_dir is None:
+        others = _other_voters(node, [node])
+        if not (others and _answers(others, node.spec.tls)):
+            say(f"node {node.name!r} ends (Ctrl-C) as the last voter; {left} tasks were unfinished")
 
 
 def _find_holder(nodes: Sequence[SingleNode]) -> SingleNode | None:

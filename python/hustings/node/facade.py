@@ -685,6 +685,7 @@ class Node(TaskMethods, FixedSettings):
                 self.stop()
         except KeyboardInterrupt:
             self.stop()
+            ending.report_interrupt(self._single)
         finally:
             for number in heard:
                 signal.signal(number, signal.SIG_DFL)

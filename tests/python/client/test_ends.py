@@ -264,17 +264,41 @@ def test_a_script_with_a_task_that_was_never_accepted_fails(start, tmp_path, ser
 
 
 @pytest.mark.slow
-def test_a_connection_that_ends_before_its_map_fails(tmp_path):
+def test_a_connection_sends_the_calls_of_its_executor_also_in_an_exit_handler(tmp_path, service):
     text = """
+        @atexit.register
+        def submit():
+            with hs.Cluster.connect(address) as client:
+                pool = client.executor(max_workers=1)
+                [pool.submit(waits, folder) for _ in range(20)]
+            print("sent")
+        """
+    with hs.Cluster.connect(service) as cluster:
+        before = cluster.metrics()["succeeded"]
+        done = run(text, tmp_path, service)
+        assert (done.stdout, done.returncode) == ("sent\n", 0), done.stderr
+        assert eventually(lambda: cluster.metrics()["succeeded"] >= before + 20, 30)
+
+
+HELD_CALLS = {
+    'map(chunksize="auto") are unfinished': 'map(time.sleep, [0.1] * 1000, chunksize="auto")',
+    "an executor were not sent": "executor(max_workers=1).map(time.sleep, [0.1] * 1000)",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", HELD_CALLS)
+def test_a_connection_that_ends_before_it_has_sent_its_calls_fails(error, tmp_path):
+    text = f"""
         if __name__ == "__main__":
             it = node(allow_pickle=True).start()
             client = hs.Cluster.connect(it.address, allow_pickle=True, close_timeout=0.5)
             with client:
-                client.map(time.sleep, [0.1] * 1000, chunksize="auto")
+                results = client.{HELD_CALLS[error]}
         """
     done = run(text, tmp_path)
     assert done.returncode == 1
-    assert 'calls of map(chunksize="auto") are unfinished and may never run' in done.stderr
+    assert f"calls of {error}" in done.stderr
 
 
 @pytest.mark.slow
@@ -362,6 +386,18 @@ def test_only_the_last_voter_reports_the_tasks_in_memory(tmp_path):
     done = run(FOUNDERS.replace("SECONDS", "3600") + end, tmp_path)
     assert (done.stdout, done.returncode) == ("two have stopped\n", 1), done.stderr
     assert "DroppedTasksError: node 'a' is the last voter" in done.stderr
+
+
+@pytest.mark.slow
+def test_ctrl_c_in_run_forever_says_what_the_last_voter_had(tmp_path):
+    end = """
+    for x in reversed(nodes):
+        threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGINT)).start()
+        x.run_forever()
+    """
+    done = run(FOUNDERS.replace("SECONDS", "3600") + end, tmp_path)
+    (line,) = [x for x in done.stderr.splitlines() if "as the last voter" in x]
+    assert "node 'a' ends (Ctrl-C)" in line
 
 
 @pytest.mark.slow

@@ -239,6 +239,19 @@ def test_the_time_for_sleeping_workflows_is_counted_once(
 
 
 @pytest.mark.slow
+def test_tasks_that_cannot_start_hold_the_end_only_while_others_run(monkeypatch) -> None:
+    monkeypatch.setattr(later_work, "DUE_S", 0.5)
+    c = hs.Cluster.local(1, name="leaving", config=CI)
+    c.submit(abs, c.options(resources={"gpu": 1}).submit(abs, 1))
+    running = c.submit(time.sleep, 1.5)
+    retried = c.options(retries=1, backoff=4).submit(divmod, 1, 0)
+    with pytest.raises(hs.DroppedTasksError, match=r"drops 2 unfinished tasks .*none has run"), c:
+        pass
+    assert running.result(0) is None
+    assert isinstance(retried.exception(0), ZeroDivisionError)
+
+
+@pytest.mark.slow
 def test_a_workflow_gets_a_signal_that_is_due_and_is_dropped_without_one() -> None:
     with hs.Cluster.local(1, name="leaving", config=CI) as c:
         waiting = c.submit(await_signal)

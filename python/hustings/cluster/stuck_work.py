@@ -1,0 +1,40 @@
+"""Finds out that a cluster which is about to end has only tasks that cannot start."""
+
+from __future__ import annotations
+
+import time
+
+from .. import _core
+from .._client.selection import MAX_LISTED
+from . import later_work
+
+_TIMEOUT_S = 30.0
+_CANNOT_START = ("infeasible", "no_node", "out_of_reach", "paused")
+_FOLLOW_OTHERS = ("blocked", "delayed", "sleeping", "waiting")
+"""Kinds of explanations; see ``core/scheduler/explain/explanation.rs``."""
+
+
+class StuckWork:
+    """Gives a node or a person as long to release such tasks as delayed tasks get."""
+
+    def __init__(self, client: _core.Client) -> None:
+        self._client = client
+        self._counters: dict[str, int] = {}
+        self._look_at = 0.0
+
+    def look(self, counters: dict[str, int]) -> str:
+        """Call it while the end waits. Return why the wait is futile; empty if it is not."""
+        now = time.monotonic()
+        if counters != self._counters or counters["assigned"]:
+            self._counters, self._look_at = counters, now + later_work.DUE_S
+        if now < self._look_at:
+            return ""
+        self._look_at, reason = now + later_work.DUE_S, ""
+        for row in self._client.tasks("pending", MAX_LISTED, _TIMEOUT_S):
+            told = self._client.explain(later_work.id_of(row), _TIMEOUT_S)
+            is_retry = told["kind"] == "delayed" and told["facts"].get("attempt")
+            if told["kind"] in _CANNOT_START:
+                reason = reason or f"none has run for {later_work.DUE_S:g} s: {told['sentence']}"
+            elif told["kind"] not in _FOLLOW_OTHERS or is_retry or later_work.is_under_way(row):
+                return ""
+        return reason
