@@ -175,12 +175,12 @@ settings! {
         pub failures: u64 = 1_000_000_000, [0.0, 1e9],
             "failed tasks kept to be looked into and run again; 0: none";
         /// Bytes of the failed tasks: messages, tracebacks and output.
-        pub failure_bytes: u64 = 64 << 20, [1024.0, 64.0 * GIB],
+        pub failure_bytes: u64 = 256 << 20, [1024.0, 64.0 * GIB],
             "their messages, tracebacks and output";
         pub failure_ttl: Duration = s(7 * 24 * 3600), [1.0, 365.0 * DAY],
             "how long failed tasks are kept";
         /// Bytes of the arguments of failed tasks. They make room for unfinished tasks.
-        pub argument_bytes: u64 = 64 << 20, [0.0, 64.0 * GIB],
+        pub argument_bytes: u64 = 256 << 20, [0.0, 64.0 * GIB],
             "arguments of failed tasks; they yield to new work";
         pub journal_bytes: u64 = 4 << 30, [1024.0, 1024.0 * GIB] NOT_SIMULATED,
             "outcomes of children that journals keep, and journals of failed tasks";
