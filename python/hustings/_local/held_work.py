@@ -17,6 +17,8 @@ from .node_spec import NodeSpec
 _POLL_S = 0.01
 _REPLAY_S = 60.0
 """How long a node may take to apply a stored log."""
+_MAX_FAILED = 100_000
+"""Failed tasks that are read. Earlier ones count as not retried."""
 _READER_NAME = "reader-of-a-copy"
 _READER = {
     "limits.shared_data_dir": True,
@@ -43,10 +45,11 @@ def pending_work(client: _core.Client, timeout: float) -> list[str]:
 
 
 def held_work(client: _core.Client, timeout: float) -> list[str]:
-    """Like :func:`pending_work`, with failed tasks and schedules."""
+    """Like :func:`pending_work`, with schedules, and failed tasks that nobody has retried."""
+    latest, failed, _ = client.failed({}, _MAX_FAILED, timeout=timeout)
     return [
         *pending_work(client, timeout),
-        *_count(client.failed({}, 1, timeout=timeout)[1], "failed task"),
+        *_count(failed - sum(bool(x["retried_as"]) for x in latest), "failed task"),
         *_count(len(client.schedules(timeout)), "schedule"),
     ]
 

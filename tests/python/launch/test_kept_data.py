@@ -186,6 +186,7 @@ def test_up_continues_what_down_has_kept_and_refuses_other_nodes_or_tasks():
 def test_down_counts_unread_results_failed_tasks_and_schedules_also_after_a_crash():
     with connect(known := up("1")) as cluster:
         assert cluster.submit("sample_tasks.fail", 3).exception(60)
+        assert cluster.retry(name="sample_tasks.fail")[0].exception(60), "it replaces the first"
         cluster.schedule(SQUARE, 3, every="1h")
         unread = cluster.options(delay=1).submit(SQUARE, 3)
         unread.accepted(60)
