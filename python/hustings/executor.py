@@ -18,7 +18,7 @@ from typing import Any, NoReturn, ParamSpec, TypeVar, cast
 from . import _core
 from ._base.imports import asyncio
 from ._base.tracing import pinned
-from ._client import interrupts
+from ._client import interrupts, script_end
 from ._client.binding import NamedCall, Send
 from ._client.current import current_cluster
 from ._client.map_results import check_map, chunks, unreturned
@@ -483,8 +483,10 @@ def _result_or_cancel(future: ExecutorFuture[R], deadline: Deadline) -> R:
 def _wait_at_exit() -> None:
     global _exiting
     _exiting = True
-    for executor in list(_live):
-        executor._wait_idle()
+    with script_end.interruptible():
+        for executor in list(_live):
+            if not executor._cluster._finishes_with_script():
+                executor._wait_idle()
 
 
 after_fork(_live.clear)  # nothing of the parent's is ever done in a child

@@ -13,7 +13,7 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from .._base.warning import say
 from .._platform.exit_code import is_multiprocessing_child, set_exit_code
@@ -73,6 +73,17 @@ def fail(error: UnacceptedError | DroppedTasksError) -> None:
         set_exit_code(1)
 
 
+@contextlib.contextmanager
+def interruptible() -> Iterator[None]:
+    """Ctrl-C ends this wait at the end of the script, and all later ones."""
+    global _is_interrupted
+    try:
+        yield
+    except KeyboardInterrupt:
+        _is_interrupted = True
+        set_exit_code(128 + signal.SIGINT)
+
+
 def _end_all(is_last: bool) -> None:
     # The newest first: it may be a connection to an earlier cluster, or to the nodes.
     clusters = dict.fromkeys([*reversed([*current.open_clusters.values()]), *current.kept.copy()])
@@ -81,13 +92,10 @@ def _end_all(is_last: bool) -> None:
 
 
 def _take(step: Step, is_last: bool) -> None:
-    global _is_interrupted
     error = None
     try:
-        step(is_last)
-    except KeyboardInterrupt:
-        _is_interrupted = True
-        set_exit_code(128 + signal.SIGINT)
+        with interruptible():
+            step(is_last)
     except (UnacceptedError, DroppedTasksError) as lost:
         error = lost
     if error is not None:  # not in the handler, where it would look like the script's own

@@ -674,6 +674,10 @@ class BaseCluster:
             bound = call._bound_stream = Bound(self, call)
         return bound
 
+    def _finishes_with_script(self) -> bool:
+        """Return True if the end of the script waits for all calls, so that no executor has to."""
+        return False
+
     def _cancel_many(self, futures: Iterable[_core.Future[Any]], *, kill: bool = False) -> None:
         """Cancel tasks in batches; with ``kill``, running ones too. Errors are reported by the
         futures."""

@@ -1189,6 +1189,9 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         """Whether that was the last ``with`` of this cluster; a forked child has none."""
         return self._pid == os.getpid() and current.leave(self)
 
+    def _finishes_with_script(self) -> bool:
+        return self._is_local and self._pid == os.getpid() and self._shutdown.waits_for_all()
+
     def _end_with_script(self, is_last: bool) -> None:
         if self._pid == os.getpid():
             self._shutdown.end_with_script(is_last)

@@ -305,9 +305,9 @@ class Shutdown:
         """Count all unfinished work. ``unfinished``: the cluster's part; ``None``: ask for it."""
         # To leave a stream early is to cancel its task. Counted first, as some end meanwhile.
         streamed = sum(not future._is_done() for future in self._cluster._streamed)
-        in_executors = 0
+        in_executors = self._count_in_executors()
         if unfinished is None:
-            in_executors, unfinished = self._count_in_executors(), _count_accepted(self._status())
+            unfinished = _count_accepted(self._status())
         if counted := self._count_with_earlier():
             return counted[0] + self._count_unsent() - streamed
         # The leader counts a task before its answer is here, so a sum could count that task twice.
@@ -490,6 +490,11 @@ class Shutdown:
         while self._client.pending() > later and time.monotonic() < end:
             time.sleep(_POLL_S / 10)
         return ""
+
+    def waits_for_all(self) -> bool:
+        """Return True if the end of the script, which has come, finishes the tasks or fails."""
+        is_lost_otherwise = self._deployment.owns_nodes and self._data_dir is None
+        return is_lost_otherwise and self._on_exit != "cancel" and not script_end.why_cancelled()
 
     def end_with_script(self, is_last: bool) -> None:
         """One pass of ``script_end`` for a cluster that is still open."""

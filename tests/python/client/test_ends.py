@@ -336,6 +336,28 @@ def test_ctrl_c_ends_the_wait_of_a_script(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("start", ["local", "on_exit"])
+def test_one_ctrl_c_ends_the_wait_for_an_executor(start, tmp_path):
+    text = f"""
+        {STARTS[start]}.executor().submit(time.sleep, 3600)
+        def interrupt():
+            while not sys.modules["hustings.executor"]._exiting:
+                time.sleep(0.01)
+            time.sleep(0.5)
+            os.kill(os.getpid(), signal.SIGINT)
+        threading.Thread(target=interrupt, daemon=True).start()
+        """
+    done = run(text, tmp_path)
+    assert (done.returncode, "Traceback" in done.stderr) == (128 + signal.SIGINT, False), done
+
+
+@pytest.mark.slow
+def test_a_script_reports_a_delayed_call_of_an_executor(tmp_path):
+    done = run(f"{STARTS['local']}.executor(delay=3600).submit(abs, 1)", tmp_path)
+    assert (done.returncode, "drops 1 delayed" in done.stderr) == (1, True), done
+
+
+@pytest.mark.slow
 def test_a_kernel_does_not_wait(tmp_path):
     manager = pytest.importorskip("jupyter_client").KernelManager(
         transport="ipc", ip=str(tmp_path / "kernel")
