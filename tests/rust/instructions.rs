@@ -30,7 +30,7 @@ struct Bound {
     most: f64,
 }
 
-/// At most 10 % above the measured values: 57 883, 17 129, 819 632 and 44 513 (Rust 1.100, valgrind 3.19). The count
+/// At most 10 % above the measured values: 57 760, 17 116, 814 548 and 43 830 (Rust 1.100, valgrind 3.19). The count
 /// of `commit` follows the trace of its seed, so a change of the first entries moves it by several percent.
 const BOUNDS: &[Bound] = &[
     Bound { workload: "core", tasks: (500, 2_000), most: 58_000.0 },
