@@ -132,6 +132,8 @@ class Executor(concurrent.futures.Executor):
         self._leaving: set[ExecutorFuture[Any]] = set()
         """Calls that have left ``_waiting`` and are being sent. A new one must not pass them."""
         self._shut = False
+        self._resolver: int | None = None
+        """The thread that runs done callbacks now."""
         _live.add(self)
 
     def submit(
@@ -201,6 +203,8 @@ class Executor(concurrent.futures.Executor):
             self._shut = True
             pending = list(self._open) if cancel_futures else []
         self._cancel_many(pending)
+        if wait and self._resolver == threading.get_ident():
+            raise RuntimeError("a done callback cannot wait for its executor; give wait=False")
         if wait and self._open:
             _core.call_paused(self._wait_idle)
 
@@ -314,10 +318,12 @@ class Executor(concurrent.futures.Executor):
 
     def _on_done(self, future: ExecutorFuture[Any], task: _core.Future[Any]) -> None:
         """The task is done: so is its future. On the resolver's thread."""
+        self._resolver = threading.get_ident()
         try:
             if self._claim(future):
                 _copy_outcome(task, future)
         finally:
+            self._resolver = None
             self._leave(future)
 
     def _claim(self, future: ExecutorFuture[Any]) -> bool:

@@ -401,9 +401,10 @@ class Shutdown:
             return str(error)
 
     def _why_stuck(self, left: int | None) -> str:
-        # A launcher may still be waiting for its workers.
-        if left and self._supervisor.nodes:
-            with contextlib.suppress(HustingsError):  # the next look may find a leader
+        with contextlib.suppress(HustingsError):  # the next look may find a leader
+            if left and self._data_dir is None:
+                self._stuck.pause_schedules()
+            if left and self._supervisor.nodes:  # a launcher may still be waiting for its workers
                 return self._stuck.look(self._counters)
         return ""
 

@@ -1,7 +1,8 @@
-"""Finds out that a cluster which is about to end has only tasks that cannot start."""
+"""Bounds the wait at the end of a cluster for tasks that cannot start and for schedules."""
 
 from __future__ import annotations
 
+import math
 import time
 
 from .. import _core
@@ -9,6 +10,8 @@ from .._client.selection import MAX_LISTED
 from . import later_work
 
 _TIMEOUT_S = 30.0
+_SCHEDULES_S = 0.5
+"""The pause between two looks at the schedules."""
 _CANNOT_START = ("infeasible", "no_node", "out_of_reach", "paused")
 _FOLLOW_OTHERS = ("blocked", "delayed", "sleeping", "waiting")
 """Kinds of explanations; see ``core/scheduler/explain/explanation.rs``."""
@@ -21,6 +24,21 @@ class StuckWork:
         self._client = client
         self._counters: dict[str, int] = {}
         self._look_at = 0.0
+        self._pause_at = math.inf
+
+    def pause_schedules(self) -> None:
+        """Call it while the end waits. After ``DUE_S`` it pauses the schedules once only their runs
+        are under way, since those may keep the cluster busy for ever."""
+        now = time.monotonic()
+        self._pause_at = min(self._pause_at, now + later_work.DUE_S)
+        if now < self._pause_at:
+            return
+        self._pause_at = now + _SCHEDULES_S
+        active = [x["name"] for x in self._client.schedules(_TIMEOUT_S) if not x["paused"]]
+        running = self._client.tasks("assigned", MAX_LISTED, _TIMEOUT_S) if active else []
+        if not later_work.without_schedules(running):
+            for name in active:
+                self._client.change_schedule("pause", name)
 
     def look(self, counters: dict[str, int]) -> str:
         """Call it while the end waits. Return why the wait is futile; empty if it is not."""

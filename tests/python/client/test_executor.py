@@ -41,6 +41,13 @@ def test_it_is_an_executor_with_standard_futures(cluster: hs.Cluster) -> None:
 
 
 @pytest.mark.slow
+def test_a_done_callback_cannot_wait_for_its_executor(cluster, caplog):
+    with cluster.executor(delay=0.3) as executor:
+        executor.submit(add, 1).add_done_callback(lambda _: executor.shutdown())
+    assert "a done callback cannot wait for its executor" in caplog.text
+
+
+@pytest.mark.slow
 def test_functions_wait_and_as_completed_of_the_library_take_its_futures(
     cluster: hs.Cluster,
 ) -> None:

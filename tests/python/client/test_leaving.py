@@ -263,6 +263,15 @@ def test_a_workflow_gets_a_signal_that_is_due_and_is_dropped_without_one() -> No
 
 
 @pytest.mark.slow
+def test_a_schedule_that_outpaces_the_slots_does_not_hold_the_end(monkeypatch) -> None:
+    monkeypatch.setattr(later_work, "DUE_S", 0.5)
+    with hs.Cluster.local(1, name="leaving", slots=1, config=CI) as c:
+        c.schedule(time.sleep, 1.3, every=1, overlap="allow").run_now().accepted()
+        own = c.submit(abs, -1)
+    assert own.result(0) == 1
+
+
+@pytest.mark.slow
 def test_a_sleeping_run_of_a_schedule_is_cancelled_without_an_error(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
