@@ -44,12 +44,19 @@ class KeptData:
                 f"{self.folder} has the data of a cluster with other nodes or --tasks (n1 at port "
                 f"{ports[0]}); continue it with `{shlex.join(words)}`, or {remedy}"
             )
+        # Two projects may both have a module `tasks`.
+        if tasks and (project := Path(known["cwd"])).is_dir() and not project.samefile("."):
+            raise ConfigError(
+                f"{self.folder} has the data of a cluster with the --tasks of {project}; continue "
+                f"it in that folder, give this one a --data-dir, or {remedy}"
+            )
         return ports
 
     def create(self, ports: Sequence[int], tasks: Sequence[str]) -> None:
         """Begin the data of a new cluster. Raises ``OSError``."""
         self.folder.mkdir(mode=0o700, parents=True)
-        write_private(self._path, json.dumps({"ports": list(ports), "tasks": list(tasks)}))
+        known = {"ports": list(ports), "tasks": list(tasks), "cwd": str(Path.cwd())}
+        write_private(self._path, json.dumps(known))
 
     def work(self) -> list[str]:
         """Return what the stopped voters hold. Raises ``HustingsError`` if that cannot be seen."""

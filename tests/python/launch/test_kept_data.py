@@ -17,6 +17,7 @@ import hustings as hs
 from harness import TASKS, eventually, run_command, running_node
 from hustings._launch import local
 from hustings._launch.claims import Claim
+from hustings._local.kept_data import KeptData
 from hustings.cli.voter_folder import default_dir
 from processes import free_ports
 
@@ -254,3 +255,17 @@ def test_force_spares_kept_data_while_another_cluster_runs():
 
 def test_localhost_has_the_folder_of_its_address():
     assert default_dir("localhost:7400", None) == default_dir("127.0.0.1:7400", None)
+
+
+def test_the_tasks_of_another_project_do_not_continue_kept_data(tmp_path, monkeypatch):
+    kept, (first, second) = KeptData(tmp_path / "up"), (tmp_path / "a", tmp_path / "b")
+    for folder in second, first:
+        folder.mkdir()
+        monkeypatch.chdir(folder)
+    kept.create([7400], ["tasks"])
+    assert kept.find_ports(1, None, ["tasks"]) == [7400]
+    monkeypatch.chdir(second)
+    with pytest.raises(hs.ConfigError, match=f"the --tasks of {first}; continue it in that"):
+        kept.find_ports(1, None, ["tasks"])
+    first.rmdir()
+    assert kept.find_ports(1, None, ["tasks"]) == [7400], "the project has moved"
