@@ -218,6 +218,14 @@ def _real_hooks() -> tuple[Callable[[str, bytes], Any], Callable[[dict[str, Any]
 
 
 _core.set_codec_hooks(_decode, _rebuild)
+
+
 # Registered before the clusters' own hook, so that it runs after it: first the clusters close,
 # then the runtime.
-atexit.register(_core.shutdown)
+@atexit.register
+def _shut_down() -> None:
+    try:
+        if script_end := sys.modules.get("hustings._client.script_end"):
+            script_end.end_rest()
+    finally:
+        _core.shutdown()

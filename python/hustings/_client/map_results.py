@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import sys
 import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
@@ -114,6 +115,9 @@ class Results(Generic[R]):
         made, self._pending = copy.copy(self), OrderedDict()
         return made
 
+    _is_finalizing = staticmethod(sys.is_finalizing)
+    """Kept here, since the globals of modules are gone when it is True."""
+
     def _abandon(self, error: BaseException | None = None) -> None:
         """Cancels the rest. Nobody waits for these tasks any more, so it does not matter that some
         were refused."""
@@ -181,7 +185,8 @@ class Results(Generic[R]):
             if self._on_end is not None:
                 self._on_end(self._count)
         except BaseException as error:
-            self._abandon(error)
+            if not self._is_finalizing():
+                self._abandon(error)
             raise
 
     def _is_chunk(self, future: Future[Any]) -> bool:

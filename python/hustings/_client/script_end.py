@@ -29,6 +29,7 @@ Step = Callable[[bool], None]
 find_node_steps: Callable[[], list[Step]] = list
 """Returns the steps for the nodes of this process. Set by ``node.group``."""
 _is_interrupted = False
+_has_ended = False
 _closing_in = 0
 """The child process that closes its clusters at its end."""
 
@@ -85,10 +86,25 @@ def interruptible() -> Iterator[None]:
 
 
 def _end_all(is_last: bool) -> None:
+    global _has_ended
+    _has_ended = is_last
+    for step in [*_find_cluster_steps(), *find_node_steps()]:
+        _take(step, is_last)
+
+
+def end_rest() -> None:
+    """End what exit handlers have opened after the second pass. If one of them has imported this
+    module, there was no pass at all."""
+    if not _has_ended:
+        return _end_all(True)
+    for step in _find_cluster_steps():
+        _take(step, True)
+
+
+def _find_cluster_steps() -> list[Step]:
     # The newest first: it may be a connection to an earlier cluster, or to the nodes.
     clusters = dict.fromkeys([*reversed([*current.open_clusters.values()]), *current.kept.copy()])
-    for step in [*(x._end_with_script for x in clusters), *find_node_steps()]:
-        _take(step, is_last)
+    return [x._end_with_script for x in clusters]
 
 
 def _take(step: Step, is_last: bool) -> None:

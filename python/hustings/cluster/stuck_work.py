@@ -47,7 +47,13 @@ class StuckWork:
             self._counters, self._look_at = counters, now + later_work.DUE_S
         if now < self._look_at:
             return ""
-        self._look_at, reason = now + later_work.DUE_S, ""
+        reason = self._find_reason()
+        if not reason:  # otherwise the second pass of a script's end would wait again
+            self._look_at = now + later_work.DUE_S
+        return reason
+
+    def _find_reason(self) -> str:
+        reason = ""
         for row in self._client.tasks("pending", MAX_LISTED, _TIMEOUT_S):
             told = self._client.explain(later_work.id_of(row), _TIMEOUT_S)
             is_retry = told["kind"] == "delayed" and told["facts"].get("attempt")

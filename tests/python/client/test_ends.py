@@ -280,6 +280,30 @@ def test_a_connection_sends_the_calls_of_its_executor_also_in_an_exit_handler(tm
         assert eventually(lambda: cluster.metrics()["succeeded"] >= before + 20, 30)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("before", ["", "hs.Cluster"])
+def test_a_cluster_that_an_exit_handler_leaves_open_finishes_its_tasks(before, tmp_path):
+    text = f"""
+        import atexit, hustings as hs, pathlib
+        done = pathlib.Path({str(tmp_path / "late.done")!r})
+        atexit.register(lambda: hs.Cluster.local(1, slots=1).options(delay=1).submit(done.touch))
+        {before}
+        """
+    command = [sys.executable, "-c", textwrap.dedent(text)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    assert (done_in(tmp_path), done.returncode, done.stderr) == ({"late"}, 0, "")
+
+
+@pytest.mark.slow
+def test_a_script_ends_quietly_with_a_map_that_is_partly_read(tmp_path):
+    text = f"""
+        def same(x): return x
+        print(next(results := {STARTS["local"]}.map(same, range(12))))
+        """
+    done = run(text, tmp_path)
+    assert (done.stdout, done.returncode, done.stderr) == ("0\n", 0, "")
+
+
 HELD_CALLS = {
     'map(chunksize="auto") are unfinished': 'map(time.sleep, [0.1] * 1000, chunksize="auto")',
     "an executor were not sent": "executor(max_workers=1).map(time.sleep, [0.1] * 1000)",
