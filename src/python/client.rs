@@ -923,11 +923,12 @@ impl Call {
             task.cache =
                 Some(Box::new(CachedCall { digest, stable_digest, modules, code, parts, files }));
         }
-        // The journal of a parent keeps the outcomes of its children.
-        task.reserves_outcome = task.parent.is_none() && task.keep_ms == 0;
         let is_derived =
             |id: TaskId| task.parent.as_ref().is_some_and(|parent| parent.key == id.to_bytes()[..]);
-        let is_reachable = task.cache.is_some() || self.id.is_some_and(|id| !is_derived(id));
+        let has_given_id = self.id.is_some_and(|id| !is_derived(id));
+        // The journal of a parent keeps the outcomes of its children, but only for that parent.
+        task.reserves_outcome = (task.parent.is_none() || has_given_id) && task.keep_ms == 0;
+        let is_reachable = task.cache.is_some() || has_given_id;
         for (future, position, name) in inputs.into_iter().flatten() {
             let Future { home, handle, .. } = future.get();
             if Arc::ptr_eq(home, &self.home) {

@@ -40,6 +40,21 @@ def test_an_unread_result_outlasts_its_script_and_counts_until_anybody_reads_it(
         eventually(lambda: cluster._client.status()["unread_results"] == 0)
 
 
+def leave_children():
+    hs.current_cluster().options(task_id="report").submit(pow, 2, 10).accepted()
+    assert hs.current_cluster().options(task_id="read").submit(abs, -1).result() == 1
+
+
+@pytest.mark.slow
+def test_the_unread_result_of_a_child_with_a_given_id_is_reserved():
+    with start() as cluster:
+        cluster.submit(leave_children).result(60)
+        cluster.wait_idle(60)
+        eventually(lambda: cluster._client.status()["unread_results"] == 1)
+        assert cluster.future("report").result(60) == 1024
+        eventually(lambda: cluster._client.status()["unread_results"] == 0)
+
+
 @pytest.mark.slow
 def test_an_id_of_the_user_outlasts_the_time_of_other_ids():
     with start(outcome_ttl_s=1, id_memory_s=2) as cluster:
