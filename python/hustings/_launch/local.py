@@ -222,8 +222,9 @@ class LocalLauncher(Launcher):
         if self.running() and "data" not in self.known:  # kept data is another cluster's
             return self.stop(grace), ""
         folder = self.kept.folder
-        work = [] if force else self._ask_for_work()
-        ended = self.stop(grace)
+        end = time.monotonic() + grace
+        work = [] if force else self._finish_and_ask(end)
+        ended = self.stop(max(end - time.monotonic(), min(grace, _HAND_BACK_S)))
         if STILL_RUNNING in ended.values() or not folder.exists():
             return ended, ""
         if force:
@@ -242,14 +243,28 @@ class LocalLauncher(Launcher):
             "the same `hustings up` continues it; discard it with: hustings down --force"
         )
 
-    def _ask_for_work(self) -> list[str]:
-        """Return what the running cluster holds, if it tells. That spares reading a large log."""
+    def _finish_and_ask(self, end: float) -> list[str]:
+        """Let running tasks finish until ``end``. Return what the cluster holds then, if it tells.
+        That spares reading a large log."""
         if "data" in self.known and any(map(_exists, self._nodes)):
             with contextlib.suppress(HustingsError):
                 client = _core.Client(self.addresses(), timeout=_ASK_S, watch=False)
                 with contextlib.closing(client):
+                    if usual_voters(len(self._nodes)) > 1:
+                        self._drain(client, end)
                     return held_work(client, _ASK_S)
         return []
+
+    def _drain(self, client: _core.Client, end: float) -> None:
+        """At SIGTERM idle voters leave at once, and no majority would store the last outcomes."""
+        if not (status := client.wait_leader(_ASK_S))["counters"]["assigned"]:
+            return
+        # The leader last, since it hands over to a node that is not drained yet.
+        for node in sorted(self._nodes, key=lambda x: x["name"] == status["me"]["name"]):
+            with contextlib.suppress(HustingsError):  # its tasks still run, or it is gone
+                client.drain_node(node["address"], 0.0)
+        while time.monotonic() < end and client.wait_leader(_ASK_S)["counters"]["assigned"]:
+            time.sleep(_POLL_S)
 
     def _end(self, waits_s: list[float]) -> dict[str, str]:
         """Send SIGTERM before each of these waits, and SIGKILL after the last one."""

@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -269,3 +270,12 @@ def test_the_tasks_of_another_project_do_not_continue_kept_data(tmp_path, monkey
         kept.find_ports(1, None, ["tasks"])
     first.rmdir()
     assert kept.find_ports(1, None, ["tasks"]) == [7400], "the project has moved"
+
+
+@pytest.mark.slow
+def test_down_stores_the_outcome_of_a_task_that_finishes_within_its_grace():
+    addresses = [x["address"] for x in up("3", "--allow-pickle")["nodes"]]
+    with hs.Cluster.connect(*addresses, allow_pickle=True) as cluster:
+        task = cluster.submit(time.sleep, 4)
+        eventually(lambda: cluster.why(task).kind == "running", 60)
+    assert "kept 1 unread result in" in down("--grace=60s")
