@@ -97,6 +97,10 @@ class LocalLauncher(Launcher):
     def _nodes(self) -> list[dict[str, Any]]:
         return list(self.known.get("nodes", ()))
 
+    @property
+    def _is_on_disk(self) -> bool:
+        return "data" in self.known or self.known.get("made", {}).get("data_dir") is not None
+
     def _write(self) -> None:
         write_private(self._path, json.dumps(self.known, indent=1))
 
@@ -190,7 +194,6 @@ class LocalLauncher(Launcher):
 
     def _await_leader(self, timeout: float) -> None:
         end, look_at = time.monotonic() + timeout, time.monotonic() + FIRST_LOOK_S
-        is_on_disk = self.known["made"]["data_dir"] is not None or "data" in self.known
         while True:
             for node in self._nodes:
                 if not _exists(node):
@@ -204,7 +207,7 @@ class LocalLauncher(Launcher):
                 if time.monotonic() >= end:
                     raise
                 # In memory the nodes must go on running, so that `status` can name the command.
-                if client is not None and time.monotonic() >= look_at and is_on_disk:
+                if client is not None and time.monotonic() >= look_at and self._is_on_disk:
                     refuse_incomplete(client, {node["name"] for node in self._nodes})
                 time.sleep(_POLL_S)
             finally:
@@ -219,13 +222,11 @@ class LocalLauncher(Launcher):
     def stop_and_tidy(self, grace: float, *, force: bool) -> tuple[dict[str, str], str]:
         """Stop the nodes, and remove their data in the state folder unless it holds work. Also
         returns a sentence about that data, unless there is none or it held nothing."""
-        if self.running() and "data" not in self.known:  # kept data is another cluster's
-            return self.stop(grace), ""
-        folder = self.kept.folder
-        end = time.monotonic() + grace
+        is_of_other_nodes = "data" not in self.known and bool(self.running())
+        folder, end = self.kept.folder, time.monotonic() + grace
         work = [] if force else self._finish_and_ask(end)
         ended = self.stop(max(end - time.monotonic(), min(grace, _HAND_BACK_S)))
-        if STILL_RUNNING in ended.values() or not folder.exists():
+        if is_of_other_nodes or STILL_RUNNING in ended.values() or not folder.exists():
             return ended, ""
         if force:
             self.kept.discard()
@@ -246,13 +247,13 @@ class LocalLauncher(Launcher):
     def _finish_and_ask(self, end: float) -> list[str]:
         """Let running tasks finish until ``end``. Return what the cluster holds then, if it tells.
         That spares reading a large log."""
-        if "data" in self.known and any(map(_exists, self._nodes)):
+        if any(map(_exists, self._nodes)) and self._is_on_disk:
             with contextlib.suppress(HustingsError):
                 client = _core.Client(self.addresses(), timeout=_ASK_S, watch=False)
                 with contextlib.closing(client):
                     if usual_voters(len(self._nodes)) > 1:
                         self._drain(client, end)
-                    return held_work(client, _ASK_S)
+                    return held_work(client, _ASK_S) if "data" in self.known else []
         return []
 
     def _drain(self, client: _core.Client, end: float) -> None:
