@@ -33,7 +33,7 @@ from ._base.imports import asyncio
 from ._base.warning import warn
 from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, MapOptions, Unpack
-from ._client.schedules import Pace, take_pace, warn_never_runs
+from ._client.schedules import Pace, refuse_pace, take_pace
 from ._inspect.names import (
     INDEX_IN_CHUNK,
     WORKFLOW_MARK,
@@ -413,7 +413,7 @@ def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
         if checked.workflow and isinstance(wrapped, FunctionType):
             setattr(wrapped, WORKFLOW_MARK, checked.to_json())
         if pace is not None and made.__module__ == "__main__" and has_local_cluster():
-            warn_never_runs(made.name)
+            refuse_pace(made.name)
         return made
 
     return make if fn is None else make(fn)

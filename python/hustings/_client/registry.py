@@ -15,14 +15,13 @@ from types import ModuleType
 from typing import Any
 
 from .. import _core
-from .._base.warning import warn
 from .._inspect import project
 from .._inspect.modules import place_of
 from .._inspect.names import find
 from .._serialization.codec import encode_call
 from ..errors import ConfigError, NoQuorumError
 from ..tasks import Task
-from .schedules import warn_never_runs
+from .schedules import refuse_pace
 
 ENVIRONMENT = "HUSTINGS_TASKS"
 """Tells runners which modules to import before anything else, with commas in between."""
@@ -47,18 +46,20 @@ def check_modules(value: object) -> tuple[str, ...]:
 def import_tasks(modules: Sequence[str]) -> dict[str, str]:
     """Imports the modules; every task they hold or have imported, as name and reference.
 
-    Raises ``ConfigError`` for a module that fails, or that leads to no task.
+    Raises ``ConfigError`` for a module that fails or leads to no task, and for two functions of
+    one name.
     """
     found: dict[str, str] = {}
+    functions: dict[str, object] = {}
     for name in modules:
         for task, reference in _tasks_behind(name):
-            known = found.setdefault(task, reference)
-            if known != reference:
-                warn(
-                    f"--tasks {name}: the name {task!r} means {known} and {reference}; the last "
-                    "one is run: give one of them another name"
+            is_other = functions.setdefault(task.name, task._function) != task._function
+            if is_other and found[task.name] != reference:
+                raise ConfigError(
+                    f"--tasks {name}: the name {task.name!r} means {found[task.name]} and "
+                    f"{reference}; give one of them another name="
                 )
-                found[task] = reference
+            found[task.name] = reference
     return found
 
 
@@ -86,15 +87,15 @@ def declare_schedules(node: _core.Node, functions: Mapping[str, str], allow_pick
             node.declare(name, own, encode_call(own, (), {}), options, pace)
 
 
-def warn_of_undeclared(modules: Sequence[str]) -> None:
-    """Warns of the script's periodic tasks, unless the nodes import the script by these modules."""
+def refuse_undeclared(modules: Sequence[str]) -> None:
+    """Refuses the script's periodic tasks, unless the nodes import the script by these modules."""
     main = sys.modules.get("__main__")
     file = getattr(main, "__file__", None)
     if main is None or (modules and file and Path(file).stem in {*modules, *sys.modules}):
         return
     for value in list(vars(main).values()):
         if _is_a(value, Task) and value.pace is not None and value.__module__ == "__main__":
-            warn_never_runs(value.name)
+            refuse_pace(value.name)
 
 
 def register(
@@ -131,10 +132,10 @@ def _files_of(modules: Iterable[str]) -> list[str]:
 def imported_tasks() -> dict[str, str]:
     """Return name and reference of the tasks in all modules that this process has imported."""
     modules = [x for x in list(sys.modules.values()) if type(x) is ModuleType and not _is_ours(x)]
-    return dict(pair for module in modules for pair in _tasks_in(module))
+    return {task.name: reference for module in modules for task, reference in _tasks_in(module)}
 
 
-def _tasks_behind(name: str) -> list[tuple[str, str]]:
+def _tasks_behind(name: str) -> list[tuple[Task[..., Any], str]]:
     before = set(sys.modules)
     module = _import(name)
     # Also what it imports by name at run time, as frameworks do that look for tasks themselves.
@@ -211,10 +212,10 @@ def _is_ours(module: ModuleType) -> bool:
     return module.__name__.partition(".")[0] == "hustings"
 
 
-def _tasks_in(module: ModuleType) -> Iterator[tuple[str, str]]:
+def _tasks_in(module: ModuleType) -> Iterator[tuple[Task[..., Any], str]]:
     for attribute, value in list(vars(module).items()):
         if _is_a(value, Task):
-            yield value.name, value.reference() or f"{module.__name__}:{attribute}"
+            yield value, value.reference() or f"{module.__name__}:{attribute}"
 
 
 def _is_a(value: object, kind: type) -> bool:

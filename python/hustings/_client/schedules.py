@@ -7,10 +7,9 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from .._base.durations import MAX_S, Duration, as_seconds, show
-from .._base.warning import warn
 from ..errors import ConfigError, did_you_mean
 
 if TYPE_CHECKING:
@@ -74,9 +73,9 @@ def take_pace(options: dict[str, Any]) -> Pace | None:
     return Pace(**given) if given else None
 
 
-def warn_never_runs(name: str) -> None:
-    """Warn of a periodic task of a script, which no node of its local cluster imports."""
-    warn(
+def refuse_pace(name: str) -> NoReturn:
+    """Refuse a periodic task that no node imports, since it would never run."""
+    raise ConfigError(
         f"task {name!r} has every= or cron=, which only counts in a module that the nodes import: "
         "move it to one and give Node or Cluster.local(tasks=[...]), or call "
         "cluster.schedule(...) instead"

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.tracing import current
-from .._base.warning import warn
 from .._inspect.digests.hashing import hash_of, utf8
 from .._serialization.calls import Series, are_passive, digest_of
 from .._serialization.codec import encode_value
@@ -365,7 +364,8 @@ class BaseCluster:
                 ``"never"``.
             overlap: What becomes of a run while the last one is not over: it is left out
                 (``"skip"``), both run (``"allow"``), or the last one is cancelled (``"replace"``).
-            name: Its name in the cluster; by default the task's. One of the same name is replaced.
+            name: Its name in the cluster; by default the task's. One of the same name is replaced,
+                but without ``name`` only if it has the same arguments.
             **kwargs: Arguments of ``fn`` by name.
 
         Raises:
@@ -381,21 +381,21 @@ class BaseCluster:
         digest = digest_of(None, None, args, kwargs)
         if name is None:
             name = call.name
-            self._warn_of_replacing(name, digest, has_arguments=bool(args or kwargs))
+            self._refuse_replacing(name, digest, has_arguments=bool(args or kwargs))
         Bound(self, call).schedule(call, args, kwargs, pace.to_json(name), digest)
         rows = self._client.schedules(name=name)
         return find_schedule([build_schedule(self._client, row) for row in rows], name)
 
-    def _warn_of_replacing(self, name: str, digest: bytes, *, has_arguments: bool) -> None:
+    def _refuse_replacing(self, name: str, digest: bytes, *, has_arguments: bool) -> None:
         for known in self._client.schedules(name=name):
             # Those that code declares have no arguments. Those of earlier releases have no digest.
             is_other = (
                 has_arguments if known["declared"] else known["call_digest"] not in (b"", digest)
             )
             if known["name"] == name and is_other:
-                warn(
-                    f"schedule {name!r} exists with other arguments, and is replaced; to keep "
-                    "both, give each a name="
+                raise ConfigError(
+                    f"schedule {name!r} exists with other arguments. To add this one, give it "
+                    f"another name=; to replace the first, give name={name!r}"
                 )
 
     def schedules(self) -> list[Schedule]:

@@ -24,7 +24,7 @@ from .._base.texts import check_texts
 from .._base.warning import warn
 from .._client import current, interrupts, parent, retries, script_end, selection
 from .._client.option_types import CallOptions, Unpack
-from .._client.registry import check_modules, warn_of_undeclared
+from .._client.registry import check_modules, refuse_undeclared
 from .._client.stream import Stream
 from .._client.submission import BaseCluster
 from .._local.arguments import (
@@ -307,7 +307,11 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
             _deployment=nodes,
             _given_name=client,
         )
-        warn_of_undeclared(shared.tasks)
+        try:
+            refuse_undeclared(shared.tasks)  # only now, since those modules may import the script
+        except ConfigError:
+            made.close()
+            raise
         if config.faults is not None:
             made.fail_randomly(config.faults)
         return made

@@ -28,7 +28,7 @@ from .._client.interrupts import is_clean_exit
 from .._client.kept_tasks import KeptTasks
 from .._client.registered import Registration
 from .._client.registry import check_modules, declare_schedules, import_tasks, register
-from .._client.schedules import warn_never_runs
+from .._client.schedules import refuse_pace
 from .._local import release
 from .._local.arguments import (
     MAX_VOTERS,
@@ -363,7 +363,7 @@ class Node(TaskMethods, FixedSettings):
 
     def _register_task(self, made: Task[..., Any]) -> None:
         if made.pace is not None:
-            warn_never_runs(made.name)
+            refuse_pace(made.name)
         # Its decorator still runs, so the module does not hold the task yet: register by value or
         # by its place.
         module, qualname = made._function.__module__, made._function.__qualname__

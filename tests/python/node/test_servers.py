@@ -116,6 +116,6 @@ def test_a_kill_in_the_middle_of_a_write_is_no_failure_of_the_node(tmp_path):
     assert [life.failure for life in lives if life.failure] == []
 
 
-def test_a_period_that_no_node_declares_is_reported():
-    with pytest.warns(hs.HustingsWarning, match="every= or cron="):
+def test_a_period_that_no_node_declares_is_refused():
+    with pytest.raises(hs.ConfigError, match="every= or cron="):
         hs.Node("a", slots=0).task(name="tick", every="2s")(lambda: None)

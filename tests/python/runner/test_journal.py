@@ -518,22 +518,26 @@ def test_a_run_knows_its_time(inline):
     assert ran == [first, first + timedelta(days=1), None]
 
 
-def test_a_schedule_that_replaces_one_with_other_arguments_warns(inline):
+def test_a_schedule_that_replaces_one_with_other_arguments_needs_a_name(inline):
     inline.schedule(note, "north", every="1h")
     inline.schedule(note, "north", every="2h")
     inline.schedule(note, "south", every="1h", name="south")
-    with pytest.warns(HustingsWarning, match="other arguments"):
+    with pytest.raises(hs.ConfigError, match="other arguments"):
         inline.schedule(note, "south", every="1h")
+    assert sorted(x.every for x in inline.schedules()) == [3600, 7200]
+    inline.schedule(note, "south", every="3h", name=f"{__name__}.note")
+    assert sorted(x.every for x in inline.schedules()) == [3600, 10800]
 
 
-def test_a_periodic_task_of_a_script_warns(monkeypatch):
+def test_a_periodic_task_of_a_script_is_refused(monkeypatch):
     def report(): ...
 
     report.__module__ = "__main__"
     monkeypatch.setattr(sys.modules["__main__"], "report", hs.task(every=60)(report), raising=False)
-    with pytest.warns(HustingsWarning, match="only counts in a module"):
-        cluster = hs.Cluster.local(1)
-    with cluster, pytest.warns(HustingsWarning, match="only counts in a module"):
+    with pytest.raises(hs.ConfigError, match="only counts in a module"):
+        hs.Cluster.local(1)
+    monkeypatch.undo()
+    with hs.Cluster.local(1), pytest.raises(hs.ConfigError, match="only counts in a module"):
         hs.task(every=60)(report)
 
 

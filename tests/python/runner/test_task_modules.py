@@ -80,20 +80,20 @@ if __name__ == "__main__":
     assert "could not be loaded" in done.stderr
 
 
-def test_what_a_name_means_is_said_where_two_tasks_have_it(app: Path) -> None:
+def test_two_functions_of_one_name_are_refused(app: Path) -> None:
     (app / "post.py").write_text("import hustings as hs\n@hs.task(name='orders')\ndef f(): ...\n")
+    (app / "later.py").write_text("from post import f\nlater = f.options(delay=5)\n")
     done = run_script(
         """
-import sys, warnings; sys.path.insert(0, sys.argv[1])
+import sys; sys.path.insert(0, sys.argv[1])
 from hustings._client.registry import import_tasks
-with warnings.catch_warnings(record=True) as caught:
-    warnings.simplefilter("always")
-    print(import_tasks(["worker", "post"]), caught[0].message)
+print(list(import_tasks(["post", "later"])))
+import_tasks(["worker", "post"])
 """,
         str(app),
     )
-    assert "{'orders': 'post:f'}" in done.stdout, done.stderr
-    assert "'orders' means shop.tasks:orders and post:f" in done.stdout
+    assert done.stdout == "['orders']\n", done.stderr
+    assert "'orders' means shop.tasks:orders and post:f" in done.stderr
 
 
 @pytest.mark.slow
