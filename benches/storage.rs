@@ -39,7 +39,7 @@ fn entry(index: u64, tasks: usize) -> Entry {
             ..TaskSpec::new(
                 TaskId(u128::from(index) << 32 | i as u128),
                 SessionId(1),
-                FunctionRef { name: "app.tasks.nothing".into(), hash: FunctionHash(1) },
+                FunctionRef::new("app.tasks.nothing".into(), FunctionHash(1)),
             )
         })
     };

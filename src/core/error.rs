@@ -65,7 +65,9 @@ pub enum Error {
         problem: String,
     },
     /// The id exists with other content.
-    #[error("task {task} already exists with another function or payload; choose another id")]
+    #[error(
+        "task {task} already exists with other arguments or code, also in your modules; choose another id"
+    )]
     TaskIdConflict { task: String },
     #[error("task_id: {problem}")]
     InvalidTaskId { problem: String },

@@ -331,13 +331,6 @@ impl Diagnosis {
     }
 }
 
-/// How a submission differs from the task whose outcome it gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Difference {
-    Arguments,
-    Modules,
-}
-
 /// One consequence of applying a log entry, returned by `ClusterState::apply`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
@@ -352,7 +345,6 @@ pub enum Change {
         asked: TaskId,
         /// The existing task: the same one, or the holder of the key.
         existing: TaskId,
-        difference: Option<Difference>,
         /// Bytes counted against the limits for this submission.
         bytes: u64,
     },

@@ -104,6 +104,10 @@ impl Registry {
         self.own_options.get(name)
     }
 
+    pub(crate) fn declared_names(&self) -> impl Iterator<Item = &String> {
+        self.own_options.keys()
+    }
+
     pub fn own_options(&self, name: &str) -> Declaration {
         self.own_options.get(name).cloned().unwrap_or_default()
     }

@@ -78,6 +78,12 @@ impl<'py> Attempt<'py> {
             spec.workflow,
         ))?;
         info.setattr(intern!(py, "name"), &spec.function.name)?;
+        if spec.has_stored_rules {
+            info.setattr(intern!(py, "has_stored_rules"), true)?;
+        }
+        if !spec.function.parameters.is_empty() {
+            info.setattr(intern!(py, "parameters"), &spec.function.parameters)?;
+        }
         if let Some(dedup_key) = &spec.dedup_key {
             info.setattr(intern!(py, "key"), &dedup_key.key)?;
         }
@@ -121,6 +127,7 @@ impl<'py> Attempt<'py> {
             info.setattr(intern!(py, "cleanup_of"), lineage.cancelled.map(|id| id.to_string()))?;
             let is_replay = lineage.has_suspended || lineage.journal != spec.id;
             info.setattr(intern!(py, "is_replay"), is_replay)?;
+            info.setattr(intern!(py, "is_forced"), lineage.is_forced)?;
             info.setattr(intern!(py, "scheduled_for_ms"), lineage.scheduled_for_ms)?;
         }
         Ok(Attempt { payload, info })

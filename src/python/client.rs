@@ -129,7 +129,7 @@ fn failed_filter(given: &Dict<'_>) -> PyResult<FailedFilter> {
 }
 
 /// A failed task, the task that runs it again, and the other fields of `Retried`.
-type RetriedTask = (Option<String>, Option<String>, String, Vec<String>, u32, Vec<String>);
+type RetriedTask = (Option<String>, Option<String>, String, Vec<String>);
 
 /// A connection to a cluster. Follows the leader, reconnects, and sends or follows tasks again after a failure.
 #[pyclass(frozen, weakref, module = "hustings._core")]
@@ -554,8 +554,6 @@ impl Client {
                 words::task_text(&one.task_id),
                 words::task_text(&one.new_id),
                 one.refused,
-                one.repeated_steps,
-                one.repeated_count,
                 one.other_options,
             )
         };

@@ -187,9 +187,6 @@ impl Future {
         self.home.client.note_read(&self.handle);
         self.home.report_cache(py)?;
         self.decoded.get_or_try_init(py, || {
-            if let Some(text) = self.handle.take_warning() {
-                errors::warn(py, &text)?;
-            }
             let decoded = outcome::decode(py, self.handle.task(), settled, self.home.allow_pickle)?;
             if let Decoded::Raised(error) = &decoded
                 && let Some(retry) = self.handle.retry()

@@ -96,7 +96,7 @@ pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
 /// Changes what must be changed. Returns the leader's term and the time of its log.
 async fn look(leader: &Place, is_over: bool) -> Option<(Term, u64)> {
     let state = leader.consensus.as_ref()?.state();
-    let work = || FunctionRef { name: "work".to_owned(), hash: FunctionHash(0) };
+    let work = || FunctionRef::new("work".to_owned(), FunctionHash(0));
     for wanted in SCHEDULES {
         let is_known = state.lock().schedules().contains_key(wanted.0);
         let change = match is_known {

@@ -189,7 +189,7 @@ pub fn task(
 ) -> Arc<TaskSpec> {
     let length = 1 + chance.below(MAX_ARGUMENTS);
     let payload: Vec<u8> = (0..length).map(|_| chance.draw() as u8).collect();
-    let function = FunctionRef { name: "work".to_owned(), hash: FunctionHash(0) };
+    let function = FunctionRef::new("work".to_owned(), FunctionHash(0));
     Arc::new(TaskSpec {
         payload: payload.into(),
         idempotent: length.is_multiple_of(IDEMPOTENT),

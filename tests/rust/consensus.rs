@@ -215,11 +215,7 @@ struct TestNode {
 
 /// A task that waits for ever and only marks a place in the log.
 fn task(id: u128) -> TaskSpec {
-    TaskSpec::new(
-        TaskId(id),
-        SessionId(1),
-        FunctionRef { name: "mark".into(), hash: FunctionHash(1) },
-    )
+    TaskSpec::new(TaskId(id), SessionId(1), FunctionRef::new("mark".into(), FunctionHash(1)))
 }
 
 /// All leaders by term. No term may have two.

@@ -65,7 +65,7 @@ fn entry(tasks: usize) {
         state.apply(index, &batch);
         index
     };
-    let function = FunctionRef { name: "app.tasks.nothing".into(), hash: FunctionHash(1) };
+    let function = FunctionRef::new("app.tasks.nothing".into(), FunctionHash(1));
     for first in (0..tasks).step_by(PER_ENTRY) {
         let ids: Vec<TaskId> = (first..first + PER_ENTRY).map(|i| TaskId(i as u128 + 1)).collect();
         let submit = |id: &TaskId| Command::Submit {

@@ -44,6 +44,8 @@ class Assignment:
     concurrency: int = 0
     is_workflow: bool = False
     name: str = ""
+    has_stored_rules: bool = False  # it continues work from feature level 19 or below
+    parameters: str = ""  # the names of the function's parameters, as the sender has them
     key: str | None = None
     traceparent: str | None = None
     shared: list[Any] | None = None  # the buffers of its shared parts
@@ -59,6 +61,7 @@ class Assignment:
     journal_id: str | None = None
     cleanup_of: str | None = None
     is_replay: bool = False
+    is_forced: bool = False
     scheduled_for_ms: int = 0
 
 

@@ -20,17 +20,13 @@ impl<F: Future> Session<F> {
         let Some(task) = TaskId::from_bytes(&diagnosis.task_id) else { return };
         let is_awaited = self.table.with_joined(task).any(|entry| entry.future.is_awaited());
         match (diagnosis.kind(), diagnosis.text) {
-            (DiagnosisKind::OtherCall, text) => {
-                let future = self.future(task).cloned();
-                self.output.extend(future.map(|future| Effect::Warn(Some(future), text)));
-            }
             (DiagnosisKind::Deadlock, problem) if is_awaited => {
                 self.settle(task, Settled::Failed(Error::Deadlock { problem }));
             }
             (DiagnosisKind::Stalled, text) if is_awaited || self.is_waiting() => {
                 self.warn_once(task, text)
             }
-            (DiagnosisKind::CacheFull, text) => self.output.push_back(Effect::Warn(None, text)),
+            (DiagnosisKind::CacheFull, text) => self.output.push_back(Effect::Warn(text)),
             (DiagnosisKind::ComputedAgain, text) => self.note_miss(text),
             (DiagnosisKind::Retried, retry) => {
                 let futures = self.table.with_joined(task).map(|entry| entry.future.clone());
@@ -51,7 +47,7 @@ impl<F: Future> Session<F> {
             return;
         }
         if given.iter().all(|(_, earlier)| *earlier != text) {
-            output.push_back(Effect::Warn(None, text.clone()));
+            output.push_back(Effect::Warn(text.clone()));
         }
         given.push_back((task, text));
     }

@@ -97,8 +97,7 @@ pub enum Effect<F> {
     Progress(Arc<F>, Progress),
     /// The task has failed, and this is the id of its latest retry.
     Retried(Arc<F>, String),
-    /// Warn the program: when it reads this future, or else now.
-    Warn(Option<Arc<F>>, String),
+    Warn(String),
     /// Let the program take its [`CacheNotes`](super::CacheNotes) now.
     ExplainMisses,
     Settle(Arc<F>, Settled),

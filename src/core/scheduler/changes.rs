@@ -1,6 +1,5 @@
 //! What the leader does after an entry is committed. The log has already decided; this code only follows.
 
-use super::explain::other_call;
 use super::queue::Place;
 use super::{Scheduler, Step};
 use crate::ids::{NodeId, TaskId};
@@ -17,13 +16,10 @@ impl Scheduler {
         self.pending.limited.follow_starts(step, &change);
         match change {
             Change::Submitted { spec } => self.on_accepted(step, &spec),
-            Change::Joined { session, task, asked, existing, bytes, difference } => {
+            Change::Joined { session, task, asked, existing, bytes } => {
                 self.proposals.end_submission(session, bytes);
                 if existing != task {
                     self.withdraw(task);
-                }
-                if let Some(difference) = difference {
-                    step.out.tell_client(session, other_call(asked, difference));
                 }
                 self.on_joined(step, session, asked, existing);
             }

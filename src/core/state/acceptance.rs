@@ -10,7 +10,7 @@ use super::history::{Step, StepKind};
 use super::journal::Replay;
 use super::journal_command::Key;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
-use crate::messages::{Change, Difference, Refusal};
+use crate::messages::{Change, Refusal};
 use crate::task::Input;
 use crate::values::table::Use;
 use std::sync::Arc;
@@ -73,8 +73,7 @@ impl ClusterState {
                 self.counters.duplicates += 1;
                 self.record_child(spec, fingerprint, existing);
                 let bytes = spec_bytes(spec);
-                let difference = self.difference(spec, fingerprint, existing);
-                out.push(Change::Joined { session, task, asked, existing, bytes, difference });
+                out.push(Change::Joined { session, task, asked, existing, bytes });
                 // If the submission joined another task, the leader itself frees the reserved slot.
                 return self.give_back(task, to.filter(|_| existing == task), out);
             }
@@ -139,30 +138,6 @@ impl ClusterState {
             (Met::Nothing, Some(dedup_key)) => self.meet_key(spec, dedup_key, fingerprint, out),
             (met, _) => met,
         }
-    }
-
-    /// How a submission differs from the task whose outcome it gets.
-    fn difference(
-        &self,
-        spec: &TaskSpec,
-        fingerprint: u64,
-        existing: TaskId,
-    ) -> Option<Difference> {
-        let live = self.live.get(&existing);
-        if existing != spec.id {
-            // Only some calls have a digest, so equal calls may have different fingerprints.
-            let arguments = |spec| fingerprint_as(spec, FunctionHash(0));
-            let holder =
-                live.filter(|live| spec.dedup_key.is_some() && live.fingerprint != fingerprint)?;
-            // A client sends a large argument as a shared part when it comes again.
-            let is_comparable = holder.spec.shared.len() == spec.shared.len();
-            return (is_comparable && arguments(&holder.spec) != arguments(spec))
-                .then_some(Difference::Arguments);
-        }
-        let done = || self.done(existing).map(|done| done.code_version);
-        let (then, now) =
-            (live.map(|live| live.spec.code_version()).or_else(done)?, spec.code_version());
-        (then != now && then != 0 && now != 0).then_some(Difference::Modules)
     }
 
     fn refuse(&self, spec: &TaskSpec, refusal: Refusal, to: Option<NodeId>, out: &mut Vec<Change>) {
@@ -234,7 +209,7 @@ impl ClusterState {
         };
         let is_same =
             |known: u64| known == fingerprint || was_same(known) || self.was_bound(spec, known);
-        let conflicts = known.is_some_and(|known| !is_same(known));
+        let conflicts = known.is_some_and(|known| !is_same(known) || self.has_other_code(spec));
         self.counters.duplicates += u64::from(conflicts);
         match known {
             Some(_) if conflicts => Met::Refused(Refusal::Conflict),
@@ -248,10 +223,17 @@ impl ClusterState {
         }
     }
 
+    /// True if the client's modules were edited since the task of this id was submitted.
+    fn has_other_code(&self, spec: &TaskSpec) -> bool {
+        let live = self.live.get(&spec.id).map(|live| live.spec.code_version());
+        let then = live.or_else(|| Some(self.done(spec.id)?.code_version)).unwrap_or(0);
+        !spec.has_stored_rules && ![0, then].contains(&spec.code_version()) && then != 0
+    }
+
     /// Compares with a fingerprint of storage format 5. That format stored the hash of the function behind a name.
     /// Clients may submit tasks again that they first submitted before the upgrade.
     fn was_bound(&self, spec: &TaskSpec, known: u64) -> bool {
-        let FunctionRef { name, hash } = &*spec.function;
+        let FunctionRef { name, hash, .. } = &*spec.function;
         let mut alike = self.functions.values().filter(|function| function.name == *name);
         *hash == FunctionHash(0) && alike.any(|then| fingerprint_as(spec, then.hash) == known)
     }
@@ -282,6 +264,10 @@ impl ClusterState {
             };
         }
         let waiting = self.dependents(holder).find(|task| self.has_same_key(*task, holder));
+        // The arguments of a next round are its state, so they may differ.
+        let any = DedupKey { on_duplicate: OnDuplicate::Join, ..dedup_key.clone() };
+        let joins_any = is_next_round && dedup_key.on_duplicate == OnDuplicate::JoinEqual;
+        let dedup_key = if joins_any { &any } else { dedup_key };
         match waiting.map(|next| self.meet_holder(spec, (dedup_key, next), fingerprint, out)) {
             None | Some(Met::Nothing) => Met::After(holder),
             Some(met) => met,
@@ -323,17 +309,36 @@ impl ClusterState {
         fingerprint: u64,
         out: &mut Vec<Change>,
     ) -> Met {
+        let level = self.level();
         let Some(live) = self.live.get_mut(&holder) else { return Met::Nothing };
+        // Only some calls have a digest, so equal calls may have different fingerprints.
+        let by_payload = |spec: &TaskSpec| fingerprint_as(spec, spec.compared_function());
+        let may_join = || {
+            spec.has_stored_rules
+                || spec.lineage().scheduled_for_ms > 0
+                || has_fingerprint(spec, live.fingerprint, level)
+                || by_payload(spec) == by_payload(&live.spec)
+        };
         let same_function = live.spec.function.name == spec.function.name;
         match dedup_key.on_duplicate {
-            OnDuplicate::Join if !same_function => Met::Refused(Refusal::Duplicate {
+            OnDuplicate::Join | OnDuplicate::JoinEqual if !same_function => {
+                Met::Refused(Refusal::Duplicate {
+                    existing: holder,
+                    detail: format!(
+                        "key {:?} is held by a task of another function, {:?}, which cannot be joined",
+                        dedup_key.key, live.spec.function.name
+                    ),
+                })
+            }
+            OnDuplicate::JoinEqual if !may_join() => Met::Refused(Refusal::Duplicate {
                 existing: holder,
                 detail: format!(
-                    "key {:?} is held by a task of another function, {:?}, which cannot be joined",
-                    dedup_key.key, live.spec.function.name
+                    "key {:?} is held by task {holder}, which has other arguments or code. Submit this call \
+                     when that task has ended, or give on_duplicate=\"replace\" or \"join\"",
+                    dedup_key.key
                 ),
             }),
-            OnDuplicate::Join if live.joined.len() >= MAX_JOINED => {
+            OnDuplicate::Join | OnDuplicate::JoinEqual if live.joined.len() >= MAX_JOINED => {
                 Met::Refused(Refusal::QueueFull {
                     detail: format!(
                         "{MAX_JOINED} submissions joined the task of key {:?}",
@@ -342,7 +347,7 @@ impl ClusterState {
                     retry_after: JOIN_LATER,
                 })
             }
-            OnDuplicate::Join => {
+            OnDuplicate::Join | OnDuplicate::JoinEqual => {
                 live.joined.push(spec.id);
                 self.retention.join(spec.id, holder, fingerprint);
                 Met::Task(holder)

@@ -24,6 +24,7 @@ use crate::proto as pb;
 use crate::shared_map::SharedMap;
 use crate::sorted::set_membership;
 use crate::state::replay_rules::ReplayRule;
+use crate::task::Declaration;
 use crate::values::ValueStatus;
 use crate::values::table::{Use, ValueTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -68,6 +69,8 @@ pub struct ClusterState {
     /// The function behind each name. Hash 0 means the function that nodes registered; otherwise the first function
     /// that a client sent under the name.
     pub(super) newest: BTreeMap<String, FunctionHash>,
+    /// The options of the registered functions that have any.
+    pub(super) declarations: BTreeMap<String, Declaration>,
     pub(super) members: BTreeMap<NodeId, Member>,
     pub(super) counters: Counters,
     pub(super) rules: Option<Rules>,
@@ -254,6 +257,10 @@ impl ClusterState {
         self.newest.get(name).copied()
     }
 
+    pub(crate) fn declarations(&self) -> &BTreeMap<String, Declaration> {
+        &self.declarations
+    }
+
     /// Known function names, sorted.
     pub fn function_names(&self) -> impl Iterator<Item = &str> {
         self.newest.keys().map(String::as_str)
@@ -411,6 +418,11 @@ impl ClusterState {
             }
             Command::Offer(names) => {
                 self.newest.extend(names.iter().map(|name| (name.clone(), FunctionHash(0))));
+            }
+            Command::Declare(all) => {
+                self.declarations.extend(all.iter().cloned());
+                let default = Declaration::default();
+                self.declarations.retain(|_, own| *own != default);
             }
             Command::Forget(functions) => {
                 functions.iter().for_each(|function| self.forget(*function));

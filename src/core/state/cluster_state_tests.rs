@@ -14,7 +14,7 @@ pub(crate) const A: NodeId = NodeId(1);
 pub(crate) const B: NodeId = NodeId(2);
 
 pub(crate) fn spec(id: u128, retries: u32) -> Arc<TaskSpec> {
-    let function = FunctionRef { name: "f".into(), hash: FunctionHash(1) };
+    let function = FunctionRef::new("f".into(), FunctionHash(1));
     Arc::new(TaskSpec {
         payload: Bytes::from_static(b"[]"),
         retries,

@@ -7,6 +7,7 @@ use super::schedules::{Fire, Schedule};
 use crate::ids::{BlobRef, FencingToken, FunctionHash, NodeId, SessionId, TaskId};
 use crate::leadership::LeaseRecord;
 use crate::load::Position;
+use crate::task::Declaration;
 pub(crate) use crate::task::DedupKey;
 pub use crate::task::{
     Codec, Failure, FunctionRef, OnDuplicate, Outcome, Payload, Report, TaskSpec, Timing,
@@ -138,6 +139,8 @@ pub enum Command {
     },
     /// Names of functions that nodes registered. Tasks that name them are accepted even while those nodes are away.
     Offer(Vec<String>),
+    /// The options that registered functions declare, by their names.
+    Declare(Vec<(String, Declaration)>),
     /// Removes functions of clients that no task refers to.
     Forget(Vec<FunctionHash>),
     /// Adds or changes a schedule.
@@ -193,6 +196,10 @@ impl Command {
             Command::AssignAfter { after, .. } => after.len() * 16 + 48,
             Command::EvictCached(keys) => keys.len() * 16 + 8,
             Command::Forget(functions) => functions.len() * 16 + 8,
+            Command::Declare(all) => all
+                .iter()
+                .map(|(name, own)| name.len() + super::active::spec_bytes(&own.0) as usize)
+                .sum(),
             Command::Offer(names) | Command::RequestNodes(NodeRequests { names, .. }) => {
                 names.iter().map(|name| name.len() + 8).sum::<usize>() + 8
             }
@@ -386,7 +393,7 @@ impl Function {
     }
 
     pub fn to_ref(&self) -> FunctionRef {
-        FunctionRef { name: self.name.clone(), hash: self.hash }
+        FunctionRef::new(self.name.clone(), self.hash)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::load::Position;
 use crate::messages::Finished;
 use crate::proto::{self as pb, Message};
 use crate::task::repeats::{LastTask, TASK, encode_field, key_of, take_field};
-use crate::task::{Ended, id_bytes, task_id};
+use crate::task::{CALLS_LEVEL, Declaration, Ended, id_bytes, task_id};
 use crate::values::capacity::Capacity;
 use bytes::{BufMut, Bytes};
 
@@ -29,6 +29,8 @@ impl Batch {
     pub fn level(&self) -> u32 {
         let level = |command: &Command| match command {
             Command::Raise { level } => *level,
+            Command::Declare(_) => CALLS_LEVEL,
+            Command::Submit { spec, .. } if !spec.has_stored_rules => CALLS_LEVEL,
             _ => OLDEST_LEVEL,
         };
         self.commands.iter().map(level).fold(OLDEST_LEVEL, u32::max)
@@ -92,6 +94,18 @@ impl Batch {
     }
 }
 
+pub(super) fn declarations_to_proto<'a>(
+    all: impl Iterator<Item = (&'a String, &'a Declaration)>,
+) -> Vec<pb::Registered> {
+    all.map(|(name, own)| own.to_proto(name.clone(), Bytes::new())).collect()
+}
+
+pub(super) fn declarations_from_proto<C: FromIterator<(String, Declaration)>>(
+    all: Vec<pb::Registered>,
+) -> Result<C, String> {
+    all.into_iter().map(|it| Ok((it.name.clone(), Declaration::from_proto(it)?))).collect()
+}
+
 // The keys of `Batch.commands` and of `Command.submit`.
 const COMMAND_KEY: u8 = key_of(2);
 const SUBMIT_KEY: u8 = key_of(1);
@@ -138,6 +152,9 @@ oneof! {
         Command::Remove { node } => Case::Remove(pb::Remove { node: node.0, expelled: false }),
         Command::Expel { node } => Case::Remove(pb::Remove { node: node.0, expelled: true }),
         Command::Offer(names) => Case::Offer(pb::Offer { names: names.clone(), note: None }),
+        Command::Declare(all) => {
+            Case::Declare(pb::Declare { functions: declarations_to_proto(all.iter().map(|(name, own)| (name, own))) })
+        }
         Command::Note(note) => Case::Offer(pb::Offer { names: Vec::new(), note: note.write() }),
         Command::Forget(functions) => Case::Forget(pb::Forget { functions: functions.write() }),
     }
@@ -171,6 +188,7 @@ oneof! {
         Case::Remove(it) => Command::Remove { node: NodeId(it.node) },
         Case::Offer(pb::Offer { note: Some(note), .. }) => Command::Note(read!(note, note, keep)),
         Case::Offer(it) => Command::Offer(it.names),
+        Case::Declare(it) => Command::Declare(declarations_from_proto(it.functions)?),
         Case::Forget(it) => Command::Forget(read!(functions, it.functions, keep)),
     }
 }

@@ -110,7 +110,7 @@ mod tests {
     }
 
     fn submission(call: u128) -> Arc<TaskSpec> {
-        let function = FunctionRef { name: "f".into(), hash: FunctionHash(0) };
+        let function = FunctionRef::new("f".into(), FunctionHash(0));
         let given_id = Some(Box::new(GivenId { call, renew: true, ..GivenId::default() }));
         Arc::new(TaskSpec { given_id, ..TaskSpec::new(ID, SessionId::default(), function) })
     }

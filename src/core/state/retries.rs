@@ -7,7 +7,7 @@
 
 use super::ClusterState;
 use super::failures::FailedTask;
-use super::journal_command::{EntryState, Key};
+use super::journal_command::Key;
 use super::renewal::derived_id;
 use super::retention::End;
 use crate::ids::{SessionId, TaskId};
@@ -47,15 +47,16 @@ enum AncestorRetry {
 
 const NO_ARGUMENTS: &str = "its arguments are not kept (keep_arguments, limits.argument_bytes); \
                             submit it again from its script";
-const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes; without \
-                          resume it begins with its first step";
+const NO_JOURNAL: &str = "it cannot resume: its journal went to its cleanup, or exceeded limits.journal_bytes. With \
+                          --from-start (from_start=True) it repeats all its steps";
 const COMPENSATED: &str = "it cannot resume: it, its parent or its child made calls after the failure, which may have \
-                           undone earlier steps; `hustings show` lists them. Only if they had no lasting effect, as \
-                           with an alert but not with a refund, a fallback or a next round, add --force (force=True): \
-                           the run then forgets them. Without resume it begins with its first step";
-const NOT_IN_HANDLERS: &str = "it cannot resume, also not by force: it, its parent or its child made calls after the \
-                               failure that were not in the handlers of that one failure, or failed below feature \
-                               level 16; without resume it begins with its first step";
+                           undone earlier steps; `hustings show` lists them. With --from-start (from_start=True) it \
+                           repeats all its steps. Only if those calls had no lasting effect, as with an alert but not \
+                           with a refund, a fallback or a next round, add --force (force=True): the run then forgets \
+                           them";
+const NOT_IN_HANDLERS: &str = "it cannot resume, also not with --force: it, its parent or its child made calls after \
+                               the failure that were not in the handlers of that one failure, or failed below feature \
+                               level 16. With --from-start (from_start=True) it repeats all its steps";
 const HANDLED: &str = "its workflow has seen this failure and has continued, perhaps with a refund or with another \
                        call in its place; add --force (force=True) to run it all the same";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";
@@ -167,19 +168,6 @@ impl ClusterState {
         ancestors.take(self.failures.len()).any(|it| self.is_handled(it) || has_compensated(it))
     }
 
-    /// The names of the finished steps and children that a planned retry runs again, in their order.
-    pub fn repeated_steps(&self, retry: &TaskSpec) -> Vec<&str> {
-        let journal = self.journals.get(retry.journal()).filter(|_| retry.lineage().restarts);
-        let Some(journal) = journal else { return Vec::new() };
-        let mut finished = Vec::from_iter(journal.entries_from(Key(0)).filter(|entry| {
-            let child = journal.child(entry.key).and_then(|child| self.end_of(child));
-            (entry.position == 0 && matches!(entry.state, EntryState::Returned(_)))
-                || child == Some(End::Succeeded)
-        }));
-        finished.sort_by_key(|entry| entry.order);
-        finished.into_iter().map(|entry| entry.name.as_str()).collect()
-    }
-
     fn is_compensated(&self, spec: &TaskSpec, is_forced: bool) -> bool {
         let of_parent = spec.parent.as_ref().and_then(|parent| self.journals.get(parent.journal));
         let mut ahead = Vec::from_iter(self.journal_of(spec));
@@ -236,7 +224,7 @@ impl ClusterState {
         // Another run does not do the steps that this one has left, so joining it would only hide them.
         if let Some(key) = &mut dedup_key
             && spec.workflow
-            && key.on_duplicate == OnDuplicate::Join
+            && key.on_duplicate != OnDuplicate::Replace
         {
             key.on_duplicate = OnDuplicate::Reject;
         }

@@ -145,6 +145,7 @@ impl ClusterState {
             outline: self.outline.to_proto(),
             evicted_failures: self.failures.evictions.to_proto(),
             departed: self.departed.clone().into(),
+            declarations: super::messages::declarations_to_proto(self.declarations.iter()),
         }
     }
 
@@ -163,6 +164,7 @@ impl ClusterState {
             counters: Counters::from_proto(head.counters.unwrap_or_default())?,
             expelled: head.expelled.into_iter().map(NodeId).collect(),
             departed: head.departed.into(),
+            declarations: super::messages::declarations_from_proto(head.declarations)?,
             schedule_changes: head.schedule_changes,
             paused: head.paused.into_iter().collect(),
             node_requests: NodeRequests::from_proto(head.node_requests.unwrap_or_default())?,

@@ -12,6 +12,8 @@ const MAX_RETRIES: u32 = 1_000_000;
 const MAX_INPUTS: usize = 10_000;
 /// Longest duration that an option or a wait may have: 366 days.
 pub const MAX_TIME_MS: u64 = 366 * 24 * 3600 * 1000;
+/// The names of a function's parameters, together.
+const MAX_PARAMETER_BYTES: usize = 16_384;
 /// Shared buffers of one task.
 const MAX_PARTS: usize = 16_384;
 /// How far in the future the time in a task id may be: one day.
@@ -23,6 +25,9 @@ impl TaskSpec {
         let invalid = |text: String| (pb::Refusal::Invalid, text);
         check_age(self.id, now_ms).map_err(|text| (pb::Refusal::InvalidId, text))?;
         check_word("function_name", &self.function.name).map_err(invalid)?;
+        if self.function.parameters.len() > MAX_PARAMETER_BYTES {
+            return Err(invalid(format!("parameters: at most {MAX_PARAMETER_BYTES} bytes")));
+        }
         if self.codec == Codec::Pickle && !allow_pickle {
             return Err((pb::Refusal::Codec, PICKLE_REMEDY.to_owned()));
         }

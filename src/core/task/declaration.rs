@@ -1,6 +1,6 @@
 //! The options that a function declares, and how they combine with those of a call.
 
-use super::rows::{Inheritance, OnRetry, Row};
+use super::rows::Inheritance;
 use super::table::ROWS;
 use super::{Codec, DEFAULT_PRIORITY, FunctionRef, TaskSpec, id_bytes};
 use crate::ids::{FunctionHash, SessionId, TaskId};
@@ -58,7 +58,7 @@ pub struct Declaration(pub Arc<TaskSpec>);
 
 impl Default for Declaration {
     fn default() -> Self {
-        let function = FunctionRef { name: String::new(), hash: FunctionHash(0) };
+        let function = FunctionRef::new(String::new(), FunctionHash(0));
         let id = TaskId(u128::from_be_bytes(ANY_ID));
         Declaration(Arc::new(TaskSpec::new(id, SessionId::default(), function)))
     }
@@ -75,7 +75,7 @@ impl Declaration {
         let spec = TaskSpec::from_proto(pb::TaskSpec { task_id, codec, ..options })?;
         spec.limit.as_ref().map_or(Ok(()), |limit| limit.check())?;
         spec.retry_rules.as_ref().map_or(Ok(()), |rules| rules.check())?;
-        Ok(Declaration(Arc::new(spec)))
+        Ok(Declaration(Arc::new(TaskSpec { has_stored_rules: false, ..spec })))
     }
 
     pub fn from_proto(mut declared: pb::Registered) -> Result<Self, String> {
@@ -94,10 +94,9 @@ impl Declaration {
     /// For a function of this name and hash.
     pub fn to_proto(&self, name: String, hash: Bytes) -> pb::Registered {
         let spec = &self.0;
-        let is_more = |row: &Row| {
-            row.inheritance == Inheritance::Workflows && row.on_retry == OnRetry::Replaced
-        };
-        let has_more = spec.has_option(is_more) || spec.needs.is_some() || spec.timing.delay_ms > 0;
+        let has_more = spec.has_option(|row| row.inheritance == Inheritance::Calls)
+            || spec.needs.is_some()
+            || spec.priority != DEFAULT_PRIORITY;
         pb::Registered {
             name,
             hash,
@@ -128,10 +127,7 @@ impl Declaration {
     /// Fills in all options that a call does not set and inherits.
     pub(crate) fn fill(&self, call: &mut TaskSpec) {
         let (own, set) = (&self.0, call.explicit);
-        if !own.workflow {
-            return self.fill_up_to(Inheritance::Calls, call);
-        }
-        self.fill_up_to(Inheritance::Workflows, call);
+        self.fill_up_to(Inheritance::Calls, call);
         if let (None, Some(own)) = (&call.needs, &own.needs) {
             let mut needs = own.to_proto();
             needs.labels.retain(|_| !set.has("labels"));

@@ -16,7 +16,7 @@ use std::sync::Arc;
 record! {
     TaskSpec = pb::TaskSpec {
         task_id as id, codec, payload, retries, timeout_ms, backoff_ms, idempotent, in_thread,
-        keep_ms, drop_arguments, own_options, inputs, memory, parent, shared, limit, blob,
+        keep_ms, drop_arguments, inputs, memory, parent, shared, limit, blob,
         checksummed_result, lineage, plain_function_hash as plain_function, cache, reserves_outcome,
         workflow, concurrency, reduced_concurrency, is_coroutine, client, in_order
     }
@@ -24,6 +24,8 @@ record! {
         session_id: it.session.write(),
         function_name: it.function.name.write(),
         function_hash: it.function.hash.write(),
+        parameters: it.function.parameters.write(),
+        has_current_rules: !it.has_stored_rules,
         priority: (it.priority != DEFAULT_PRIORITY).then_some(it.priority.into()),
         retry_on: part(&it.retry_rules, |rules| rules.retry_on.clone()),
         no_retry_on: part(&it.retry_rules, |rules| rules.no_retry_on.clone()),
@@ -57,7 +59,9 @@ record! {
         function: Arc::new(FunctionRef {
             hash: read!(function_hash, it.function_hash, keep),
             name: it.function_name,
+            parameters: it.parameters,
         }),
+        has_stored_rules: !it.has_current_rules,
         priority: match it.priority {
             None => DEFAULT_PRIORITY,
             Some(priority) if priority <= 9 => priority as u8,
@@ -74,7 +78,7 @@ record! {
             deadline_ms: it.deadline_ms,
         },
         dedup_key: (!it.key.is_empty()).then(|| {
-            let on_duplicate = Convert::read(it.on_duplicate, keep).unwrap_or(OnDuplicate::Join);
+            let on_duplicate = Convert::read(it.on_duplicate, keep).unwrap_or(OnDuplicate::JoinEqual);
             Box::new(DedupKey { key: it.key, on_duplicate })
         }),
         needs: Option::<Needs>::read(it.needs, keep)?.filter(|n| !n.is_plain()).map(Arc::new),
@@ -84,7 +88,7 @@ record! {
     }
 }
 
-choice! { OnDuplicate = pb::OnDuplicate { Reject, Replace; Unspecified as Join {} } }
+choice! { OnDuplicate = pb::OnDuplicate { Join, Reject, Replace; Unspecified as JoinEqual {} } }
 
 /// A field of a part that most tasks lack.
 fn part<T, F: Default>(part: &Option<Box<T>>, field: impl FnOnce(&T) -> F) -> F {

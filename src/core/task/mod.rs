@@ -38,5 +38,5 @@ pub use spec::{
     Bundle, CachedCall, FunctionRef, GivenId, Input, KeyParts, Lineage, Parent, SharedPart,
     TaskSpec,
 };
-pub use spec::{DEFAULT_PRIORITY, mapped_function};
+pub use spec::{CALLS_LEVEL, DEFAULT_PRIORITY, mapped_function};
 pub use text_id::TextId;

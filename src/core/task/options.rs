@@ -29,8 +29,10 @@ pub struct DedupKey {
 /// What happens to a submission whose key is held by another task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnDuplicate {
-    /// The new task does not run. Its submitter receives the outcome of the other task.
+    /// Like `Join` for an equal call, and like `Reject` for any other. With stored rules it is `Join`.
     #[default]
+    JoinEqual,
+    /// The new task does not run. Its submitter receives the outcome of the other task.
     Join,
     Reject,
     /// The other task is cancelled.

@@ -179,7 +179,7 @@ mod tests {
     /// Runs of similar tasks. Between them a field changes: before the arguments, after them, or one that is single.
     fn tasks(seed: u64) -> Vec<Arc<TaskSpec>> {
         let mut rng = SeededRng::seeded(seed);
-        let function = FunctionRef { name: "app.f".into(), hash: FunctionHash(1) };
+        let function = FunctionRef::new("app.f".into(), FunctionHash(1));
         let mut spec = TaskSpec::new(TaskId(1), SessionId(9), function);
         let next = |id| {
             match rng.below(24) {

@@ -15,11 +15,9 @@ pub(super) enum Inheritance {
     RetryRules,
     /// Like `Calls`, and a task whose attempt finds that it is a workflow. `Registered` has a field for the option.
     Retries,
-    /// Calls with `own_options`, and those of workflows. [`super::Declaration::to_proto`] must pass it on.
+    /// All calls.
     Calls,
-    /// Only the calls of workflows.
-    Workflows,
-    /// Like `Workflows`, by a rule of its own in [`super::Declaration::fill`].
+    /// Like `Calls`, by a rule of its own in [`super::Declaration::fill`].
     Custom,
     /// The scheduler decides.
     Scheduler,

@@ -48,8 +48,8 @@ pub struct TaskSpec {
     pub keep_ms: u64,
     /// Do not keep the arguments if the task fails.
     pub drop_arguments: bool,
-    /// Options that the task does not set come from the registration of its function. Always false in the log.
-    pub own_options: bool,
+    /// The task, or one that it continues, was accepted below [`CALLS_LEVEL`], and keeps the rules of that time.
+    pub has_stored_rules: bool,
     pub explicit: ExplicitFields,
     /// Present if the client chose the id itself. Boxed, because most ids are random.
     pub given_id: Option<Box<GivenId>>,
@@ -73,7 +73,7 @@ pub struct TaskSpec {
     pub plain_function: FunctionHash,
     /// See [`crate::state::cache`].
     pub cache: Option<Box<CachedCall>>,
-    /// The outcome stays beyond its usual time until the client reads it or ends its session.
+    /// The outcome stays beyond its usual time until the client reads it.
     pub reserves_outcome: bool,
     /// Set by the client, or when an attempt finds that its function is a workflow.
     pub workflow: bool,
@@ -90,6 +90,9 @@ pub struct TaskSpec {
     /// Neither its expected duration nor a retry changes its place among the tasks of its client.
     pub in_order: bool,
 }
+
+/// The feature level from which only an equal call joins a task, and runners keep effects from happening twice.
+pub const CALLS_LEVEL: u32 = 20;
 
 // Every voter keeps one for each unfinished task. The next size of the allocator is a fifth larger.
 const _: () = assert!(size_of::<TaskSpec>() <= 304);
@@ -431,4 +434,12 @@ pub struct FunctionRef {
     pub name: String,
     /// Hash of a function that a client sent; 0: the function that the executing node registered under the name.
     pub hash: FunctionHash,
+    /// The names of its positional parameters, as the client knows them. Only runners read it.
+    pub parameters: String,
+}
+
+impl FunctionRef {
+    pub fn new(name: String, hash: FunctionHash) -> Self {
+        FunctionRef { name, hash, parameters: String::new() }
+    }
 }

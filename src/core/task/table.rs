@@ -21,19 +21,19 @@ options! {
     no_retry_on: Classes = no_retry_on in retry_rules, RetryRules, Replaced;
     limit: Hidden = limit, Calls, Custom;
     priority: Hidden = priority, Custom, Kept;
-    delay: Millis = delay_ms in timing, Workflows, Kept;
-    queue_timeout: Millis = queue_timeout_ms in timing, Workflows, Replaced;
-    deadline: Millis = deadline_ms in timing, Workflows, Replaced;
-    key: Hidden = key in dedup_key, Workflows, Kept;
+    delay: Millis = delay_ms in timing, Calls, Kept;
+    queue_timeout: Millis = queue_timeout_ms in timing, Calls, Replaced;
+    deadline: Millis = deadline_ms in timing, Calls, Replaced;
+    key: Hidden = key in dedup_key, Calls, Kept;
     labels: Hidden = labels in needs, Custom, Custom;
     resources: Hidden = resources in needs, Custom, Custom;
-    keep: Millis = keep_ms, Workflows, Kept;
+    keep: Millis = keep_ms, Calls, Kept;
     idempotent: Flag = idempotent, Never, Kept;
     cache: Present = cache, Never, Kept;
     run_in: InThread = in_thread, Never, Kept;
     concurrency: Count = concurrency, Scheduler, Kept;
-    memory: Bytes = memory, Workflows, Replaced;
-    keep_arguments: Hidden = drop_arguments, Workflows, Kept;
+    memory: Bytes = memory, Calls, Replaced;
+    keep_arguments: Hidden = drop_arguments, Calls, Kept;
     client: Hidden = client, Never, Kept;
 }
 

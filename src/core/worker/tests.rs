@@ -14,11 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn assignment(id: u128, token: u64) -> Assignment {
-    let spec = TaskSpec::new(
-        TaskId(id),
-        SessionId(1),
-        FunctionRef { name: "f".into(), hash: FunctionHash(1) },
-    );
+    let spec =
+        TaskSpec::new(TaskId(id), SessionId(1), FunctionRef::new("f".into(), FunctionHash(1)));
     Assignment { spec: Arc::new(spec), token: FencingToken(token), attempt: 1, end_by_ms: 0 }
 }
 

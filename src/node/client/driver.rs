@@ -64,8 +64,7 @@ impl Shared {
                 Effect::Accept { future, joined } => future.accept(joined),
                 Effect::Progress(handle, progress) => handle.note_progress(progress),
                 Effect::Retried(handle, retry) => handle.note_retry(retry),
-                Effect::Warn(Some(handle), text) => handle.note_warning(text),
-                Effect::Warn(None, text) => {
+                Effect::Warn(text) => {
                     self.on_warning.get().into_iter().for_each(|warn| warn(text.clone()))
                 }
                 Effect::ExplainMisses => self.on_misses.get().into_iter().for_each(|tell| tell()),

@@ -101,7 +101,6 @@ struct Watchers {
 struct Details {
     progress: Option<Progress>,
     retry: Option<String>,
-    warning: Option<String>,
     drop_report: Option<DropReport>,
 }
 
@@ -256,15 +255,6 @@ impl Handle {
 
     pub fn note_retry(&self, retry: String) {
         lock(&self.details).get_or_insert_default().retry = Some(retry);
-    }
-
-    pub(super) fn note_warning(&self, text: String) {
-        lock(&self.details).get_or_insert_default().warning = Some(text);
-    }
-
-    /// The warning for the reader of the outcome, if there is one.
-    pub fn take_warning(&self) -> Option<String> {
-        lock(&self.details).as_mut()?.warning.take()
     }
 
     /// The program waits for the task, or has stopped waiting.

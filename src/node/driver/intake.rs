@@ -90,7 +90,8 @@ pub(crate) fn spec_in(
     limits: &Limits,
     allow_pickle: bool,
 ) -> Result<TaskSpec, Invalid> {
-    let mut task = TaskSpec { session, lineage: None, ..TaskSpec::from_submission(spec)? };
+    let sent = TaskSpec::from_submission(spec)?;
+    let mut task = TaskSpec { session, lineage: None, has_stored_rules: false, ..sent };
     if let Some(given) = &mut task.given_id {
         given.renews = None;
     }

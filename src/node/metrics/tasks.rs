@@ -205,7 +205,7 @@ mod tests {
     use std::time::Duration;
 
     fn submitted(name: &str, bytes: usize) -> Change {
-        let function = FunctionRef { name: name.to_owned(), hash: FunctionHash(1) };
+        let function = FunctionRef::new(name.to_owned(), FunctionHash(1));
         let spec = TaskSpec::new(TaskId(1), SessionId(1), function);
         Change::Submitted { spec: Arc::new(TaskSpec { payload: vec![0; bytes].into(), ..spec }) }
     }

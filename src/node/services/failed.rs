@@ -18,7 +18,7 @@ use hustings_core::scheduler::LogClock;
 use hustings_core::state::failures::{FailedTask, Failures};
 use hustings_core::state::retries::{Plan, RetryRequest};
 use hustings_core::task::TextId;
-use hustings_core::task::{Declaration, Outcome, TaskSpec};
+use hustings_core::task::{Outcome, TaskSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,9 +29,7 @@ use tonic::Status;
 const MAX_LISTED: usize = 10_000;
 /// Maximum number of tasks that one call runs again; the caller repeats the call for more.
 const MAX_RETRIED: usize = 10_000;
-/// Steps that are named for each task.
-const NAMED_STEPS: usize = 5;
-/// Bytes of the remarks on steps and options in one answer. Further tasks have none.
+/// Bytes of the remarks on options in one answer. Further tasks have none.
 const REMARK_BYTES: usize = 1 << 20;
 /// Maximum length of an error message in characters, unless the caller wants all of it.
 const SHORT: usize = 500;
@@ -203,7 +201,8 @@ pub(crate) async fn retry(
                 let name = &spec.function.name;
                 let registry = registries.iter().find(|it| it.functions().contains_key(name));
                 let declared = registry.map(|registry| registry.own_options(name));
-                let remarks = remarks(state, &spec, declared.as_ref());
+                let other_options = declared.iter().flat_map(|it| it.differences(&spec)).collect();
+                let remarks = pb::Retried { other_options, ..Default::default() };
                 remark_bytes += remarks.encoded_len();
                 let remarks =
                     if remark_bytes < REMARK_BYTES { remarks } else { Default::default() };
@@ -235,17 +234,6 @@ pub(crate) async fn retry(
     retried.extend(unknown.iter().map(|id| refused(*id, "no failed task of that id is kept")));
     retried.extend(others.into_iter().take(MAX_RETRIED));
     Ok(pb::RetryResponse { retried, left })
-}
-
-fn remarks(state: &Replica, retry: &TaskSpec, declared: Option<&Declaration>) -> pb::Retried {
-    let state = state.lock();
-    let steps = state.repeated_steps(retry);
-    pb::Retried {
-        repeated_count: steps.len() as u32,
-        repeated_steps: steps.into_iter().take(NAMED_STEPS).map(str::to_owned).collect(),
-        other_options: declared.map(|own| own.differences(retry)).unwrap_or_default(),
-        ..Default::default()
-    }
 }
 
 fn retried_as(id: TaskId, task: TaskId, remarks: pb::Retried) -> pb::Retried {

@@ -99,7 +99,7 @@ impl Bench {
 }
 
 fn spec(trace: Option<TraceContext>) -> TaskSpec {
-    let function = FunctionRef { name: "f".into(), hash: FunctionHash(1) };
+    let function = FunctionRef::new("f".into(), FunctionHash(1));
     let new = TaskSpec::new(TASK, SessionId(9), function);
     TaskSpec { payload: "[1]".into(), retries: 2, trace: trace.map(Box::new), ..new }
 }

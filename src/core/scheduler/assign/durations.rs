@@ -247,7 +247,7 @@ pub(crate) mod tests {
             ..TaskSpec::new(
                 TaskId(1),
                 SessionId(1),
-                FunctionRef { name: name.to_owned(), hash: FunctionHash(1) },
+                FunctionRef::new(name.to_owned(), FunctionHash(1)),
             )
         }
     }

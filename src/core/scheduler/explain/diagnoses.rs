@@ -1,4 +1,4 @@
-//! Tells clients about tasks that would keep them waiting for ever, and about results of other calls.
+//! Tells clients about tasks that would keep them waiting for ever.
 //!
 //! Nothing here changes a task. Only its client knows whether the program waits for it.
 
@@ -7,7 +7,7 @@ use super::explanation::explain_counting;
 use super::suspension::paused_sentence;
 use crate::MonotonicTime;
 use crate::ids::{SessionId, TaskId};
-use crate::messages::{Diagnosis, Difference, ToClient};
+use crate::messages::{Diagnosis, ToClient};
 use crate::proto::DiagnosisKind;
 use crate::scheduler::{Scheduler, Step};
 use crate::state::ClusterState;
@@ -39,6 +39,8 @@ impl Scheduler {
             return;
         }
         self.diagnoses.next_check = step.now.after(CHECK_EVERY);
+        // The feature level may have risen, or a node with other code may have left.
+        self.log_declarations(step);
         if !self.diagnoses.has_told_of_cache
             && let Some((session, diagnosis)) = full_cache(step.state)
         {
@@ -178,19 +180,4 @@ fn full_cache(state: &ClusterState) -> Option<(SessionId, Diagnosis)> {
         rules.cache_bytes, rules.outcomes
     );
     Some((root.session, Diagnosis { task: root.id, kind: DiagnosisKind::CacheFull, text }))
-}
-
-/// The diagnosis for the submission `task`, which gets the outcome of another call.
-pub(crate) fn other_call(task: TaskId, difference: Difference) -> ToClient {
-    let text = match difference {
-        Difference::Arguments => {
-            "a call has joined a task with the same key= and other arguments, and has the result for those; \
-             put what differs into the key"
-        }
-        Difference::Modules => {
-            "a task_id= was used before with another version of the project's modules, and has the result of that \
-             version; give a new id, or use cache=True instead"
-        }
-    };
-    ToClient::Diagnosis(Diagnosis { task, kind: DiagnosisKind::OtherCall, text: text.to_owned() })
 }

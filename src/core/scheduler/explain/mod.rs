@@ -10,4 +10,4 @@ mod survey;
 pub mod suspension;
 
 pub(super) use deadlocks::WaitGraph;
-pub(super) use diagnoses::{Diagnoses, other_call};
+pub(super) use diagnoses::Diagnoses;

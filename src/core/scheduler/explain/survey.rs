@@ -123,7 +123,7 @@ impl Survey {
 
 /// Why no member knows the function, with similar names that exist.
 pub(crate) fn unknown(leader: &Scheduler, spec: &TaskSpec) -> String {
-    let FunctionRef { name, hash } = &*spec.function;
+    let FunctionRef { name, hash, .. } = &*spec.function;
     if *hash != FunctionHash(0) || spec.codec == Codec::Pickle {
         let what = if *hash == FunctionHash(0) { "arguments are" } else { "function is" };
         return format!(

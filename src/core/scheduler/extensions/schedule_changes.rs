@@ -51,10 +51,10 @@ impl Scheduler {
                     self.extensions.schedules.first_due(now, &self.log_clock, &schedule.pace);
                 let due_ms = due_ms.ok_or("cron: that time never comes")?;
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
-                let function = FunctionRef { name: schedule.task.function.name.clone(), hash };
+                let function = FunctionRef { hash, ..(*schedule.task.function).clone() };
                 let task =
                     Arc::new(TaskSpec { function: function.into(), ..(*schedule.task).clone() });
-                let task = self.with_concurrency(task);
+                let task = self.with_rules(state, task);
                 let task = fit_to_nodes(state, self.limits.get(), without_unused_code(state, task));
                 let schedule = Arc::new(Schedule { task, ..schedule });
                 commands.push(Command::PutSchedule { schedule, due_ms });

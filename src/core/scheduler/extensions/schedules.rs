@@ -13,8 +13,9 @@ use crate::registry::Registry;
 use crate::scheduler::nodes::Workers;
 use crate::scheduler::{LogClock, Scheduler, Step, View};
 use crate::state::ClusterState;
-use crate::state::command::{Command, Function};
+use crate::state::command::{Command, Function, TaskSpec};
 use crate::state::schedules::{CatchUp, Fire, Overlap, Pace, Schedule, Scheduled};
+use crate::task::CALLS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -298,7 +299,9 @@ impl Schedules {
             if known.is_none_or(|known_ms| known_ms < schedule.declared_ms)
                 && let Some(due_ms) = self.first_due(now, log_clock, &schedule.pace)
             {
-                let schedule = (*schedule).clone();
+                let has_stored_rules = state.level() < CALLS_LEVEL;
+                let task = Arc::new(TaskSpec { has_stored_rules, ..(*schedule.task).clone() });
+                let schedule = Arc::new(Schedule { task, ..Schedule::clone(schedule) });
                 commands.push(Command::PutSchedule { schedule, due_ms });
             }
         }

@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_node_is_passed_over_for_longer_each_time_and_forgiven_after_a_while() {
-        let function = FunctionRef { name: "f".into(), hash: FunctionHash(0) };
+        let function = FunctionRef::new("f".into(), FunctionHash(0));
         let why = Failure {
             type_name: "OSError".into(),
             message: "no database".into(),

@@ -29,6 +29,7 @@ impl Scheduler {
         worker.registry = Some(registry);
         let offers = names.chunks(NAMES).map(|names| Command::Offer(names.to_vec()));
         step.out.propose(offers);
+        self.log_declarations(step);
     }
 
     pub(crate) fn on_inventory(

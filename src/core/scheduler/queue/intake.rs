@@ -13,7 +13,7 @@ use crate::state::active::spec_bytes;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
 use crate::state::depth::MAX_DEPTH;
 use crate::state::values::distinct_bytes;
-use crate::task::{Client, Declaration, mapped_function};
+use crate::task::{Client, mapped_function};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,8 +99,7 @@ impl Scheduler {
         if is_old && !may_renew && !step.state.knows(spec.id) {
             return Err(Refusal::IdExpired);
         }
-        let (own_options, explicit) = (spec.own_options, spec.explicit);
-        let spec = self.with_declared(spec);
+        let spec = self.with_rules(step.state, spec);
         let mut spec = fit_to_nodes(step.state, limits, without_unused_code(step.state, spec));
         if spec.parent.is_some() {
             inherit_client(step.state, &mut spec);
@@ -146,43 +145,14 @@ impl Scheduler {
             else {
                 return Err(self.unknown_function(step.now, step.state, &spec.function));
             };
-            let spec = Arc::new(TaskSpec { function, own_options, explicit, ..(*spec).clone() });
+            let spec = Arc::new(TaskSpec { function, ..(*spec).clone() });
             return self.admit(step, (brought, brought_bytes), spec);
         };
         if hash == spec.function.hash {
             return Ok(spec);
         }
-        let function = Arc::new(FunctionRef { name: spec.function.name.clone(), hash });
+        let function = Arc::new(FunctionRef { hash, ..(*spec.function).clone() });
         Ok(Arc::new(TaskSpec { function, ..(*spec).clone() }))
-    }
-
-    /// Adds what the declaration of a function says to a call by its name, whose submitter may not have seen it.
-    fn with_declared(&self, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
-        let declared = self.declared(&spec.function);
-        if spec.own_options || (!spec.workflow && declared.is_some_and(|own| own.0.workflow)) {
-            spec = self.with_own_options(&spec);
-        }
-        self.with_concurrency(spec)
-    }
-
-    pub(crate) fn with_concurrency(&self, mut spec: Arc<TaskSpec>) -> Arc<TaskSpec> {
-        if let Some(own) =
-            self.declared(&spec.function).filter(|own| own.0.is_coroutine && spec.concurrency == 0)
-        {
-            let shares = !spec.explicit.has("concurrency");
-            let spec = Arc::make_mut(&mut spec);
-            (spec.is_coroutine, spec.concurrency) =
-                (true, if shares { own.0.concurrency } else { 0 });
-        }
-        spec
-    }
-
-    fn declared(&self, FunctionRef { name, hash }: &FunctionRef) -> Option<&Declaration> {
-        if *hash != FunctionHash(0) {
-            return None;
-        }
-        let mut registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
-        registries.find(|registry| registry.functions().contains_key(name))?.declared(name)
     }
 
     /// The registries of the members, the one whose code was loaded last first.
@@ -191,16 +161,6 @@ impl Scheduler {
             Vec::from_iter(self.workers.values().filter_map(|worker| worker.registry.clone()));
         all.sort_by_key(|registry| std::cmp::Reverse(registry.declared_ms()));
         all
-    }
-
-    fn with_own_options(&self, spec: &TaskSpec) -> Arc<TaskSpec> {
-        let registries = self.workers.values().filter_map(|worker| worker.registry.as_ref());
-        let name = &spec.function.name;
-        let mut call = TaskSpec { own_options: false, ..spec.clone() };
-        if let Some(own) = { registries }.find_map(|registry| registry.declared(name)) {
-            own.fill(&mut call);
-        }
-        Arc::new(call)
     }
 
     /// For `work`, the only function that nodes registered as `__main__.work` or in another module.
@@ -217,7 +177,7 @@ impl Scheduler {
         });
         let name = matches.next()?.to_owned();
         let is_only = matches.all(|other| other == name) && !self.are_voters_new(now, state);
-        (is_only && short.hash == hash).then_some(FunctionRef { name, hash })
+        (is_only && short.hash == hash).then(|| FunctionRef { name, ..short.clone() })
     }
 
     /// Resolves the function of a task. Returns the hash of a function that a client sent, or 0 for the function that
@@ -228,7 +188,7 @@ impl Scheduler {
         brought: &BTreeMap<FunctionHash, Arc<Function>>,
         function: &FunctionRef,
     ) -> Option<FunctionHash> {
-        let (FunctionRef { name, hash }, by_name) = (function, FunctionHash(0));
+        let (FunctionRef { name, hash, .. }, by_name) = (function, FunctionHash(0));
         let known_as = |worker: &WorkerState| {
             worker.registry.as_ref().and_then(|r| r.functions().get(name).copied())
         };
@@ -257,7 +217,7 @@ impl Scheduler {
         state: &ClusterState,
         function: &FunctionRef,
     ) -> Refusal {
-        let FunctionRef { name, hash } = function;
+        let FunctionRef { name, hash, .. } = function;
         if self.are_voters_connecting(now, state) {
             return Refusal::Gathering;
         }

@@ -4,6 +4,7 @@ mod accounts;
 mod cancellation;
 mod claims;
 mod deadlines;
+mod declarations;
 mod followers;
 mod functions;
 mod intake;

@@ -49,7 +49,7 @@ fn a_function_that_nodes_registered_runs_with_their_code() {
 #[test]
 fn a_call_is_the_same_whatever_its_function_says_of_the_client() {
     let with = |hash, plain| {
-        let function = FunctionRef { name: "f".into(), hash: FunctionHash(hash) };
+        let function = FunctionRef::new("f".into(), FunctionHash(hash));
         let spec =
             TaskSpec { function: function.into(), plain_function: FunctionHash(plain), ..spec(1) };
         fingerprint(&TaskSpec::from_proto(spec.to_proto()).unwrap())

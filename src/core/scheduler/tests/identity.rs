@@ -84,7 +84,7 @@ fn a_name_nobody_registered_is_refused_once_every_voter_was_heard_or_had_its_tim
     bench.tell(Event::VotersChanged { voters: BTreeSet::from([NodeId(1), NodeId(2)]) });
     bench.elect(NOON_MS);
     let ask = |bench: &mut Bench, id| {
-        let function = FunctionRef { name: "late.one".into(), hash: FunctionHash(0) };
+        let function = FunctionRef::new("late.one".into(), FunctionHash(0));
         let tasks = vec![Arc::new(TaskSpec { function: function.into(), ..spec(id) })];
         bench.tell(Event::FromClient {
             session: SESSION,

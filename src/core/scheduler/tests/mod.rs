@@ -308,7 +308,7 @@ fn options() -> EngineOptions {
 }
 
 fn spec(id: u128) -> TaskSpec {
-    let function = FunctionRef { name: String::new(), hash: Default::default() };
+    let function = FunctionRef::new(String::new(), Default::default());
     TaskSpec { retries: 3, backoff_ms: 1_000, ..TaskSpec::new(TaskId(id), SESSION, function) }
 }
 

@@ -19,7 +19,7 @@ impl Bench {
 
     /// Submits a task by function name only.
     fn ask(&mut self, id: u128, name: &str) {
-        let function = FunctionRef { name: name.into(), hash: FunctionHash(0) };
+        let function = FunctionRef::new(name.into(), FunctionHash(0));
         self.send(TaskSpec { function: function.into(), ..spec(id) }, vec![]);
     }
 

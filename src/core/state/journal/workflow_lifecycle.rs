@@ -111,7 +111,7 @@ impl ClusterState {
         if !spec.workflow {
             declared.fill_retries(spec);
         }
-        (spec.workflow, spec.idempotent, spec.own_options) = (true, false, false);
+        (spec.workflow, spec.idempotent) = (true, false);
         self.live_bytes += live.bytes() - before;
     }
 
