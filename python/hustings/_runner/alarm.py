@@ -6,11 +6,11 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable
-from types import FrameType, TracebackType
+from types import CoroutineType, FrameType, TracebackType
 from typing import Any, TypeVar
 
 from .. import _core
-from .._base.attempt import Attempt
+from .._base.attempt import Attempt, Suspended
 from .._base.imports import asyncio
 from .._platform import signals
 from ..errors import TaskTimeoutError
@@ -141,6 +141,41 @@ def _on_alarm(_signal: int, _frame: FrameType | None) -> Any:
 def over(seconds: float | None) -> TaskTimeoutError:
     """What an attempt raises at its timeout."""
     return TaskTimeoutError(f"the task ran longer than its timeout of {seconds:g} s")
+
+
+class Enforced:
+    """Ends the user's code with its timeout if that has fired, whatever the code has made of it.
+    It lies inside of the hooks, so that none of them commits partial work."""
+
+    def __init__(self, find_timeout: Callable[[], TaskTimeoutError | None]) -> None:
+        self._find_timeout = find_timeout
+
+    def __enter__(self) -> None:
+        return
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, (TaskTimeoutError, Suspended, GeneratorExit)):
+            return
+        timeout = self._find_timeout()
+        # The host turns the cancellation of a coroutine into the timeout.
+        if timeout is not None and (error is None or not isinstance(error, asyncio.CancelledError)):
+            raise timeout from error
+
+    def call(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Enclose a call, and the coroutine that it returns."""
+        with self:
+            value = fn(*args, **kwargs)
+        return self._await(value) if isinstance(value, CoroutineType) else value
+
+    async def _await(self, main: Any) -> Any:
+        with self:
+            return await main
+
+
+def enforced(attempt: Attempt) -> Enforced:
+    """Enforce the timeout of an attempt. Under the stored rules, a task may catch it."""
+    host, holds = attempt.host, not attempt.has_stored_rules
+    return Enforced(lambda: over(attempt.timeout_s) if holds and host.is_timed_out else None)
 
 
 def _cut_tail(error: BaseException) -> None:

@@ -24,7 +24,7 @@ from .._platform.allocator import reuse_large_blocks
 from .._serialization import attempts, edits, future_arguments, typed
 from .._serialization.portable import PortableFunction, load
 from ..errors import CancelledError, StreamUnreadError, TaskTimeoutError
-from . import coroutine, failures, gpus, preemption
+from . import alarm, coroutine, failures, gpus, preemption
 from .answers import Answer, Returned
 from .marks import marks_of
 from .running import here, require_pickle
@@ -108,7 +108,10 @@ def call(decoded: Decoded, attempt: Attempt) -> Any:
     if attempt.has_rate:
         attempt.host.started(attempt.fencing_token)
     fn, args, kwargs = decoded
-    value = fn(*args, **kwargs)
+    if attempt.timeout_s:
+        value = alarm.enforced(attempt).call(fn, *args, **kwargs)
+    else:
+        value = fn(*args, **kwargs)
     if type(value) in NUMBERS:
         return value
     if isinstance(value, CoroutineType):
@@ -159,7 +162,9 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
 
         value = differences.with_warnings(value, attempt, edited)
     if attempt.timeout_s or attempt.keyed_modules is not None or attempt.marks:
-        marks = marks_of(attempt, has_other_state=verification is not None and verification.differs)
+        with alarm.enforced(attempt):  # a hook may have caught the timeout
+            is_other = verification is not None and verification.differs
+            marks = marks_of(attempt, has_other_state=is_other)
     answer = _answer_of(attempt, value, marks, reads)
     if attempt.is_child_of_workflow and type(answer) is Returned:
         from .other_code import complete_result

@@ -29,8 +29,7 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
     """
     marks = attempt.marks & _REPORTED
     if attempt.host.is_timed_out:
-        marks |= TIMED_OUT
-        _log.warning("the task timed out, but caught its timeout and returned")
+        marks |= TIMED_OUT  # only under the stored rules; it keeps the result out of the cache
     if (listed := attempt.keyed_modules) is None:
         return marks
     others = loaded.other_modules(listed, reloaded_sources()) if listed else []

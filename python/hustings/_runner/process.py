@@ -45,7 +45,9 @@ class ProcessHost(running.Process):
 
         yields = type(fn) is not FunctionType or bool(fn.__code__.co_flags & GENERATOR_FLAGS)
         encode = functools.partial(_encode_item, attempt)
-        return generators.run(generator, encode, self.outlet, attempt.fencing_token, yields=yields)
+        token = attempt.fencing_token
+        with alarm.enforced(attempt):
+            return generators.run(generator, encode, self.outlet, token, yields=yields)
 
 
 _HOST = ProcessHost()
@@ -111,7 +113,7 @@ def _replace_runner(why: str) -> None:
 
 
 def _was_cut_off(attempt: Attempt, answer: Answer | None) -> bool:
-    """A task that catches its timeout keeps its result."""
+    """Under the stored rules, a task that catches its timeout keeps its result."""
     has_failed = answer is None or type(answer) is Raised
     return alarm.is_cancelled(attempt.fencing_token) or (has_failed and alarm.has_fired())
 
@@ -130,6 +132,8 @@ def begin_work() -> None:
 
 
 def _encode_item(attempt: Attempt, value: Any, what: str = "result") -> bytes:
+    if alarm.has_fired() and not attempt.has_stored_rules:  # the item may be partial
+        raise alarm.over(attempt.timeout_s)
     if attempt.codec != "safe":
         return execution.encode_result(attempt.codec, value, what)
     preemption.check()

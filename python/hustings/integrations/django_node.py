@@ -20,7 +20,7 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .._client.current import current_cluster
-from .._runner import running
+from .._runner import alarm, running
 from .._runner.journal.storage import Suspended
 from .._runner.nested import find_cluster
 from .._runner.running import here
@@ -50,7 +50,7 @@ class Attempt:
     def __init__(self, task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         context, now = get_context(), timezone.now()
         self.is_inline = here.attempt is not None and find_inline() is not None
-        self._number = context.attempt
+        self._number, self.timeout = context.attempt, alarm.enforced(context._attempt)
         if (priority := context._attempt.django_priority) is not None and priority != task.priority:
             task = task.using(priority=priority)
         self._result = result = new_result(
@@ -107,7 +107,8 @@ def run(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         fn = async_to_sync(_in_this_attempt(fn))
     attempt.begin()
     try:
-        value = plain(normalize_json(fn(*attempt.arguments, **kwargs)))
+        with attempt.timeout:
+            value = plain(normalize_json(fn(*attempt.arguments, **kwargs)))
     except BaseException as error:
         attempt.fail(error)
         raise
@@ -118,7 +119,8 @@ def run(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
 async def _run_async(attempt: Attempt, fn: Any, kwargs: dict[str, Any]) -> Any:
     await sync_to_async(attempt.begin)()
     try:
-        value = plain(normalize_json(await fn(*attempt.arguments, **kwargs)))
+        with attempt.timeout:
+            value = plain(normalize_json(await fn(*attempt.arguments, **kwargs)))
     except BaseException as error:
         await sync_to_async(attempt.fail)(error)
         raise

@@ -23,6 +23,7 @@ def call_within(
     fn: Callable[[], Any],
     error: BaseException,
     give_up: Callable[[], None] | None,
+    on_fire: Callable[[], None] = lambda: None,
 ) -> Any:
     """Call ``fn``, which gets ``error`` after so many seconds. In a runner, ``give_up`` is called
     by another thread if that does not end it."""
@@ -37,6 +38,7 @@ def call_within(
     def fire() -> None:
         nonlocal has_fired
         has_fired = True
+        on_fire()
         programs.extend(_core.find_programs(time.monotonic() - began) if give_up else ())
 
     def on_signal(*_: object) -> None:

@@ -26,7 +26,7 @@ from ..._inspect.names import classes_for_retries
 from ..._inspect.objects import is_mock
 from ..._serialization import typed
 from ...errors import Retry, StepError, TaskTimeoutError
-from .. import marks
+from .. import alarm, marks
 from ..children import as_task_id
 from ..journal.storage import Suspended
 from ..leftovers import scope, threads
@@ -101,7 +101,7 @@ class Step:
         """The coroutine that awaited it was cancelled."""
         self.may_change_arguments = self.is_plain = False
         self.timeout_s: float | None = None
-        self.began_at = 0.0
+        self.began_at, self._is_timed_out = 0.0, False
         self.scope = scope.for_step()
         self._awaitable: Any = None
         """What a plain function has returned, until its attempt awaits that."""
@@ -162,7 +162,7 @@ class Step:
         )
         limits = self._policy.timeout_ms, self.run.log.grace_ms * self.run.is_cancel_due()
         self.timeout_s = min((ms / 1000 for ms in limits if ms), default=None)
-        self.began_at, self._counts = time.time(), Counter()
+        self.began_at, self._counts, self._is_timed_out = time.time(), Counter(), False
         vars(self).pop("random", None)
         return self.place.record("running")
 
@@ -202,12 +202,13 @@ class Step:
         token = _current.set(self)
         outer = scope.current.set(self.scope)
         self.run.steps.add(self)
-        fn = self._in_hooks(around.call, self._fn) if around.registered else self._fn
+        fn = self._in_hooks(around.call, self._fn)
         try:
             if self.timeout_s is None:
                 return fn(), None
             give_up = self._give_up if self.run.host.owns_process else None
-            return call_within(self.timeout_s, fn, self._timeout_error(), give_up), None
+            timeout = self._timeout_error()
+            return call_within(self.timeout_s, fn, timeout, give_up, self._time_out), None
         except BaseException as error:
             return None, error
         finally:
@@ -216,9 +217,12 @@ class Step:
             scope.current.reset(outer)
 
     def _in_hooks(self, call: Callable[..., Any], fn: Callable[[], Any]) -> Callable[[], Any]:
+        attempt = self.run.attempt
+        if (self.timeout_s or attempt.timeout_s) and not attempt.has_stored_rules:
+            fn = functools.partial(alarm.Enforced(self._find_timeout).call, fn)
         if not (around.registered and self.place.call.kind.endswith("step")):
             return fn
-        return functools.partial(call, around.work_of(self.run.attempt, self.place.call.name), fn)
+        return functools.partial(call, around.work_of(attempt, self.place.call.name), fn)
 
     def call_unrecorded(self) -> Any:
         """Call its function, for a debugger. All that follows in this context belongs to it."""
@@ -282,7 +286,7 @@ class Step:
         task, timer = asyncio.current_task(), None
         assert task is not None
         if self.timeout_s is not None:
-            timer = task.get_loop().call_later(self.timeout_s, task.cancel)
+            timer = task.get_loop().call_later(self.timeout_s, self._time_out, task)
         ended: tuple[Any, BaseException | None]
         try:
             ended = await self._in_hooks(around.call_async, self._await_function)(), None
@@ -308,6 +312,17 @@ class Step:
         value, self._awaitable = self._awaitable, None
         value = self._fn() if value is None else value
         return await value if inspect.isawaitable(value) else value
+
+    def _time_out(self, task: asyncio.Task[Any] | None = None) -> None:
+        self._is_timed_out = True
+        if task is not None:
+            task.cancel()
+
+    def _find_timeout(self) -> TaskTimeoutError | None:
+        has_fired = self._is_timed_out or self.run.is_timed_out()
+        return (
+            self._timeout_error() if has_fired and self.place.call.kind.endswith("step") else None
+        )
 
     def _timeout_error(self) -> TaskTimeoutError:
         seconds = self.timeout_s or self.run.attempt.timeout_s
