@@ -382,7 +382,7 @@ class Node:
         files: Sequence[str] = ...,
     ) -> None:
         """Lets this node run a function under a name. ``own``: its options as fields of
-        ``TaskSpec``, as JSON, for tasks with ``own_options``. Without its ``files``, the node is
+        ``TaskSpec``, as JSON, for calls by its name. Without its ``files``, the node is
         not ready.
         """
     def declare(self, name: str, codec: str, payload: bytes, options: str, pace: str) -> None:
@@ -762,7 +762,7 @@ class Client:
         resume: bool = False,
         force: bool = False,
         current_options: bool = False,
-    ) -> list[tuple[str | None, str | None, str, list[str], int, list[str]]]:
+    ) -> list[tuple[str | None, str | None, str, list[str]]]:
         """Runs failed tasks again. Returns the fields of ``Retried`` for each."""
     def requeue(self, task_id: bytes, timeout: float) -> bool: ...
     def drain_node(self, address: str, grace: float = 30.0) -> int: ...
@@ -889,11 +889,12 @@ class ItemReader:
 
 @final
 class InlineCluster:
-    """The native half of ``hustings.testing``: ``functions`` has references and signatures."""
+    """The native half of ``hustings.testing``: ``functions`` has references, signatures and
+    options."""
 
     def __new__(
         cls,
-        functions: dict[str, tuple[str, str]],
+        functions: dict[str, tuple[str, str, str]],
         allow_pickle: bool,
         settings: dict[str, float] = ...,
     ) -> InlineCluster: ...

@@ -23,8 +23,8 @@
     ├── QueueFullError                 refused before acceptance; ``retry_after_s``
     ├── TooManyParentsError            too many tasks of a node wait for tasks of their own
     ├── DeadlockError                  a task waits for one that needs its limit, key or resource
-    ├── TaskIdConflictError            the same id with another function or payload
-    ├── DuplicateTaskError             ``on_duplicate="reject"``: another task holds the key
+    ├── TaskIdConflictError            the same id with other arguments or code
+    ├── DuplicateTaskError             another call holds the key
     ├── InvalidTaskIdError (ValueError)
     │   └── TaskIdExpiredError         its task ran, or may have run, and no outcome is kept
     ├── NoTaskError (LookupError)      ``get_context`` outside of a task
@@ -178,7 +178,7 @@ class TooManyParentsError(HustingsError):
 
 
 class TaskIdConflictError(HustingsError):
-    """A task by that id exists with another function or other arguments."""
+    """A task by that id exists with other arguments or other code."""
 
 
 class DuplicateTaskError(HustingsError):

@@ -161,7 +161,7 @@ def _imported_names(names: Iterable[str]) -> Iterator[str]:
         yield from (f"{module}.{name}" for name in own if module)
 
 
-def _choice(default: str, choices: tuple[str, ...], travel: Travel) -> Any:
+def _choice(default: str | None, choices: tuple[str, ...], travel: Travel) -> Any:
     def check(name: str, value: object) -> object:
         if value not in choices:
             listed = ", ".join(map(repr, choices))
@@ -348,17 +348,14 @@ class TaskOptions:
     keep_arguments: bool = _flag(True, lambda name, value: {"drop_arguments": not value})
     """If it fails, its arguments are kept with it, so that it can be run again (``hustings
     retry``). False: they are gone with its outcome."""
-    own_options: bool = _flag()
-    """If a call sets no ``retries``, ``timeout``, ``backoff``, ``limit`` or rules for retries,
-    those of the function's own ``@task(...)`` count, as nodes registered it: for calls by its name.
-    """
     key: str | None = _option(None, check_key)
     """At most one unfinished task of the cluster has this key."""
-    on_duplicate: str = _choice(
-        "join", ON_DUPLICATE, lambda name, value: {name: 1 + ON_DUPLICATE.index(value)}
+    on_duplicate: str | None = _choice(
+        None, ON_DUPLICATE, lambda name, value: {name: 1 + ON_DUPLICATE.index(value)}
     )
     """What becomes of a call whose ``key`` is held: ``"join"``, its future is that of the task that
-    is there; ``"reject"``, ``DuplicateTaskError``; ``"replace"``, the other one is cancelled."""
+    is there; ``"reject"``, ``DuplicateTaskError``; ``"replace"``, the other one is cancelled.
+    ``None``: an equal call joins, and any other is rejected."""
     limit: Limit | None = _option(None, _check_limit, _limit_travels)  # noqa: RUF009
     """What it shares with all tasks of the same key: how many run at once, and how many start in a
     second. While it waits for that, it takes no slot and no attempt."""
@@ -433,6 +430,10 @@ class TaskOptions:
         # Earlier releases refuse an attribute that they lack.
         return {name: x for name, x in vars(self).items() if name != _EXPLICIT}
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        # Stored tasks have an option that no longer exists.
+        vars(self).update({name: x for name, x in state.items() if name != "own_options"})
+
     def to_json(self, call_digest: bytes = b"", lineage: Mapping[str, Any] | None = None) -> str:
         """Those that are not as by default, and ``lineage``, as fields of ``TaskSpec``."""
         told: dict[str, Any] = {"call_digest": list(call_digest)} if call_digest else {}
@@ -487,7 +488,7 @@ def _keep(options: TaskOptions, given: Mapping[str, Any]) -> None:
         default, check, _ = _DECLARED[name]
         vars(options)[name] = None if value is None and default is None else check(name, value)
     # Tasks are pickled with their options, and earlier releases refuse one that they lack.
-    for name in ("cache", "depends_on", "workflow", "concurrency", "client"):
+    for name in ("cache", "depends_on", "workflow", "concurrency", "client", "on_duplicate"):
         if not getattr(options, name):
             vars(options).pop(name, None)
     if options.concurrency:

@@ -9,6 +9,7 @@ use hustings_core::proto::{Schedule, TaskSpec};
 use hustings_core::state::command::FunctionSource;
 use hustings_core::state::needs::THOUSANDTHS;
 use hustings_core::task::Codec;
+use hustings_core::task::Declaration;
 use hustings_core::trace::TraceContext;
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
@@ -123,4 +124,10 @@ impl FromPyObject<'_, '_> for Timeout {
     fn extract(value: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
         parse_seconds("timeout", value.extract()?).map(Timeout)
     }
+}
+
+/// The options that a function declares, from fields of `TaskSpec` as JSON.
+pub(super) fn parse_declaration(own: &str) -> PyResult<Declaration> {
+    let own = serde_json::from_str(own).map_err(|error| error.to_string());
+    own.and_then(Declaration::new).map_err(|problem| errors::config("own", problem))
 }

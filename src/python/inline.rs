@@ -205,11 +205,11 @@ type Begun<'py> = (
 
 #[pymethods]
 impl InlineCluster {
-    /// `functions` maps names to import paths and signatures.
+    /// `functions` maps names to import paths, signatures, and fields of `TaskSpec` as JSON.
     #[new]
     #[pyo3(signature = (functions, allow_pickle, settings=BTreeMap::new()))]
     fn new(
-        functions: BTreeMap<String, (String, String)>,
+        functions: BTreeMap<String, (String, String, String)>,
         allow_pickle: bool,
         settings: BTreeMap<String, f64>,
     ) -> PyResult<Self> {
@@ -218,6 +218,10 @@ impl InlineCluster {
         set.map_err(raise)?;
         let client = client::Client::unconnected(&config.limits).map_err(raise)?;
         let wall_ms = Clock::wall_us() / 1_000;
+        let functions = functions.into_iter().map(|(name, (path, signature, own))| {
+            Ok((name, (path, signature, super::arguments::parse_declaration(&own)?)))
+        });
+        let functions = functions.collect::<PyResult<_>>()?;
         let cluster = inline::InlineCluster::new(functions, (config, allow_pickle), wall_ms);
         let inline = Arc::new(Inline {
             client: Arc::new(Resident::new(client)),

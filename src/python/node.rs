@@ -108,11 +108,12 @@ impl Node {
         code_version: u64,
         files: Vec<PathBuf>,
     ) -> PyResult<()> {
-        let invalid = |problem: String| errors::config("own", problem);
-        let own: TaskSpec = serde_json::from_str(own).map_err(|e| invalid(e.to_string()))?;
         let signatures = [(name.clone(), signature.to_owned())].into();
-        let own =
-            (Declaration::new(own).map_err(invalid)?, Project { code_version, signatures }, files);
+        let own = (
+            super::arguments::parse_declaration(own)?,
+            Project { code_version, signatures },
+            files,
+        );
         check_fork(self.generation, "node")?;
         let source = function_source(reference, pickled)?;
         match self.running.get() {

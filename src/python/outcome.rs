@@ -102,25 +102,13 @@ pub(super) fn decode(
 
 fn warn_of(py: Python<'_>, task: TaskId, marks: Marks) -> PyResult<()> {
     py.import("hustings._client.parent")?.call_method1("note_marked_result", (marks.0,))?;
-    if marks.has(Marks::TIMED_OUT) {
+    if [Marks::TIMED_OUT, Marks::BY_POSITION, Marks::CHANGED_ARGUMENT]
+        .into_iter()
+        .any(|it| marks.has(it))
+    {
         let text = format!(
-            "task {task} timed out, but caught its timeout and returned, so its result may be incomplete; \
-             `except OSError` catches TaskTimeoutError too"
-        );
-        errors::warn(py, &text)?;
-    }
-    if marks.has(Marks::BY_POSITION) {
-        let text = format!(
-            "a step of task {task} or of its child has other arguments than in an earlier attempt, and got the result \
-             that was stored at its position, which may be wrong. Use @hs.workflow, which stops instead; or \
-             ctx.named_step(name, fn) if the arguments differ on purpose"
-        );
-        errors::warn(py, &text)?;
-    }
-    if marks.has(Marks::CHANGED_ARGUMENT) {
-        let text = format!(
-            "a step of workflow {task} or of its child changed one of its arguments. A replay does not repeat that, so \
-             the result may be wrong: let the step change and return a copy. See its output"
+            "task {task} has the rules of feature level 19, and its result may be wrong: it or its child caught a \
+             timeout, or a step changed an argument or was matched by its position"
         );
         errors::warn(py, &text)?;
     }

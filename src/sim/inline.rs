@@ -15,6 +15,7 @@ use hustings_core::scheduler::Scheduler;
 use hustings_core::scheduler::explain::explanation::{Explanation, explain};
 use hustings_core::state::ClusterState;
 use hustings_core::state::command::{Command, Function, FunctionSource, Member, Outcome};
+use hustings_core::task::Declaration;
 use hustings_core::testing::{Notice, TestCluster};
 use hustings_core::values::{Lease, Stamp, ValueCommand};
 use hustings_core::{MonotonicTime, proto as pb};
@@ -46,6 +47,7 @@ pub struct InlineCluster {
     allow_pickle: bool,
     registered: BTreeMap<FunctionHash, Arc<Function>>,
     by_name: BTreeMap<String, FunctionHash>,
+    declared: BTreeMap<String, Declaration>,
     project: Project,
     waiting: VecDeque<Assignment>,
     running: Vec<TaskId>,
@@ -55,18 +57,20 @@ pub struct InlineCluster {
 }
 
 impl InlineCluster {
-    /// `functions` maps names to import paths and signatures; `wall_ms` is the start time.
+    /// `functions` maps names to import paths, signatures and options; `wall_ms` is the start time.
     pub fn new(
-        functions: BTreeMap<String, (String, String)>,
+        functions: BTreeMap<String, (String, String, Declaration)>,
         (mut config, allow_pickle): (Config, bool),
         wall_ms: u64,
     ) -> Self {
         (config.limits.worker_lease, config.limits.id_memory) = (LONG, LONG);
         let limits = config.limits.clone();
         let signatures = functions.iter().map(|(name, it)| (name.clone(), it.1.clone())).collect();
+        let options = functions.iter().map(|(name, it)| (name.clone(), it.2.clone()));
+        let declared = options.filter(|(_, own)| *own != Declaration::default()).collect();
         let functions = functions.into_iter();
         let functions: Vec<_> = functions
-            .map(|(name, (at, _))| Arc::new(Function::new(name, FunctionSource::Reference(at))))
+            .map(|(name, (at, ..))| Arc::new(Function::new(name, FunctionSource::Reference(at))))
             .collect();
         let by_name: BTreeMap<_, _> = functions.iter().map(|f| (f.name.clone(), f.hash)).collect();
         let (level, options) = (limits.feature_level, EngineOptions::new(Arc::new(config)));
@@ -77,6 +81,7 @@ impl InlineCluster {
             allow_pickle,
             registered: functions.into_iter().map(|f| (f.hash, f)).collect(),
             by_name,
+            declared,
             project: Project { code_version: 0, signatures },
             ..InlineCluster::default()
         };
@@ -260,7 +265,8 @@ impl InlineCluster {
 
     fn connect_worker(&mut self) {
         let registry = Registry::new(self.by_name.clone(), self.allow_pickle);
-        let registry = registry.with_project(self.project.clone());
+        let registry =
+            registry.with_options(self.declared.clone()).with_project(self.project.clone());
         self.report(ToLeader::Registry(Arc::new(registry)));
         let live = self.cluster.state().live().iter();
         let held = live.filter_map(|(task, live)| Some((*task, live.holder?.token))).collect();

@@ -157,10 +157,7 @@ class Bound:
             self._cached = CachedCalls(
                 function, call.name, call._options, cluster._project_code, self._state
             )
-        has_id = call._options.task_id is not None
-        self._encoder = CallEncoder(
-            cluster._client, codec, function, packer, has_id=has_id, is_cached=bool(cache)
-        )
+        self._encoder = CallEncoder(cluster._client, codec, function, packer, call._options)
         self._shipping = shipping
         self._by_name = None if cluster._allow_pickle else function
         """The function, if the nodes run their registered copy of it."""

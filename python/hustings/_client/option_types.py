@@ -44,9 +44,8 @@ class _SharedOptions(StepOptions, total=False):
     deadline: Duration | None
     keep: Duration | None
     keep_arguments: bool
-    own_options: bool
     key: str | None
-    on_duplicate: str
+    on_duplicate: str | None
     limit: Limit | None
     after: Sequence[Any]
     labels: Mapping[str, str] | None

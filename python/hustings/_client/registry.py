@@ -110,8 +110,7 @@ def register(
         # Its calls report the error. The module may also be importable only in runners.
         with contextlib.suppress(Exception, SystemExit):
             task = find(source)
-    own = task._options.to_json(b"", task._hints()) if _is_a(task, Task) else "{}"
-    signature = project.parameters_of(task)
+    signature, own = describe(task)
     if isinstance(source, str):
         module = source.partition(":")[0]
         version, files = project.code_version(module), _files_of([module, *modules])
@@ -121,6 +120,12 @@ def register(
     else:
         version = project.code_version(str(getattr(task, "__module__", "")))
         node.register(name, pickled=source, own=own, signature=signature, code_version=version)
+
+
+def describe(task: Any) -> tuple[str, str]:
+    """Return the signature of a function and the options that it declares, for its nodes."""
+    own = task._options.to_json(b"", task._hints()) if _is_a(task, Task) else "{}"
+    return project.parameters_of(task), own
 
 
 def _files_of(modules: Iterable[str]) -> list[str]:

@@ -19,8 +19,6 @@ class Retried(NamedTuple):
     task_id: str | None
     new: str | None
     refused: str
-    repeated_steps: list[str]
-    repeated_count: int
     other_options: list[str]
 
 
@@ -49,13 +47,9 @@ def describe_missed(retried: list[Retried], evicted: int) -> str:
 
 
 def remarks(retried: list[Retried], *, current_options: bool) -> list[str]:
-    """Return a line for each list of repeated steps, and for each difference of options."""
+    """Return a line for each difference of options."""
     found: Counter[str] = Counter()
     for one in retried:
-        if one.repeated_steps:
-            more = one.repeated_count - len(one.repeated_steps)
-            steps = ", ".join(one.repeated_steps) + f" and {more} more" * (more > 0)
-            found[f"finished steps run again: {steps}; --resume (resume=True) keeps them"] += 1
         if (options := ", ".join(one.other_options)) and current_options:
             found[f"stored options are replaced: {options}"] += 1
         elif options:

@@ -17,6 +17,7 @@ from .parts import bring, forget
 from .repeated import ArgumentPickler, Pickled, pickle_whole
 
 if TYPE_CHECKING:
+    from ..options import TaskOptions
     from .capture.script import CallPacker, Checked, FunctionSnapshot
 
 WITH_GLOBALS, BY_VALUE, STABLE = range(3)
@@ -65,6 +66,7 @@ class CallEncoder:
         "_had_futures",
         "_has_id",
         "_is_cached",
+        "_is_compared",
         "_packer",
         "_pickle",
         "_pickles",
@@ -76,15 +78,15 @@ class CallEncoder:
         codec: str,
         function: Callable[..., Any] | None,
         packer: CallPacker | None,
-        *,
-        has_id: bool,
-        is_cached: bool = False,
+        options: TaskOptions,
     ) -> None:
         """``function`` is ``None`` if only its name is known, and ``packer`` if the function is not
-        sent. ``has_id``: the user has chosen the task's id."""
+        sent."""
         self._client, self._codec, self._pickles = client, codec, codec == "pickle"
-        self._function, self._packer, self._has_id = function, packer, has_id
-        self._is_cached, self._had_futures = is_cached, False
+        self._function, self._packer = function, packer
+        self._has_id, self._is_cached = options.task_id is not None, bool(options.cache)
+        self._is_compared = self._has_id or not (options.key is None or options.on_duplicate)
+        self._had_futures = False
         self._pickle: Callable[..., Pickled] = pickle_whole
         # The executor searches the payloads of dask, which therefore stay in one piece.
         if getattr(function, "__module__", None) != "dask.local":
@@ -98,7 +100,7 @@ class CallEncoder:
         is_child: bool,
         version: int = WITH_GLOBALS,
     ) -> EncodedCall:
-        """Encode a call. Only a child task and a task with a chosen id get a digest, by which the
+        """Encode a call. Only a child and a task with a chosen id or key get a digest, by which the
         cluster recognizes a repeated call. ``version``: that of a child's digest."""
         checked = futures = inputs = None
         pickle_call = self._pickle
@@ -129,7 +131,7 @@ class CallEncoder:
         finally:
             if series is not None:
                 parts.here.seen = None
-        if not (is_child or self._has_id):
+        if not (is_child or self._is_compared):
             return payload, snapshot, inputs, b""
         if futures:
             args, kwargs = _with_names((args, kwargs), as_asked=is_child)

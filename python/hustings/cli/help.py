@@ -65,8 +65,8 @@ GROUPS: dict[str, dict[str, list[str]]] = {
         ],
         "retry": [
             "run failed tasks again, as new ones",
-            "retry --resume --name app.square --since 1h",
-            f"retry {_ID} --resume",
+            "retry --name app.square --since 1h",
+            f"retry {_ID} --from-start",
         ],
         "requeue": ["end the attempts of running tasks, and start them again", f"requeue {_ID}"],
         "cancel": ["cancel tasks", f"cancel {_ID} --kill", "cancel --name app.square"],

@@ -55,7 +55,7 @@ def check(arguments: argparse.Namespace) -> dict[str, Any]:
     given = {"retries": arguments.retries, "timeout": arguments.task_timeout}
     options = {name: value for name, value in given.items() if value is not None}
     codec = "safe" if arguments.typed else "json"
-    options |= {"idempotent": arguments.idempotent, "codec": codec, "own_options": True}
+    options |= {"idempotent": arguments.idempotent, "codec": codec}
     try:
         check_options(options)
     except (TypeError, ValueError) as error:

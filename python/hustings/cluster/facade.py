@@ -1083,19 +1083,21 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         until: When | None = None,
         client: str | None = None,
         limit_key: str | None = None,
-        resume: bool = False,
+        from_start: bool = False,
+        resume: bool = True,
         force: bool = False,
         current_options: bool = False,
         timeout: Duration = 30.0,
     ) -> list[_core.Future[Any]]:
         """Runs failed tasks again, each as a new task with the same arguments and options:
         ``tasks``, or all that fit the filters and were not run again before. Returns the futures of
-        the new ones. A task begins with its first step, or with ``resume`` at the one that failed.
+        the new ones. A task resumes: its finished steps and children do not run again, unless
+        ``from_start`` is given, which equals ``resume=False``.
 
         ``force`` also runs a child whose failure its workflow has handled, and resumes a workflow
-        also if its handlers made calls after the failure.
-        ``current_options`` takes the options that the function declares now. Finished steps that
-        run again, and options that differ, are logged.
+        also if its handlers made calls after the failure, or if the failed step gets another
+        idempotency key. ``current_options`` takes the options that the function declares now.
+        Options that differ are logged.
 
         Raises:
             ConfigError: Neither tasks nor a filter was given.
@@ -1109,7 +1111,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
             self._client,
             asked,
             _seconds(timeout),
-            resume=resume,
+            resume=resume and not from_start,
             force=force,
             current_options=current_options,
         )

@@ -17,10 +17,9 @@ from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.warning import warn
 from .._client import current
 from .._client.callbacks import after_callbacks
-from .._client.registry import check_modules, import_tasks, imported_tasks
+from .._client.registry import check_modules, describe, import_tasks, imported_tasks
 from .._client.stream import Stream
 from .._inspect.names import find
-from .._inspect.project import parameters_of
 from .._runner import coroutine, loading
 from .._runner.answers import Answer
 from .._runner.inline import InlineHost
@@ -64,7 +63,7 @@ class InlineCluster(ClusterMethods):
     ) -> None:
         self.name = f"inline-{id(self):x}"
         self._allow_pickle = allow_pickle
-        described = {name: (at, parameters_of(find(at))) for name, at in functions.items()}
+        described = {name: (at, *describe(find(at))) for name, at in functions.items()}
         self._native = _core.InlineCluster(described, allow_pickle)
         self._client = self._native.client()
         self._name_client(self._client, client)

@@ -129,6 +129,28 @@ fn tasks_that_fail_together_come_back_apart_and_every_node_computes_the_same() {
 }
 
 #[test]
+fn only_an_equal_call_joins_unless_it_asks_to_or_has_stored_rules() {
+    let mut log = Log::latest(|_| {});
+    log.submit(&with_key(1, OnDuplicate::JoinEqual), None);
+    for (id, payload, on_duplicate, has_stored_rules, joins) in [
+        (2, None, OnDuplicate::JoinEqual, false, true),
+        (3, Some("other"), OnDuplicate::JoinEqual, false, false),
+        (4, Some("other"), OnDuplicate::Join, false, true),
+        (5, Some("other"), OnDuplicate::JoinEqual, true, true),
+    ] {
+        let mut call = TaskSpec { has_stored_rules, ..(*with_key(id, on_duplicate)).clone() };
+        call.payload = payload.map_or(call.payload, Into::into);
+        match log.submit(&Arc::new(call), None)[..] {
+            [Change::Joined { existing: FIRST, .. }] => assert!(joins, "{id}"),
+            [Change::Refused { refusal: Refusal::Duplicate { existing: FIRST, .. }, .. }] => {
+                assert!(!joins, "{id}");
+            }
+            ref other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
 fn a_joined_submission_is_the_other_task_however_often_it_comes() {
     let mut log = Log::new();
     log.submit(&with_key(1, OnDuplicate::Join), Some(A));

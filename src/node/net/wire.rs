@@ -145,7 +145,7 @@ pub fn rejection_out(task: TaskId, refusal: &Refusal) -> pb::Rejection {
             (pb::Refusal::Invalid, text)
         }
         Refusal::Conflict => {
-            (pb::Refusal::IdConflict, "the id exists with another function or payload".to_owned())
+            (pb::Refusal::IdConflict, "the id exists with other arguments or code".to_owned())
         }
         Refusal::IdExpired => {
             let problem = "is older than what the cluster remembers (limits.id_memory_s, \

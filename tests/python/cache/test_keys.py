@@ -293,11 +293,11 @@ with hs.Cluster.local(1, slots=1, data_dir="state") as cluster:
 
 
 @pytest.mark.slow
-def test_a_reused_id_reports_other_modules(tmp_path):
+def test_an_id_is_refused_after_an_edit_of_the_modules(tmp_path):
     (tmp_path / "gate").touch()
     runs = [run_job(tmp_path, x, options="task_id=uuid.UUID(int=1)") for x in (1, 1, 22)]
-    assert [x.stdout for x in runs] == ["1\n"] * 3
-    assert ["another version of the project" in x.stderr for x in runs] == [False, False, True]
+    assert [x.stdout for x in runs] == ["1\n", "1\n", ""]
+    assert "TaskIdConflictError" in runs[2].stderr
 
 
 STAGES = """

@@ -94,7 +94,7 @@ def test_an_id_with_another_payload_is_refused(
     assert future.result(30) == 25
     refusal, message = submit(task_id=uuid.UUID(future.task_id).bytes)
     assert refusal == "REFUSAL_ID_CONFLICT"
-    assert "the id exists with another function or payload" in message
+    assert "the id exists with other arguments or code" in message
     conflict = strict.options(task_id=future.task_id).submit("square", 6)
     with pytest.raises(hs.TaskIdConflictError):
         conflict.result(30)

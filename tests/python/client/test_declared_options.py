@@ -43,10 +43,28 @@ def cluster():
 def test_an_option_of_the_call_wins_and_otherwise_the_declared_one(
     cluster, name, options, attempts
 ):
-    error = cluster.options(own_options=True, **options).submit(name).exception(60)
+    error = cluster.options(**options).submit(name).exception(60)
     assert error.args == (attempts,)
 
 
 def test_pickled_options_have_no_attribute_that_earlier_releases_lack():
     options = TaskOptions().with_options({"retries": 0})
     assert vars(pickle.loads(pickle.dumps(options))) == vars(TaskOptions())
+
+
+@hs.task(name="declared.secret", keep_arguments=False, retries=1)
+def log_in(password):
+    fail()
+
+
+def test_an_inline_cluster_has_the_declared_options_too():
+    with hs.testing.inline(tasks=[__name__]) as inline:
+        failed = inline.submit("declared.secret", "s3cr3t")
+        assert failed.exception().args == (2,)
+        assert "s3cr3t" not in str(inline.describe(failed.task_id))
+
+
+def test_stored_options_load_without_the_option_that_is_gone():
+    stored = TaskOptions(retries=1)
+    vars(stored)["own_options"] = True
+    assert pickle.loads(pickle.dumps(stored)).to_json() == '{"retries": 1}'

@@ -82,7 +82,7 @@ def test_status_suggests_a_retry_only_for_tasks_that_have_their_arguments():
         assert "hustings retry" not in printed
         kept = cluster.submit(abs, "text")
         kept.exception(60)
-        assert f"hustings retry --resume {kept.task_id}\n" in run_command(*status).stdout
+        assert f"hustings retry {kept.task_id}\n" in run_command(*status).stdout
 
 
 @pytest.mark.slow

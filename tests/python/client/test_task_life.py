@@ -93,17 +93,31 @@ def test_a_delayed_task_starts_later(cluster: hs.Cluster) -> None:
 @pytest.mark.slow
 def test_a_key_joins_the_task_that_holds_it(cluster: hs.Cluster, busy: Any, tmp_path: Path) -> None:
     path = str(tmp_path / "lines")
-    once = sample_tasks.note.options(key="nightly")
+    once = sample_tasks.note.options(key="nightly", on_duplicate="join")
     first, second, third = (once.submit(path, line) for line in ("a", "b", "c"))
     eventually(lambda: third.state == "accepted")
     assert second.task_id == first.task_id == third.task_id
     assert [t["key"] for t in cluster.tasks() if t["task_id"] == first.task_id] == ["nightly"]
     busy.open()
-    with pytest.warns(hs.HustingsWarning, match="same key= and other arguments"):
-        assert [f.result(30) for f in (first, second, third)] == ["a", "a", "a"]
+    assert [f.result(30) for f in (first, second, third)] == ["a", "a", "a"]
     assert Path(path).read_text() == "a\n"
     # The key is free again.
     assert once.submit(path, "d").result(30) == "d"
+
+
+def ship(order, towns=()):
+    return order
+
+
+@pytest.mark.parametrize("codec", ["pickle", "safe"])
+def test_by_default_only_an_equal_call_joins_a_key(codec):
+    with hs.testing.inline() as inline:
+        keyed, large = inline.options(key="ada", delay=60, codec=codec), bytes(3 << 20)
+        first = keyed.submit(ship, large, towns={"a", "b"})
+        assert keyed.submit(ship, order=large, towns={"b", "a"}).task_id == first.task_id
+        with pytest.raises(hs.DuplicateTaskError, match="has other arguments") as caught:
+            keyed.submit(ship, large, towns={"a"}).result()
+        assert caught.value.task_id == first.task_id
 
 
 @pytest.mark.slow

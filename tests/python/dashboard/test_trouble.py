@@ -169,7 +169,6 @@ def test_what_tasks_suffer_is_told_with_names_as_text(browser: Any) -> None:
     assert command == [
         "hustings",
         "retry",
-        "--resume",
         f"--name={MARKUP}",
         "--connect",
         "127.0.0.1:7400",
@@ -204,7 +203,7 @@ def test_where_texts_are_hidden_the_page_names_the_command_that_shows_them(brows
     view.page.wait_for_selector(".hst-one h3")
     shown = view.page.locator(".hst-one code").all_inner_texts()
     there = "--connect 127.0.0.1:7400"
-    assert shown == [f"hustings {what} {identity} {there}" for what in ("retry --resume", "show")]
+    assert shown == [f"hustings {what} {identity} {there}" for what in ("retry", "show")]
     assert view.page.locator(".hst-one pre").count() == 0
     assert view.complaints == []
 

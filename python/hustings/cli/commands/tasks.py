@@ -230,7 +230,7 @@ def print_failed(cluster: Cluster, arguments: Namespace) -> int:
         for group in found.groups():
             _print_group(group)
         print(
-            "more about one: hustings failed ID; run again: hustings retry --resume ID"
+            "more about one: hustings failed ID; run again: hustings retry ID"
             if found
             else "no failed tasks"
         )
@@ -310,7 +310,9 @@ def _check_retry(arguments: Namespace) -> None:
 
 def define_retry(parser: ArgumentParser) -> Run:
     _add_failed_filter(parser, "all")
-    add_flag(parser, "--resume", "continue at the step that failed")
+    start = parser.add_mutually_exclusive_group()
+    start.add_argument("--resume", action="store_true", help="at the step that failed (default)")
+    start.add_argument("--from-start", action="store_true", help="repeat the finished steps too")
     add_flag(parser, "--force", "also if a workflow has handled the failure, as by a refund")
     add_flag(parser, "--current-options", "take the options that its function declares now")
     return connected(parser, retry, _check_retry)
@@ -324,7 +326,7 @@ def retry(cluster: Cluster, arguments: Namespace) -> int:
         cluster._client,
         which,
         arguments.timeout,
-        resume=arguments.resume,
+        resume=not arguments.from_start,
         force=arguments.force,
         current_options=arguments.current_options,
     )

@@ -83,7 +83,7 @@ function taskView(source, connect) {
     return [make("p", { class: "hst-because" }, make("b", { text: task.state }), ": ", quote(task.why)),
       ...(task.error && !task.why.includes(task.error) ? [make("p", { class: "hst-error" }, quote(task.error))] : []),
       factList(task, show), stack,
-      ...(task.error && task.arguments ? command("When the cause is fixed, run it again:", "retry", "--resume") : []),
+      ...(task.error && task.arguments ? command("When the cause is fixed, run it again:", "retry") : []),
       ...titledList("signals that no wait has taken",
         task.signals.map(({ at, name, value }) => timed(at, "raised", quote(name), ": ", quote(value.text)))),
       ...titledList("steps", task.steps.map((step) => stepItem(step, show))),

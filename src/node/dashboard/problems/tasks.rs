@@ -152,8 +152,7 @@ pub(in crate::dashboard) fn retry(group: &FailedGroup) -> (String, Option<Vec<St
     if is_by_name {
         words = vec![format!("--name={}", group.function)];
     }
-    // Without `--resume`, finished steps would run again.
-    words.splice(..0, ["retry", "--resume"].map(str::to_owned));
+    words.insert(0, "retry".to_owned());
     let which = match due {
         0 => return Default::default(),
         _ if retryable == 0 => return (NO_ARGUMENTS.to_owned(), None),

@@ -419,6 +419,7 @@ fn aged(tasks: impl IntoIterator<Item = (u64, old::TaskId)>) -> impl Iterator<It
 pub(crate) fn records(state: old::ClusterState) -> impl Iterator<Item = pb::SnapshotRecord> {
     let old::ClusterState { retention, blobs, newest, .. } = state;
     let head = pb::StateHead {
+        declarations: Vec::new(),
         evicted_failures: Vec::new(),
         departed: Vec::new(),
         paused: Vec::new(),
