@@ -147,6 +147,8 @@ pub enum Bug {
     IdsLeaked,
     /// An id that contains no time is forgotten for its age.
     GivenIdsExpire,
+    /// A call joins the task that holds its key, whatever their arguments.
+    OtherCallJoined,
     /// A large value is listed although only the leader has it.
     CopyNotAwaited,
     /// A voter drops its copy of a large value before it has seen whether the log lists it.
@@ -291,6 +293,7 @@ fn distort_task(bug: Bug, state: &ClusterState, spec: &mut TaskSpec, to: &mut Op
             };
             spec.inputs = spec.inputs.iter().filter(|input| !failed(input)).cloned().collect();
         }
+        (Bug::OtherCallJoined, _) => spec.has_stored_rules = true,
         (Bug::CacheIgnored, _) => spec.cache = None,
         (Bug::ArgumentsNotKeyed, _) => spec.cache.iter_mut().for_each(|call| call.digest = 1),
         (Bug::UnreadExpires, _) => spec.reserves_outcome = false,

@@ -40,14 +40,18 @@ impl HoursSim {
             Function::new(function().name.clone(), FunctionSource::Reference(name.clone()));
         let limit = Arc::new(Limit { key: name.as_str().into(), concurrent: 1, per_second: 1_000 });
         let task = |number: usize| {
-            let key =
-                DedupKey { key: format!("{name} {}", number / 2), on_duplicate: OnDuplicate::Join };
+            let key = DedupKey {
+                key: format!("{name} {}", number / 2),
+                on_duplicate: OnDuplicate::JoinEqual,
+            };
             Arc::new(TaskSpec {
                 client: Some(Client::new(name.clone()).into()),
                 limit: Some(limit.clone()),
                 dedup_key: Some(key.into()),
                 reserves_outcome: true,
                 retries: 1,
+                // The first two have one key, and are equal for every other client.
+                payload: vec![b'0'; number * (session.0 % 2) as usize].into(),
                 ..TaskSpec::new(self.new_id(), session, closure.to_ref())
             })
         };

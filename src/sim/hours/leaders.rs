@@ -188,6 +188,7 @@ impl HoursSim {
             self.sweeps.check_unread(state),
             self.sweeps.check_held(state),
             self.given_ids.read(changes, state),
+            super::joins::check(batch, changes, state),
         ];
         for (kind, problem) in flaws.into_iter().chain(of_state.into_iter().flatten()) {
             self.find(kind, problem);

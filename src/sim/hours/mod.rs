@@ -18,6 +18,7 @@ mod deploys;
 mod electors;
 mod faults;
 mod given_ids;
+mod joins;
 mod leaders;
 mod limits;
 mod log;

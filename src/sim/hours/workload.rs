@@ -313,6 +313,7 @@ impl HoursSim {
             | Refusal::QueueFull { .. } => return,
             // What it waits for was refused, or ended too long ago. An outcome may be gone before it is asked for.
             Refusal::UnknownInput { .. } | Refusal::IdExpired | Refusal::OutcomeDropped => {}
+            Refusal::Duplicate { detail, .. } if detail.contains("other arguments") => {}
             other => self.find(Broken::Lost, format!("{task} is refused: {other:?}")),
         }
         self.workload.open.remove(&task);
