@@ -47,7 +47,7 @@ def add_one(number: int) -> int:
 
 
 def count(steps: int) -> int:
-    """The workflow. As a plain task it syncs each step once instead of twice."""
+    """The workflow."""
     ctx, number = hs.get_context(), 0
     for _ in range(steps):
         number = ctx.step(add_one, number)
@@ -118,10 +118,9 @@ def compare_steps(folder: Path, python: str, rounds: int) -> None:
         start_voters(folder, 3) as three,
     ):
         systems, medians = {"DBOS": peer}, {}
-        kinds = ("1 voter", one, True), ("3 voters", three, True), ("3, as tasks", three, False)
-        for name, cluster, is_workflow in kinds:
+        for name, cluster in ("1 voter", one), ("3 voters", three):
             for run_in in ("thread", "process"):
-                options = {"run_in": run_in, "workflow": is_workflow}
+                options = {"run_in": run_in, "workflow": True}
                 systems[f"{name}, {run_in}"] = functools.partial(run_on, cluster, options)
         for workflows, steps in STEPS.items():
             rates: dict[str, list[float]] = {name: [] for name in systems}

@@ -20,6 +20,7 @@ from .errors import NoTaskError, StepError
 from .options import TaskOptions, check_key
 
 if TYPE_CHECKING:
+    from ._runner.stored_steps.api import StoredTask
     from ._runner.workflow.api import Workflow
     from ._runner.workflow.steps import Step
 
@@ -148,38 +149,37 @@ class TaskContext:
             raise StepError(f"ctx.{method} needs a @hs.workflow")
         return self._workflow
 
+    def _recorder(self, method: str) -> Workflow | StoredTask:
+        if (workflow := self._workflow) is not None:
+            return workflow
+        from ._runner.journal.api import stored_task
+
+        return stored_task(self._attempt, method)
+
     def remaining(self) -> float | None:
-        """Seconds until ``deadline``, never negative; ``None`` without one."""
+        """Seconds until ``deadline``, never negative; ``None`` without one. A task that wants to
+        return a partial result must do so before: a timeout cannot be caught."""
         return None if self.deadline is None else max(0.0, self.deadline - time.time())
 
     def step(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Calls ``fn(*args, **kwargs)`` here, once for all attempts, and returns its result.
+        """In a workflow, calls ``fn(*args, **kwargs)`` here, once for all attempts.
 
         Before this returns, a majority of the voters has the result. A replay, on whatever node,
-        gets that result at once. In a workflow the step is retried, and only its last exception is
-        raised here. Of an ``async def`` function: ``await ctx.step(fetch, url)``; in a workflow
-        also of any function that returns an awaitable.
+        gets that result at once. The step is retried, and only its last exception is raised here.
+        If the function returns an awaitable: ``await ctx.step(fetch, url)``.
 
         Raises:
-            StepError: It was called inside of a step, or the steps of a task are not those of its
-                earlier attempts.
+            StepError: It was called in a plain task or inside of a step, or the steps of a workflow
+                are not those of its earlier attempts.
             PayloadTooLargeError: The result is over ``limits.blob_bytes``.
         """
-        if (workflow := self._workflow) is not None:
-            return cast("R", workflow.step(None, fn, args, kwargs))
-        from ._runner.journal import api, calls
-
-        return cast("R", api.step(self._attempt, calls.of_step(fn, args, kwargs), fn, args, kwargs))
+        return cast("R", self._recorder("step").step(None, fn, args, kwargs))
 
     def named_step(self, name: str, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Like :meth:`step`, but a replay compares only ``name``: the function and its arguments
         may change."""
         _check_named_step(name, fn)
-        if (workflow := self._workflow) is not None:
-            return cast("R", workflow.step(name, fn, args, kwargs))
-        from ._runner.journal import api, calls
-
-        return cast("R", api.step(self._attempt, calls.by_name("named", name), fn, args, kwargs))
+        return cast("R", self._recorder("named_step").step(name, fn, args, kwargs))
 
     def options(self, **options: Unpack[StepOptions]) -> Steps:
         """In a workflow, gives steps their own retries, or a ``timeout`` for each attempt:
@@ -195,15 +195,12 @@ class TaskContext:
         return Steps(self._require_workflow("options"), own)
 
     def sleep(self, seconds: Duration) -> Any:
-        """Waits up to a year without a slot or a process; in a coroutine, ``await`` it.
+        """Lets a workflow wait up to a year without a slot; in a coroutine, ``await`` it.
 
-        The task is suspended. Afterwards its function runs again from the start, with the stored
+        It is suspended. Afterwards its function runs again from the start, with the stored
         results of its steps, and this call returns.
         """
-        from ._runner.journal import api
-
-        ms = _milliseconds("seconds", seconds)
-        return api.sleep(self._attempt, ms) if self._workflow is None else self._workflow.sleep(ms)
+        return self._recorder("sleep").sleep(_milliseconds("seconds", seconds))
 
     def sleep_until(self, when: datetime | float) -> Any:
         """Waits as :meth:`sleep` does until a ``datetime`` with a time zone, or
@@ -215,16 +212,14 @@ class TaskContext:
         moment = when.timestamp() if isinstance(when, datetime) else when
         _check_number("when", moment, least=0.0)
         if (workflow := self._workflow) is None:
-            return self.sleep(moment - time.time())
+            return self._recorder("sleep_until").sleep(_milliseconds("when", moment - time.time()))
         if moment - workflow.run.log.now() > MAX_S:
             raise ValueError(f"ctx.sleep_until: {when} is more than 366 days ahead")
         return workflow.sleep_until(moment)
 
     def now(self) -> datetime:
-        """Returns the time in UTC at which the first run got here."""
-        workflow = self._workflow
-        moment = self.named_step("now", time.time) if workflow is None else workflow.now()
-        return datetime.fromtimestamp(moment, timezone.utc)
+        """In a workflow, returns the time in UTC at which the first run got here."""
+        return datetime.fromtimestamp(self._recorder("now").now(), timezone.utc)
 
     def patched(self, name: str) -> bool:
         """In a workflow, returns ``False`` for runs that got past this place before the code had
@@ -243,14 +238,9 @@ class TaskContext:
             WaitTimeoutError: None came within ``timeout``.
             NotSerializableError: The value does not fit ``type``.
         """
-        from ._runner.journal import api
-
         _check_name("ctx.wait_for", name, "a signal")
         ms = None if timeout is None else _milliseconds("timeout", timeout)
-        expected = typed.of_signal(name, type)
-        if self._workflow is not None:
-            return self._workflow.wait_for(name, ms, expected)
-        return api.wait_for(self._attempt, name, ms, expected)
+        return self._recorder("wait_for").wait_for(name, ms, typed.of_signal(name, type))
 
     def progress(self, done: float, total: float | None = 1.0, note: str = "") -> None:
         """Says how far this attempt is; whoever submitted the task sees it as ``future.progress``.

@@ -48,7 +48,7 @@ RUST_PARTS = $(call part,Rust,$(call rust,$(PROGRAMS),2,$(REAL_TIME_FILTERS)))$(
 
 # --- Python ---
 
-ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_steps client/test_map client/test_failed)
+ALL_LARGE_SAMPLE := $(patsubst %,tests/python/%.py,client/test_inputs runner/test_stored_steps_on_nodes client/test_map client/test_failed)
 PYTHON_PARTS = $(call part,Python,$(PYTEST) $(IN_PARALLEL) --costs $(COSTS) $(call choose,-m "not slow",-m slow))$(if $(IS_SHORT),,; \
 	$(call part,Python with large values,env $(ALL_LARGE) $(PYTEST) $(IN_PARALLEL) --costs $(COSTS) $(ALL_LARGE_SAMPLE)); \
 	$(call part,Notebooks,$(RUN_NOTEBOOKS) --costs $(COSTS)))

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import hustings as hs
-from clusters import local_cluster
+from clusters import local_cluster, steady_config
 from harness import ROOT
 
 # A shell starts background jobs with Ctrl-C ignored, and they pass that on to their children.
@@ -89,6 +89,14 @@ state_folder_of_shared_nodes = pytest.fixture(
 def cluster() -> Iterator[hs.Cluster]:
     """Three nodes in this process, shared by a file's tests."""
     with local_cluster(3, name="shared") as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def stored_cluster() -> Iterator[hs.Cluster]:
+    """A node that accepts all tasks under the stored rules."""
+    config = steady_config(limits=hs.Limits(feature_level=19))
+    with local_cluster(1, name="stored", slots=3, config=config) as made:
         yield made
 
 

@@ -65,6 +65,7 @@ def refuse():
     raise RefusedError(7, reason="no") from KeyError("cause")
 
 
+@hs.workflow
 def workflow(x):
     return hs.get_context().step(Point, scale.submit(x).result())
 

@@ -6,7 +6,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 import digest_values as values
-from hustings._runner.journal.calls import of_step
+from hustings._runner.stored_steps.calls import of_step
 from hustings._runner.workflow.arguments import Digester
 from hustings._serialization.caching.contents import Code, content_digest
 from hustings._serialization.capture import by_value, digest, layout

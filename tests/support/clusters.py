@@ -8,6 +8,7 @@ from typing import Any
 
 import hustings as hs
 from harness import eventually
+from hustings import _core
 
 
 def steady_config(**settings: Any) -> hs.Config:
@@ -16,6 +17,16 @@ def steady_config(**settings: Any) -> hs.Config:
         heartbeat_s=0.1, suspicion_min_s=15.0, suspicion_max_s=15.0, lease_s=20.0
     )
     return hs.Config.ci(election=election, **settings)
+
+
+def inline_with(cluster: Any, **limits: Any) -> Any:
+    """Give a new inline cluster these limits, which ``hs.testing.inline`` does not offer."""
+    cluster._native.drive_by(None)
+    settings = {f"limits.{name}": value for name, value in limits.items()}
+    cluster._native = _core.InlineCluster({}, True, settings)
+    cluster._native.drive_by(cluster)
+    cluster._client = cluster._native.client()
+    return cluster
 
 
 def _running(cluster: hs.Cluster) -> list[Any]:

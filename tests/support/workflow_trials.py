@@ -8,7 +8,6 @@ import random
 import signal
 import threading
 import time
-import warnings
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,7 +15,7 @@ from pathlib import Path
 import hustings as hs
 import workflow_strict
 import workflow_tasks as tasks
-from hustings import _core
+from clusters import inline_with
 from hustings.testing import InlineCluster
 from workflow_programs import HARMLESS, SIGNAL_OFFSET, edit, generate, interpret, retries
 
@@ -26,6 +25,11 @@ MAX_CRASHES = 6
 PATIENCE_S = 120
 endings = {}
 """How the workflow of each seed has ended."""
+
+
+def limits_for(strict):
+    """Plain tasks have steps only under the stored rules."""
+    return SETTINGS if strict else SETTINGS | {"feature_level": 19}
 
 
 def _last_attempt(program, world):
@@ -109,13 +113,9 @@ class _Crashed(BaseException):
 class FaultyCluster(InlineCluster):
     """An inline cluster whose attempts crash and whose leader changes, next to side effects."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, *, strict):
         super().__init__(tasks=["workflow_tasks"])
-        self._native.drive_by(None)
-        settings = {f"limits.{name}": value for name, value in SETTINGS.items()}
-        self._native = _core.InlineCluster({}, True, settings)
-        self._native.drive_by(self)
-        self._client = self._native.client()
+        inline_with(self, **limits_for(strict))
         self.random, self.kills = random.Random(seed), 0
         self._rate = self.random.choice((0, 0.02, 0.1))
         self._tokens, self._crashed = [], set()
@@ -145,8 +145,7 @@ def simulate(seed, folder, *, strict=False):
     """Runs one program in this process with a simulated clock; returns what is wrong."""
     program = generate(seed)
     world, signals = _begin(folder, program, pause=100)
-    with FaultyCluster(seed) as cluster, warnings.catch_warnings():
-        warnings.filterwarnings("ignore", tasks.EXPECTED_WARNING)
+    with FaultyCluster(seed, strict=strict) as cluster:
         tasks.before_and_after_effects.append(cluster.inject)
         try:
             if strict:
@@ -175,8 +174,7 @@ def predict(seed, folder):
     next replay does; ``None`` if the workflow does not wait."""
     program, chance = generate(seed), random.Random(seed)
     world, signals = _begin(folder, program, pause=100)
-    with InlineCluster() as cluster, warnings.catch_warnings():
-        warnings.filterwarnings("ignore", tasks.EXPECTED_WARNING)
+    with InlineCluster() as cluster:
         future = workflow_strict.submit(cluster, world, program)
         cluster.advance(chance.choice((0, 60, 150, 400)))
         if future.done():
@@ -258,7 +256,7 @@ def _drive(cluster, killer, seed, folder, strict):
 
 def run_on_processes(seeds, folder, *, kill_every_s=1.0, at_once=12, strict=False):
     """Runs programs on three nodes under kills. Returns what is wrong by seed, and the kills."""
-    config = hs.Config.ci(limits=hs.Limits(**SETTINGS))
+    config = hs.Config.ci(limits=hs.Limits(**limits_for(strict)))
     options = {"isolated": True, "slots": 2, "config": config, "on_exit": "cancel"}
     data_dir, seeds, wrong = Path(folder, "data"), list(seeds), {}
     with hs.Cluster.local(3, tasks=["workflow_tasks"], data_dir=data_dir, **options) as cluster:

@@ -489,10 +489,10 @@ class BaseCluster:
         signal_id: str | None = None,
         timeout: Duration = 60.0,
     ) -> None:
-        """Send a value to a task's ``ctx.wait_for(name)``, and return once a majority has it.
+        """Send a value to a workflow's ``ctx.wait_for(name)``, and return once a majority has it.
 
-        The signal is kept until the task waits for it. A task that sends one does so once for all
-        of its attempts. A repetition with the same name and ``signal_id`` is ignored.
+        The signal is kept until the workflow waits for it. A task that runs again does not repeat
+        an equal signal. A repetition with the same name and ``signal_id`` is ignored.
 
         Raises:
             TaskNotFoundError: The task is not known, or has ended.

@@ -11,7 +11,7 @@ import hashlib
 import logging
 import threading
 import uuid
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any
 
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
@@ -19,9 +19,6 @@ from .._core import Client
 from .._inspect.names import is_task
 from .._serialization.calls import STABLE, WITH_GLOBALS
 from . import branches, running
-
-if TYPE_CHECKING:
-    from .journal.attempt import Journal
 
 _limited_steps: set[str] = set()
 _lock = threading.Lock()
@@ -32,7 +29,8 @@ def describe_child(digest: bytes, *, has_own_id: bool, is_stream: bool = False) 
     attempt = running.find()
     if attempt is None:
         return {}
-    survives = attempt.journal is not None and cast("Journal", attempt.journal).before_child()
+    journal: Any = attempt.journal
+    survives = journal is not None and journal.before_child()
     key = _derive(attempt, _journal_id(attempt), digest)
     version = attempt.ensure_children().digests
     # The reader of a stream needs its items, which no journal has.
@@ -83,11 +81,12 @@ def _journal_id(attempt: Attempt) -> bytes:
     return uuid.UUID(attempt.journal_id or attempt.task_id).bytes
 
 
-def signal_id() -> bytes:
-    """Return the id of a signal that a step sends. It is the same if the step runs again."""
+def signal_id(digest: bytes = b"signal", *, is_lasting: bool = False) -> bytes:
+    """Return an id that is the same in every attempt. ``is_lasting``: also after a resume."""
     attempt = running.find()
     assert attempt is not None
-    return _derive(attempt, uuid.UUID(attempt.task_id).bytes, b"signal")
+    parent = _journal_id(attempt) if is_lasting else uuid.UUID(attempt.task_id).bytes
+    return _derive(attempt, parent, digest)
 
 
 def warn_of_limit(step: Any) -> None:

@@ -84,7 +84,9 @@ class _RunningTask(parent.ParentTask):
 
         if (workflow := self._workflow()) is not None:
             return workflow.send_signal(name, receiver[0], value, send)
-        return api.send_signal(name, receiver, send)
+        if (attempt := self.attempt()) is None:
+            return send(os.urandom(16))
+        return api.journal_of(attempt).send_signal(name, receiver, value, send)
 
 
 def _own_cancellation() -> BaseException | None:

@@ -8,9 +8,8 @@ from .._base.attempt import MARKED_INPUT, Attempt
 from .._serialization.caching import loaded
 from .._serialization.portable import reloaded_sources
 
-TIMED_OUT, OTHER_CODE, BY_POSITION, CHANGED_ARGUMENT = 1, 2, 4, 8
+TIMED_OUT, OTHER_CODE, CHANGED_ARGUMENT = 1, 2, 8
 FITTED = 16
-_REPORTED = BY_POSITION | CHANGED_ARGUMENT
 _log = logging.getLogger("hustings")
 _logged: set[str] = set()
 
@@ -27,7 +26,7 @@ def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
 
     They are logged too, since a result that only goes to another task warns no reader.
     """
-    marks = attempt.marks & _REPORTED
+    marks = attempt.marks & CHANGED_ARGUMENT
     if attempt.host.is_timed_out:
         marks |= TIMED_OUT  # only under the stored rules; it keeps the result out of the cache
     if (listed := attempt.keyed_modules) is None:

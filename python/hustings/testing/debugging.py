@@ -17,7 +17,7 @@ from .._client.submission import BaseCluster
 from .._inspect.names import find, unwrap
 from .._runner import coroutine, execution, loading, running
 from .._runner.interpreter import event_loop
-from .._runner.journal.attempt import Journal
+from .._runner.stored_steps.api import StoredTask
 from .._runner.workflow import failed_step
 from .._runner.workflow.log import StoredLog
 from .._serialization.portable import entered
@@ -36,6 +36,7 @@ _INHERITED = (
     "inputs",
     "scheduled_for_ms",
     "django_priority",
+    "has_stored_rules",
 )
 """The fields of the failed attempt that the new one gets."""
 
@@ -98,7 +99,8 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
                     log = StoredLog(client, stored)
                     ends.append(failed_step.run(attempt, log, call, failed.traceback))
                 else:
-                    attempt.journal = Journal(attempt, stored.journal()[2])
+                    if attempt.has_stored_rules:
+                        attempt.journal = StoredTask(attempt, stored.journal()[2])
                     ends.append((_complete(call()()), None))
         except BaseException as error:
             ends.append((None, error))

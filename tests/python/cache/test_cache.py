@@ -66,7 +66,9 @@ def test_a_failure_is_not_cached(cached, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("run_in", "size"), [("process", 1), ("process", 2 << 20), ("thread", 1)])
-def test_a_caught_timeout_is_reported_and_not_cached(cluster, cached, run_in, size):
+def test_a_timeout_that_a_stored_task_has_caught_is_not_cached(stored_cluster, run_in, size):
+    cluster, cached = stored_cluster, stored_cluster.options(cache=True)
+
     def read():
         try:
             while True:
@@ -78,8 +80,7 @@ def test_a_caught_timeout_is_reported_and_not_cached(cluster, cached, run_in, si
     cluster.options(cache=True, run_in=run_in).submit(token).result(60)
     cluster.clear_cache()
     future = cluster.options(cache=True, timeout=1.5, run_in=run_in).submit(read)
-    with pytest.warns(hs.HustingsWarning, match="caught its timeout"):
-        assert future.result(30) == bytes(size)
+    assert future.result(30) == bytes(size)
     assert [event.kind for event in future.history()][-2:] == ["timed_out", "succeeded"]
     options = {"timeout": 1.5, "run_in": run_in}
     parent = cached.submit(lambda: hs.current_cluster().options(**options).submit(read).result())

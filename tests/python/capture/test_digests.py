@@ -12,7 +12,7 @@ from digest_values import LAMBDAS, LIBRARIES, STANDARD, evaluate
 from harness import ROOT, SUPPORT
 from hustings._inspect.digests.released import arguments, by_value, digest, layout
 from hustings._inspect.digests.stable import Digester
-from hustings._runner.journal.calls import of_step
+from hustings._runner.stored_steps.calls import of_step
 from hustings._serialization.caching.contents import Code, content_digest, content_digests
 from hustings._serialization.state.values import Summary
 

@@ -22,7 +22,7 @@ def say_and_return(value):
     return value
 
 
-@hs.task
+@hs.workflow
 def await_approval(path):
     ctx = hs.get_context()
     try:

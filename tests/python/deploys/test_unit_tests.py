@@ -50,7 +50,7 @@ async def blocking_parent():
     return note_loop.submit(5, 0).result()
 
 
-@hs.task
+@hs.workflow
 async def sleeping_task():
     await hs.get_context().sleep("1h")
     return await hs.get_context().step(asyncio.sleep, 0, 6)

@@ -100,7 +100,9 @@ def test_what_cannot_be_debugged_says_why(nodes, plain):
 
 @pytest.mark.slow(versions=True)
 @pytest.mark.parametrize("kind", [hs.task, hs.workflow])
-def test_finished_steps_stay_finished_and_children_keep_their_keys(nodes, kind, tmp_path):
+def test_finished_steps_stay_finished_and_children_keep_their_keys(request, kind, tmp_path):
+    nodes = request.getfixturevalue("stored_cluster" if kind is hs.task else "nodes")
+
     def note(name):
         with open(tmp_path / name, "a") as file:
             print(hs.get_context().idempotency_key, file=file)

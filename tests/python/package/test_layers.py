@@ -54,7 +54,7 @@ TYPE_ONLY_BACK_EDGES = [
 
 USERS_OF_RELEASED_DIGESTS = {
     "_inspect.digests.libraries": "arrays and frames in stable digests, and in released cache keys",
-    "_runner.journal.calls": "the keys of the steps in the journal of a plain task",
+    "_runner.stored_steps.calls": "the keys of the stored steps of a plain task",
     "_runner.workflow.calls": "the arguments in the journal of a run from below feature level 14",
     "_serialization.calls": "the digests in TaskSpec of children, schedules and calls with an id",
     "_serialization.capture.script": "the part of those digests that stands for a script's globals",

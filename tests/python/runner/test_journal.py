@@ -1,25 +1,18 @@
-"""The rules of plain tasks in ``docs/rules/workflows.md``, on the inline cluster."""
+"""The rules of plain tasks in ``docs/rules/tasks.md``, on the inline cluster."""
 
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import sys
-import threading
-import time
 import uuid
-from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
 import pytest
 
 import hustings as hs
-from hustings._runner.journal.storage import Storage
-from hustings.errors import HustingsWarning
 from hustings.options import TaskOptions
 
 ran = []
-DAY = 86_400
 
 
 @pytest.fixture(autouse=True)
@@ -41,283 +34,67 @@ def fail_once(word):
     return word
 
 
-async def later(fn, *args):
-    await asyncio.sleep(0)
-    return fn(*args)
-
-
 def run(fn, *args, retries=0):
     return hs.current_cluster().options(retries=retries).submit(fn, *args).result()
 
 
-def call_in_order(orders, style):
-    ctx, results = hs.get_context(), {}
-    for word in orders[ctx.attempt - 1]:
-        if style == "named":
-            results[word] = ctx.named_step(word, note, word, ctx.attempt)
-        elif style == "lambda":
-            results[word] = ctx.step(lambda: note(word))  # noqa: B023
-        else:
-            results[word] = ctx.step(note, word)
-    if ctx.attempt < len(orders):
-        raise hs.Retry
-    return results
-
-
-@pytest.mark.parametrize("style", ["plain", "lambda", "named"])
-def test_a_call_takes_its_own_entry_in_any_order(style):
-    assert run(call_in_order, ["abc", "cabd"], style, retries=1) == {x: x for x in "abcd"}
-    assert ran == list("abcd")
-
-
-@pytest.mark.parametrize("style", ["plain", "lambda"])
-def test_an_entry_that_was_taken_from_its_owner_fails_the_task_without_a_retry(style):
-    with pytest.warns(HustingsWarning, match="named_step") as warned, pytest.raises(hs.StepError):
-        run(call_in_order, ["a", "ba", "ab"], style, retries=5)
-    assert (ran, warned[0].filename) == (["a"], __file__)
-
-
-def test_named_steps_need_no_order():
-    assert run(call_in_order, ["a", "ba"], "named", retries=1) == {"a": "a", "b": "b"}
-
-
-def other_lambda():
-    ctx = hs.get_context()
-    ctx.step((lambda: 1 + len(ran)) if ctx.attempt == 1 else (lambda: 1 - len(ran)))
-    raise hs.Retry
-
-
-def test_a_lambda_never_gets_the_result_of_another():
-    with pytest.raises(hs.StepError, match="was another lambda"):
-        run(other_lambda, retries=1)
-
-
-def with_timestamp():
-    ctx = hs.get_context()
-    ctx.step(note, "with the context", ctx, hs.current_cluster(), threading.Lock())
-    ctx.step(note, "with a timestamp", uuid.uuid4())
-    ctx.step(fail_once, "fragile")
-
-
-def test_a_step_with_other_arguments_is_matched_by_its_position():
-    with pytest.warns(HustingsWarning, match="other arguments") as warned:
-        run(with_timestamp, retries=1)
-    assert "@hs.workflow" in str(warned[1].message), "the second warning is the reader's"
-    assert (len(warned), ran) == (2, ["with the context", "with a timestamp", *["fragile"] * 2])
-
-
-@dataclasses.dataclass(frozen=True)
-class FrozenError(Exception):
-    code: int
-
-
-def unusual_values():
-    ctx, nested = hs.get_context(), [threading.Lock()]
-    for _ in range(5_000):
-        nested = [nested]
-
-    def refuse(_nested):
-        raise FrozenError(note(7))
-
-    try:
-        ctx.step(refuse, nested)
-    except FrozenError as error:
-        return error.code
-
-
-def test_a_deep_argument_and_a_frozen_exception():
-    assert run(unusual_values) == 7
-
-
-def in_threads():
-    ctx, barrier = hs.get_context(), threading.Barrier(3)
-    ctx.step(note, "first")
-
-    def step(word):
-        return ctx.named_step(word, lambda: (barrier.wait(30), note(word))[1])
-
-    with ThreadPoolExecutor(3) as pool:
-        words = list(pool.map(step, "abc"))
-    ctx.sleep(1)
-    return words
-
-
-def test_named_steps_run_in_threads_at_once():
-    assert (run(in_threads), sorted(ran)) == (["a", "b", "c"], ["a", "b", "c", "first"])
-
-
-def wrap(how):
-    ctx, error = hs.get_context(), None
-    try:
-        ctx.step(fail_once, "charge")
-        return ctx.step(note, "ship")
-    except ConnectionError as caught:
-        error = caught
-        if how == "chained":
-            ctx.step(note, "audit")
-            raise RuntimeError("wrapped") from None
-    ctx.step(fail_once if how == "unrelated" else len, "fallback")
-    if how == "later":
-        raise error
-    return "fell back"
-
-
 @pytest.mark.parametrize(
-    ("how", "result", "steps"),
+    "call",
     [
-        ("chained", "ship", ["charge", "audit", "charge", "ship"]),
-        ("later", "ship", ["charge", "charge", "ship"]),
-        ("unrelated", "fell back", ["charge", "fallback", "fallback"]),
+        "step(note, 'step')",
+        "named_step('a', note, 'step')",
+        "options(retries=1).step(note, 'step')",
+        "sleep(1)",
+        "sleep_until(0)",
+        "wait_for('go', 1)",
+        "now()",
     ],
 )
-def test_an_exception_stays_unless_it_ends_the_attempt(how, result, steps):
-    assert (run(wrap, how, retries=1), ran) == (result, steps)
+def test_only_a_workflow_has_steps(call):
+    with pytest.raises(hs.StepError, match=rf"ctx.{call.partition('(')[0]} needs .*@hs.workflow"):
+        run(misuse, f"ctx.{call}")
+    assert ran == []
 
 
-async def gather_and_audit(return_exceptions):
-    ctx = hs.get_context()
-    try:
-        steps = [ctx.step(later, fail_once, word) for word in "abc"]
-        results = await asyncio.gather(*steps, return_exceptions=return_exceptions)
-        if isinstance(results[-1], Exception):
-            raise results[-1]
-        return results
-    finally:
-        await ctx.step(later, note, "audit")
+async def step_in_a_coroutine():
+    note("begun")
+    await hs.get_context().step(asyncio.to_thread, note, "step")
 
 
-def test_a_stored_exception_costs_one_retry_also_after_a_replay_has_cancelled_its_step():
-    async def task():
-        ctx = hs.get_context()
-        step = asyncio.ensure_future(ctx.named_step("flaky", later, fail_once, "flaky"))
-        if ctx.attempt > 2:
-            return await step
-        if ctx.attempt == 2:
-            await asyncio.sleep(0)
-            step.cancel()
-        await asyncio.gather(step, return_exceptions=True)
-        await ctx.named_step(f"after {ctx.attempt}", later, note, ctx.attempt)
-        raise hs.Retry
-
-    assert run(task, retries=3) == "flaky"
-    assert ran == ["flaky", 1, 2, "flaky"]
+def test_a_step_of_a_plain_task_is_not_retried():
+    with pytest.raises(hs.StepError, match="@hs.workflow"):
+        run(step_in_a_coroutine, retries=3)
+    assert ran == ["begun"]
 
 
-@pytest.mark.parametrize("return_exceptions", [False, True])
-def test_all_failures_of_a_gather_cost_one_retry(return_exceptions):
-    assert run(gather_and_audit, return_exceptions, retries=1) == ["a", "b", "c"]
-    assert ran.count("audit") == 1
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_the_child_of_a_workflow_is_a_plain_task(is_in_step):
+    def submit():
+        return run(misuse, "ctx.step(note, 'step')")
 
-
-def release_both():
-    ctx = hs.get_context()
-    try:
-        fail_once("before")
-        try:
-            fail_once("within")
-        finally:
-            ctx.step(note, "inner")
-    finally:
-        ctx.step(note, "outer")
-
-
-def test_nested_handlers_have_their_own_positions():
-    run(release_both, retries=2)
-    assert ran == ["before", "outer", "before", "within", "inner", "before", "within"]
-
-
-async def fall_back_together(is_async):
-    ctx = hs.get_context()
-
-    async def branch(word):
-        try:
-            await ctx.step(later, fail_once, word)
-        except ConnectionError:
-            if word == "b" and not is_async:
-                return ctx.step(note, "fallback b")
-            return await ctx.step(later, note, f"fallback {word}")
-
-    await asyncio.gather(branch("a"), branch("b"))
-
-
-@pytest.mark.parametrize("is_async", [False, True])
-def test_a_step_waits_for_the_exceptions_that_another_coroutine_stores(is_async, monkeypatch):
-    ask = Storage._ask
-
-    def slow_ask(self, entry, blame):
-        time.sleep(0.02)  # the time of a write, in which a step could begin too early
-        answer = ask(self, entry, blame)
-        if entry and entry[1] == "raised":
-            ran.append("stored")
-        return answer
-
-    monkeypatch.setattr(Storage, "_ask", slow_ask)
-    run(fall_back_together, is_async)
-    assert ran[:4] == ["a", "b", "stored", "stored"]
-
-
-async def first_of_two():
-    ctx, is_b_done = hs.get_context(), asyncio.Event()
-
-    async def a():
-        await is_b_done.wait()
-        return "a"
-
-    async def b():
-        return "b"
-
-    order = []
-    for step in asyncio.as_completed([ctx.step(a), ctx.step(b)]):
-        order.append(await step)
-        is_b_done.set()
-    ran.append(order)
-    await ctx.sleep(1)
-
-
-def test_a_replay_ends_concurrent_steps_in_their_first_order():
-    run(first_of_two)
-    assert ran == [["b", "a"]] * 2
-
-
-def in_own_loop():
-    ctx = hs.get_context()
-
-    async def branch(word):
-        await ctx.step(later, note, word)
-        await ctx.sleep("1h")
-        return await ctx.step(later, note, word.upper())
-
-    async def both():
-        return await asyncio.gather(branch("a"), branch("b"))
-
-    return asyncio.run(both())
-
-
-def test_a_function_may_run_its_own_event_loop():
-    assert (run(in_own_loop), sorted(ran)) == (["A", "B"], ["A", "B", "a", "b"])
-
-
-def equal_children_in_steps():
-    ctx, cluster = hs.get_context(), hs.current_cluster()
-    for _ in range(2):
-        ctx.step(lambda: cluster.submit(note, "child").result())
-        ctx.sleep(1)
-
-
-def test_each_step_has_its_own_children():
-    run(equal_children_in_steps)
-    assert ran == ["child", "child"]
+    with pytest.raises(hs.StepError, match="this is a plain task"):
+        run(hs.workflow(lambda: hs.get_context().step(submit) if is_in_step else submit()))
+    assert ran == []
 
 
 def children_fail_together():
-    try:
-        return hs.gather(*(hs.current_cluster().submit(fail_once, word) for word in "ab"))
-    finally:
-        hs.get_context().step(note, "audit")
+    return hs.gather(*(hs.current_cluster().submit(fail_once, word) for word in "ab"))
 
 
 def test_failed_children_run_again_together():
     assert run(children_fail_together, retries=1) == ["a", "b"]
+
+
+def audit_a_child():
+    cluster = hs.current_cluster()
+    try:
+        return cluster.submit(fail_once, "card").result()
+    finally:
+        cluster.submit(note, "audit").result()
+
+
+def test_a_child_whose_failure_ends_its_parent_runs_again():
+    assert (run(audit_a_child, retries=1), ran) == ("card", ["card", "audit", "card"])
 
 
 def fall_back_to_a_child():
@@ -334,40 +111,7 @@ def test_a_child_that_was_replaced_by_another_does_not_run_again():
     assert ran == ["card", "invoice", "mail", "mail"]
 
 
-def sleep_with_cleanup():
-    ctx, cluster = hs.get_context(), hs.current_cluster()
-    child = cluster.options(delay="2d").submit(note, "child")
-    try:
-        ctx.sleep(timedelta(days=1))
-        return child.result(), ctx.attempt
-    except Exception:
-        note("caught")
-    finally:
-        child.cancel()
-        ctx.step(note, "finally")
-
-
-def test_a_suspension_is_no_error_and_runs_no_cleanup(inline):
-    future = inline.submit(sleep_with_cleanup)
-    inline.advance(DAY - 1)
-    assert (future.why().kind, ran) == ("sleeping", [])
-    assert (future.result(), ran) == (("child", 1), ["child", "finally"])
-
-
-def sleep_in_map():
-    total = 0
-    for word in (
-        hs.current_cluster().options(delay=1, limit=hs.Limit("a", per_second=0.01)).map(note, "abc")
-    ):
-        hs.get_context().sleep(1)
-        total += len(word)
-    return total
-
-
-def test_a_suspension_does_not_cancel_the_rest_of_a_map():
-    assert (run(sleep_in_map), sorted(ran)) == (3, ["a", "b", "c"])
-
-
+@hs.workflow
 def listen(count, timeout=None):
     return [hs.get_context().wait_for("word", timeout) for _ in range(count)]
 
@@ -386,99 +130,35 @@ def test_signals_are_kept_until_they_are_waited_for(inline):
         inline.signal(uuid.uuid4(), "word")
 
 
-def test_a_timeout_that_ended_the_attempt_begins_anew(inline):
-    future = inline.options(retries=1).submit(listen, 1, "1h")
-    inline.advance("90m")
-    inline.signal(future, "word", "late")
-    assert future.result() == ["late"]
-    with pytest.raises(hs.WaitTimeoutError, match="no signal 'word'"):
-        run(listen, 1, "1h")
+def tell(task_id, words):
+    attempt = hs.get_context().attempt
+    for word in words[attempt - 1]:
+        hs.current_cluster().signal(task_id, "word", word)
+    if attempt < len(words):
+        raise hs.Retry
 
 
-def tell(task_id):
-    hs.current_cluster().signal(task_id, "word", "told")
-    hs.get_context().sleep(1)
+@pytest.mark.parametrize(
+    ("words", "heard"), [(["a", "a"], "a"), (["a", "ba"], "ab"), (["aa", "aaa"], "aaa")]
+)
+def test_a_task_sends_each_signal_once(inline, words, heard):
+    future = inline.submit(listen, len(heard) + 1)
+    run(tell, future.task_id, words, retries=1)
+    inline.signal(future, "word", "last")
+    assert future.result() == [*heard, "last"]
 
 
-def test_a_task_sends_its_signal_once(inline):
-    future = inline.submit(listen, 2)
-    run(tell, future.task_id)
-    inline.signal(future, "word", "second")
-    assert future.result() == ["told", "second"]
-
-
-async def signal_or_sleep():
-    ctx = hs.get_context()
-    waits = [asyncio.ensure_future(ctx.wait_for("word")), asyncio.ensure_future(ctx.sleep("1h"))]
-    done, (loser,) = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-    loser.cancel()
-    return done.pop().result(), await ctx.wait_for("word")
-
-
-def test_a_cancelled_wait_takes_no_signal(inline):
-    future = inline.submit(signal_or_sleep)
-    inline.advance("2h")
-    inline.signal(future, "word", "late")
-    assert future.result() == (None, "late")
-
-
-def hold(word, below):
-    ctx = hs.get_context()
-    try:
-        if below:
-            hs.current_cluster().submit(hold_async, below)
-        ctx.wait_for("never")
-    finally:
-        ctx.step(fail_once, word)
-        ctx.sleep(5)
-        hs.current_cluster().submit(note, ctx.task_id)
-
-
-async def hold_async(word):
-    ctx = hs.get_context()
-    try:
-        await asyncio.gather(ctx.sleep("300d"), ctx.wait_for("never"))
-    except asyncio.CancelledError:
-        await ctx.step(later, note, word)
-        raise
-
-
-@pytest.mark.parametrize("deadline", [None, "1h"])
-def test_a_suspended_task_and_its_descendants_clean_up(inline, deadline):
-    future = inline.options(retries=1, deadline=deadline).submit(hold, "parent", "child")
-    assert deadline or future.cancel()
-    inline.advance("2h")
-    with pytest.raises(hs.TaskTimeoutError if deadline else hs.CancelledError):
-        future.result()
-    assert sorted(ran) == sorted(["parent", "parent", "child", future.task_id])
-
-
-def lease(name):
-    ctx = hs.get_context()
-    ctx.named_step(f"acquire {ctx.key}", note, f"acquire {name}")
-    try:
-        ctx.wait_for("done")
-    finally:
-        ctx.sleep(30)
-        ctx.step(note, f"release {name}")
-    return name
-
-
-@pytest.mark.parametrize("on_duplicate", ["replace", "join", "reject"])
-def test_a_cleanup_keeps_the_key_and_the_next_call_waits_for_it(inline, on_duplicate):
-    keyed = inline.options(key="printer", on_duplicate=on_duplicate)
-    first = keyed.submit(lease, "a")
-    assert on_duplicate == "replace" or first.cancel()
-    second = keyed.submit(lease, "b")
-    inline._native.replace_leader()
-    inline.signal(second, "done")
-    assert (second.result(), first.cancelled()) == ("b", True)
-    assert ran == ["acquire a", "release a", "acquire b", "release b"]
+def test_a_receiver_that_a_signal_has_ended_is_no_error_of_the_retry(inline):
+    future = inline.submit(listen, 1)
+    run(tell, future.task_id, ["a", "a"], retries=1)
+    assert future.result() == ["a"]
+    with pytest.raises(hs.TaskNotFoundError, match="has ended"):
+        run(tell, future.task_id, ["a", "a"], retries=1)
 
 
 def misuse(call):
     ctx = hs.get_context()
-    eval(call, {"ctx": ctx, "timedelta": timedelta})
+    eval(call, {"ctx": ctx, "note": note})
 
 
 @pytest.mark.parametrize(
@@ -496,7 +176,7 @@ def misuse(call):
 )
 def test_bad_input(call, error, words):
     with pytest.raises(error, match=words):
-        run(misuse, call)
+        run(hs.workflow(misuse), call)
 
 
 @pytest.mark.parametrize("duration", [5_400, "90m", "1h 30m", timedelta(minutes=90)])
@@ -539,28 +219,3 @@ def test_a_periodic_task_of_a_script_is_refused(monkeypatch):
     monkeypatch.undo()
     with hs.Cluster.local(1), pytest.raises(hs.ConfigError, match="only counts in a module"):
         hs.task(every=60)(report)
-
-
-async def undo_slowly(word, rounds):
-    for _ in range(rounds):
-        await asyncio.sleep(0.001)
-    note(word)
-
-
-async def three_legs():
-    ctx = hs.get_context()
-
-    async def leg(word, rounds):
-        try:
-            await ctx.wait_for(word)
-        finally:
-            await ctx.step(undo_slowly, word, rounds)
-
-    await asyncio.gather(leg("a", 0), leg("b", 20), leg("c", 40))
-
-
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="Python version: Task.cancelling needs 3.11")
-def test_all_branches_of_a_cancelled_gather_clean_up(inline):
-    inline.submit(three_legs).cancel()
-    inline.wait_idle()
-    assert sorted(ran) == ["a", "b", "c"]

@@ -119,8 +119,6 @@ def test_one_that_does_not_heed_its_timeout_is_given_up(cluster: hs.Cluster, gat
     gate.open()
 
 
-# An attempt may return between its timeout and the interrupt. Its result then comes with a warning.
-@pytest.mark.filterwarnings("ignore:task .* timed out, but caught its timeout")
 def test_a_timeout_before_the_first_line_leaves_the_thread_alive(cluster: hs.Cluster) -> None:
     over = threading.Event()
     busy = threading.Thread(target=thread_tasks.spin_until, args=(over,))

@@ -1,12 +1,11 @@
-"""A quick set of generated workflows. The suite ``workflows`` runs ten thousand."""
+"""Generated plain tasks under the stored rules. The suite ``workflows`` runs ten thousand."""
 
 from __future__ import annotations
 
 import pytest
 
 from hustings._runner import branches, children
-from hustings._runner.journal import attempt, calls, failures
-from workflow_tasks import EXPECTED_WARNING
+from hustings._runner.stored_steps import attempt, calls, failures
 from workflow_trials import run_on_processes, simulate
 
 SEEDS = range(150)
@@ -18,7 +17,6 @@ def test_simulated_programs_do_what_their_interpreter_says(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings(f"ignore:{EXPECTED_WARNING}")
 def test_so_do_programs_on_processes_under_kills(tmp_path):
     wrong, _ = run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5)
     assert wrong == {}
@@ -62,8 +60,12 @@ def do_nothing(_original):
 FAULTS = {
     "steps are matched whatever their arguments": (calls, "of_step", ignore_arguments),
     "an exception stays after a finally": (failures.Failures, "blame", do_nothing),
-    "a timeout of asyncio is not stored": (attempt.Journal, "note_cancelled", do_nothing),
-    "a result that cannot be encoded runs again": (attempt.Journal, "encode", raise_unencodable),
+    "a timeout of asyncio is not stored": (attempt.StepJournal, "note_cancelled", do_nothing),
+    "a result that cannot be encoded runs again": (
+        attempt.StepJournal,
+        "encode",
+        raise_unencodable,
+    ),
     "coroutines share their positions": (branches, "find", lambda _: lambda task, main: main),
     "children expire with their outcomes": (children, "describe_child", without_in_parent("key")),
     "a next round joins its own task": (children, "describe_child", without_parent),

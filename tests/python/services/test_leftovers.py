@@ -44,7 +44,7 @@ def test_a_pool_is_opened_once_runs_between_tasks_and_is_closed(ledger, concurre
     query, tick = app.query.options(concurrency=concurrency), Path(f"{ledger}.tick")
     with hs.Cluster.local(1, slots=1, on_exit="cancel"):
         assert len(set(query.map([ledger] * 10, timeout=60))) == 1
-        sleeper = query.submit(ledger, 300)
+        sleeper = query.options(workflow=True).submit(ledger, 300)
         eventually(lambda: sleeper.why().kind == "sleeping" and app.plain.submit(1).result(60))
         tick.unlink()
         eventually(tick.exists)

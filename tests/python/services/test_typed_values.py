@@ -187,9 +187,8 @@ def test_data_never_chooses_what_to_import():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("task", [app.ship, app.ship_as_task])
-def test_they_travel_as_arguments_inputs_steps_signals_and_results(service, task):
-    future = task.submit(app.pack.submit(Parcel(1), bytes(200_000)))
+def test_they_travel_as_arguments_inputs_steps_signals_and_results(service):
+    future = app.ship.submit(app.pack.submit(Parcel(1), bytes(200_000)))
     eventually(lambda: future.why().kind == "waiting")
     service.signal(future, "more", Parcel(7))
     assert future.result(60) == [Parcel(41), Parcel(7), Parcel(41)]

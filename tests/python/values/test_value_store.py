@@ -253,7 +253,8 @@ def test_a_task_that_holds_the_room_for_its_own_children_fails_and_names_the_set
 def test_the_result_of_a_step_has_room_where_that_of_a_task_has():
     with small_store() as cluster:
         cluster.options(delay=3600).submit(len, bytes(15 * MIB)).accepted(60)
-        stepping = cluster.submit(lambda: len(hs.get_context().step(os.urandom, 3 * MIB)))
+        flow = cluster.options(workflow=True)
+        stepping = flow.submit(lambda: len(hs.get_context().step(os.urandom, 3 * MIB)))
         assert stepping.result(60) == 3 * MIB
 
 

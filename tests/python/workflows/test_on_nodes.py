@@ -15,7 +15,6 @@ import pytest
 
 import hustings as hs
 from harness import alive, eventually, run_command, running_node
-from hustings.errors import HustingsWarning
 
 
 @pytest.fixture
@@ -274,19 +273,14 @@ def test_parents_of_sleeping_children_hold_no_process():
         assert "waits for its child" in str(futures[0].why())
 
 
-def test_a_task_finds_its_calls_whatever_their_layout_and_reports_a_guess(cluster, ledger):
-    def task(guesses):
-        ctx = hs.get_context()
+def test_a_task_finds_its_calls_whatever_their_layout(cluster, ledger):
+    def task():
         grid = np.eye(200) if words(ledger) else np.eye(200).T
         hs.current_cluster().submit(note, ledger, "child", grid).result()
-        ctx.step(note, ledger, "step", grid, guesses and time.time())
-        ctx.sleep(0.05)
+        return 1 / (hs.get_context().attempt - 1)
 
-    cluster.submit(task, False).result(60)
-    assert words(ledger) == ["child", "step"]
-    with pytest.warns(HustingsWarning, match="@hs.workflow"):
-        (future := cluster.submit(task, True)).result(60)
-    assert "matched_by_position" in [event.kind for event in future.history()]
+    cluster.options(retries=1).submit(task).result(60)
+    assert words(ledger) == ["child"]
 
 
 APP = """
@@ -327,16 +321,16 @@ def test_a_run_pauses_until_its_code_is_back_and_keeps_its_rules(tmp_path):
         address = f"127.0.0.1:{probe.getsockname()[1]}"
 
     @contextlib.contextmanager
-    def deployed(code):
+    def deployed(code, **settings):
         Path(tmp_path, "app.py").write_text(code)
         options = "--name", "a", "--tasks", "app", "--data-dir", "data"
         with (
-            running_node(tmp_path, address, *options, PYTHONDONTWRITEBYTECODE="1"),
+            running_node(tmp_path, address, *options, PYTHONDONTWRITEBYTECODE="1", **settings),
             hs.Cluster.connect(address) as client,
         ):
             yield client
 
-    with deployed(APP) as client:
+    with deployed(APP, HUSTINGS_LIMITS__FEATURE_LEVEL="19") as client:
         flow, loose = (client.submit(name).task_id for name in ("app.flow", "app.loose"))
         eventually(lambda: client.metrics()["delayed"] == 2)
         failed = client.submit("app.unrecorded")
@@ -353,15 +347,14 @@ def test_a_run_pauses_until_its_code_is_back_and_keeps_its_rules(tmp_path):
         status = " ".join(run_command("status", "--connect", address).stdout.split())
         for text in (status, str(client.why(flow))):
             assert "step bill(cents=500), and the code calls step bill(cents=600)" in text
-        with pytest.warns(HustingsWarning, match="position"):
-            assert client.future(loose).result(60) == [True, "go", False, True]
+        assert client.future(loose).result(60) == [True, "go", False, True]
         (again,) = client.retry(failed.task_id, resume=True)
         assert str(again.exception(60)) == key
     with deployed(swapped) as client:
         assert client.future(flow).result(60) == [500, "go", 1]
 
 
-@hs.task
+@hs.workflow
 def fails_before_its_wait(ledger, word):
     if word not in words(ledger):
         raise ConnectionError(note(ledger, word))
@@ -379,3 +372,20 @@ def test_a_signal_that_races_with_a_failure_is_refused_or_there_after_a_resume(c
         assert isinstance(future.exception(30), ConnectionError)
         (resumed,) = cluster.retry(future, resume=True)
         assert resumed.result(30) == word
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("limits", "error", "text"),
+    [
+        ({"queued_bytes": 20_000}, hs.QueueFullError, r"the limit is 20000 \(limits.queued_bytes"),
+        ({"blob_bytes": 20_000}, hs.PayloadTooLargeError, r"the limit is 20000 \(limits.blob_b"),
+    ],
+)
+def test_the_result_of_a_step_has_limits(limits, error, text):
+    config = hs.Config.ci(limits=hs.Limits(payload_bytes=65_536, **limits))
+    with (
+        hs.Cluster.local(1, name="tight", config=config) as tight,
+        pytest.raises(error, match=text),
+    ):
+        tight.submit(hs.workflow(lambda: len(hs.get_context().step(bytes, 30_000)))).result(60)

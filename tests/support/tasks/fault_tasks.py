@@ -115,7 +115,7 @@ def refuse(text):
     raise ValueError(text)
 
 
-@hs.task
+@hs.workflow
 def step_then_signal(path):
     """Marks the file in a step, and returns the value of the signal "go"."""
 

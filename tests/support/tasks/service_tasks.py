@@ -317,19 +317,10 @@ def parcels(count: int) -> Iterator[Parcel]:
     yield from map(Parcel, range(count))
 
 
-def _ship(parcel):
-    ctx = hs.get_context()
-    return [ctx.step(pack, parcel), ctx.wait_for("more", type=Parcel), pack.submit(parcel).result()]
-
-
 @hs.workflow
 def ship(parcel: Parcel) -> list[Parcel]:
-    return _ship(parcel)
-
-
-@hs.task
-def ship_as_task(parcel: Parcel) -> list[Parcel]:
-    return _ship(parcel)
+    ctx = hs.get_context()
+    return [ctx.step(pack, parcel), ctx.wait_for("more", type=Parcel), pack.submit(parcel).result()]
 
 
 @hs.task

@@ -1,4 +1,4 @@
-"""Tasks with steps, for ``test_steps``. A step leaves a line in a file when its function runs."""
+"""Stored plain tasks with steps. A step leaves a line in a file when its function runs."""
 
 from __future__ import annotations
 
@@ -41,33 +41,6 @@ def crash_between(path: str) -> tuple[int, list[int]]:
     return ctx.attempt, done
 
 
-@hs.task
-def wait_between(path: str, gate: str) -> tuple[int, int]:
-    """Waits for a file after its second step; returns which attempt began and which ended."""
-    ctx = hs.get_context()
-    note(f"{path}-pids", os.getpid())
-    first = ctx.step(lambda: note(path, "first", ctx.attempt))
-    ctx.step(note, path, "second")
-    wait_for(gate)
-    ctx.step(note, path, "third")
-    return first, ctx.attempt
-
-
-@hs.task
-def wake_up_late(path: str, gate: str) -> int:
-    """Tries to go on after it was replaced; ``except Exception`` does not hold it."""
-    ctx = hs.get_context()
-    ctx.step(note, path, f"begun-{ctx.attempt}")
-    note(f"{path}-pids", os.getpid())
-    wait_for(gate if ctx.attempt == 1 else path)
-    try:
-        ctx.step(note, path, f"stored-{ctx.attempt}")
-    except Exception:
-        note(path, "caught")
-    note(path, f"ended-{ctx.attempt}")
-    return ctx.attempt
-
-
 @hs.task(retries=3)
 def catch(path: str) -> list[str]:
     """Does something else where a step raised, and then fails itself, once."""
@@ -87,19 +60,6 @@ def catch(path: str) -> list[str]:
     if ctx.attempt == 1:
         raise OSError("and again")
     return seen
-
-
-@hs.task(retries=1)
-def raise_once(path: str) -> int:
-    """Its second step raises in the first attempt."""
-    ctx = hs.get_context()
-
-    def fragile() -> int:
-        note(path, "fragile")
-        return 1 // (ctx.attempt - 1)
-
-    ctx.step(note, path, "before")
-    return ctx.step(fragile)
 
 
 @hs.task(retries=1)
@@ -155,40 +115,6 @@ def store_beside(path: str, gate: str, fails: bool = False) -> str:
     if fails and ctx.attempt == 1:
         raise OSError("once more")
     return ctx.step(note, path, "mine")
-
-
-@hs.task
-def call_many() -> None:
-    ctx = hs.get_context()
-    for i in range(10_001):
-        ctx.step(int, i)
-
-
-@hs.task
-def nest(path: str) -> None:
-    ctx = hs.get_context()
-    ctx.step(lambda: ctx.step(note, path, "inner"))
-
-
-@hs.task
-def misuse(what: str) -> None:
-    ctx = hs.get_context()
-
-    async def fetch() -> None: ...
-
-    wrong: dict[str, Any] = {
-        "coroutine": lambda: ctx.step(lambda: fetch()),
-        "result": lambda: ctx.step(_Lock),
-        "function": lambda: ctx.step(3),  # type: ignore[call-overload,arg-type]
-    }
-    wrong[what]()
-
-
-class _Lock:
-    """Cannot travel."""
-
-    def __reduce__(self) -> str:
-        raise TypeError("it stays where it is")
 
 
 @hs.task

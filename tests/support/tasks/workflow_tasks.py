@@ -1,4 +1,4 @@
-"""Runs the programs of ``workflow_programs`` as tasks. Side effects are lines in a file."""
+"""Runs the programs of ``workflow_programs`` as stored plain tasks. Effects are lines in a file."""
 
 from __future__ import annotations
 
@@ -6,16 +6,11 @@ import asyncio
 import contextlib
 import random
 import threading
-import warnings
 from pathlib import Path
 from typing import NamedTuple
 
 import hustings as hs
 from workflow_programs import LOOP_ITEMS, SIGNAL_OFFSET, mix, retries
-
-# Steps of the style "timestamp" are matched by their position on purpose.
-EXPECTED_WARNING = ".*step .* has other arguments"
-warnings.filterwarnings("ignore", EXPECTED_WARNING)
 
 before_and_after_effects = []
 """Functions that inject the faults of a simulated cluster."""
@@ -95,7 +90,7 @@ def declining(world, number):
     return decline(world, number)
 
 
-@hs.task
+@hs.workflow
 def two_rounds(world, number, value, name):
     result = hs.get_context().step(act, world, f"{number}-{name}", value, 1)
     if name == "first":

@@ -1,172 +1,90 @@
-"""The steps, sleeps and waits of one attempt, and what they make of its end."""
+"""What one attempt of a plain task records, and what that makes of its end."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import sys
-import threading
-import time
-import traceback
+import uuid
 from collections.abc import Callable
-from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from ..._base.attempt import Attempt
-from ..._core import JournalEntry
-from ..._serialization import typed
-from ..._serialization.typed import Expected
-from ...errors import HustingsError, RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
-from .. import answers, branches, execution, marks
+from ..._inspect.digests.hashing import hash_of
+from ..._inspect.digests.stable import Digester
+from ...errors import HustingsError
+from .. import children, execution
 from ..answers import Answer
 from ..failures import describe
-from . import nesting, storage
-from .calls import Call
-from .failures import Failures, chain
-from .matching import BY_POSITION, Matcher, Place
-from .storage import Suspended
+from .failures import chain
+from .storage import Storage, decode_value
 
 if TYPE_CHECKING:
-    from ..._core import _Written
-
-OPEN = ("sleeping", "waiting")
-"""The states of an entry that has not ended."""
-
-
-class Inside:
-    """Surrounds the function of a step. ``contextlib`` would assign to the step's exception, which
-    a frozen dataclass refuses."""
-
-    def __init__(self, journal: Journal, place: Place) -> None:
-        self._journal, self._place = journal, place
-
-    def __enter__(self) -> None:
-        self._token = branches.enclosing_step.set((self._place.key, self._place.name))
-
-    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        if not isinstance(error, GeneratorExit):  # the collector closes a coroutine elsewhere
-            branches.enclosing_step.reset(self._token)
-        if isinstance(error, Exception):
-            self._journal.note_raised(self._place, error)
+    from ..._core import JournalEntry, _Blame
 
 
 class Journal:
     """The journal as one attempt sees it."""
 
-    is_workflow = False
+    is_workflow = is_suspended = False
 
-    def __init__(self, attempt: Attempt, entries: list[JournalEntry] | None = None) -> None:
-        self._attempt = attempt
-        self.storage = storage.Storage(attempt)
-        must_ask = entries is None and (attempt.number > 1 or attempt.is_replay)
-        self._matcher = Matcher(self.storage.ask() if must_ask else entries or ())
-        self.failures = Failures(attempt.ensure_children().failed)
-        self._main = branches.Branch()
-        self._lock = threading.Lock()
-        self._unnamed: str | None = None
-        """The step without a name that a thread runs."""
-        self.expected: dict[Place, Expected] = {}
-        self.is_suspended = False
-        self.per_loop: dict[asyncio.AbstractEventLoop, Any] = {}
-        """The state of ``coroutines`` for each event loop."""
-
-    # --- calls
-
-    def current_task(self) -> asyncio.Task[Any] | None:
-        """Return the asyncio task of this attempt that runs now, if one does."""
-        task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
-        return None if task is self._attempt.host.outer_task else task
-
-    def match(self, call: Call) -> tuple[Place, JournalEntry | None]:
-        """Return the place of the next call, and its entry if it has one."""
-        self.check()
-        enclosing = branches.enclosing_step.get()
-        running = enclosing[1] if enclosing else self._unnamed if call.kind != "named" else None
-        if running is not None:
-            raise StepError(
-                f"{call.name!r} was called while step {running!r} runs. A step has no steps, "
-                "sleeps or waits inside; threads that run steps at once use ctx.named_step"
-            )
-        handled = sys.exc_info()[1]
-        handled = None if handled is self._attempt.host.outer_error else handled
-        task = self.current_task()
-        own = self._main if task is None else branches.find(task, self._main)
-        branch, handler = own.path(), _class_name(handled)
-        if handler and call.kind == "step":
-            # Two handlers may have no call between them, or only those of a `gather`.
-            handler += f" {nesting.depth()} {own.count_forks()}"
-        with self._lock:
-            place, entry = self._matcher.match(call, branch, handler)
-            self.failures.note_call(place, branch, handled, task)
-        if self._matcher.has_matched_by_position():
-            marks.add(self._attempt, marks.BY_POSITION)
-        if entry is None and self._is_own_cancellation(handled):
-            self._attempt.knows_cancel = True
-        return place, entry
-
-    def run_step(
-        self, kind: str, place: Place, entry: JournalEntry | None, run: Callable[[], Any]
-    ) -> Any:
-        """Return the stored result of a step, or that of ``run`` once it is stored."""
-        if entry is not None and entry.state != "cancelled":
-            return self.read(place, entry)
-        self._admit()
-        if kind == "step":
-            self._unnamed = place.name
-        try:
-            with Inside(self, place):
-                value = run()
-            if isinstance(value, CoroutineType):
-                value.close()
-                raise TypeError(
-                    f"step {place.name!r} returned a coroutine; give the async function itself: "
-                    "await ctx.step(fetch, url)"
-                )
-            result, unencodable = self.encode(place, value)
-            return self.result(place, value, unencodable, self.storage.ask(result))
-        finally:
-            if kind == "step":
-                self._unnamed = None
-
-    def wait(self, place: Place, entry: JournalEntry | None, opening: _Written) -> Any:
-        """Return the end of a sleep or wait, or suspend the task."""
-        if entry is None or entry.state == "cancelled":
-            self._admit()
-            entry = self.opened(self.storage.ask(opening))
-        if entry.state in OPEN:
-            self.suspend()
-            raise Suspended
-        return self.end_wait(place, entry, opening)
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt, self.storage = attempt, Storage(attempt)
+        self.final_errors: list[BaseException] = []
+        """No retry helps against these."""
+        self._replaced: list[tuple[str, BaseException]] = []
+        """The failed children in whose handlers the task has submitted another."""
+        self._entries: dict[bytes, JournalEntry] | None = None
 
     def before_child(self) -> bool:
         """Prepare for a child. Return True if it is part of the cleanup of a cancelled task."""
         self.check()
-        self._store_failures()
         return self._attempt.knows_cancel or self._is_own_cancellation(sys.exc_info()[1])
 
-    def is_cancelled_here(self) -> bool:
-        """Return True if the task is cancelled and has not been told, and its replay is over."""
-        if self.is_suspended or self._attempt.knows_cancel or self._matcher.has_entries():
-            return False
-        if not self._attempt.cleanup_of:
-            self.storage.ask()  # the child's outcome may come before the node's signal
-        return self.is_cancellation_due() or self.storage.status == "replaced"
+    def note_fallback(self, handled: BaseException) -> None:
+        """The task submits a child while it handles this exception."""
+        failed, causes = self._attempt.ensure_children().failed, chain(handled)
+        self._replaced += [x for x in failed if id(x[1]) in causes and x not in self._replaced]
 
-    # --- the parts of a call, also for coroutines
+    def send_signal(
+        self, name: str, receiver: tuple[str, bytes], value: Any, send: Callable[[bytes], bool]
+    ) -> bool:
+        """Send a signal, unless an earlier attempt has sent an equal one. If it may have, the
+        receiver may have ended because of that, which is no error."""
+        key = children.signal_id(Digester().of((name, receiver[0], value)), is_lasting=True)
+        new_id = uuid.uuid4().hex
+        signal_id = self._once(key, name, lambda: new_id)
+        key = hash_of("sent", [key, receiver[1]])
+        return bool(
+            self._once(key, name, lambda: send(bytes.fromhex(signal_id)) or signal_id != new_id)
+        )
+
+    def _once(self, key: bytes, name: str, fn: Callable[[], Any]) -> Any:
+        if self._entries is None:
+            self._entries = {entry.key: entry for entry in self._read_entries()}
+        self.check()
+        if key in self._entries:
+            return decode_value(self._entries[key])
+        stored = "json", execution.encode_result("json", value := fn())
+        first = self.storage.ask(((key, 0, f"signal {name:.50}", 0), "returned", stored, None))
+        return decode_value(first[0]) if first else value
+
+    def _read_entries(self) -> list[JournalEntry]:
+        return self.storage.ask() if self._attempt.number > 1 or self._attempt.is_replay else []
 
     def check(self) -> None:
         """Raise if the attempt may do nothing more."""
-        if self.is_suspended:
-            raise Suspended
-        if self._matcher.wrong is not None:
-            raise self._matcher.wrong
         if self.storage.status == "replaced":
             # No `except Exception` catches it: nobody wants what this attempt would do next.
             raise asyncio.CancelledError("another attempt has replaced this one, or it is over")
 
-    def must_ask_status(self) -> bool:
-        """Return True if only the cluster knows whether the steps of a cleanup may run here."""
-        return self.storage.status == "live" and self._attempt.is_cancelled()
+    def is_cancelled_here(self) -> bool:
+        """Return True if the task is cancelled and has not been told, and its replay is over."""
+        if self._attempt.knows_cancel:
+            return False
+        if not self._attempt.cleanup_of:
+            self.storage.ask()  # the child's outcome may come before the node's signal
+        return self.is_cancellation_due() or self.storage.status == "replaced"
 
     def is_cancellation_due(self) -> bool:
         """Return True if the task is cancelled, and this attempt has not been told."""
@@ -178,135 +96,23 @@ class Journal:
         self._attempt.knows_cancel = True
         return asyncio.CancelledError("the task was cancelled")
 
-    def note_raised(self, place: Place, error: Exception) -> None:
-        """The function of a step has raised. The attempt's own timeout is no result of it."""
-        if not (isinstance(error, TaskTimeoutError) and self._attempt.is_interrupted()):
-            self.failures.note(place, error, self.current_task())
-
-    def note_cancelled(self, place: Place, error: BaseException, *, is_stored: bool) -> None:
-        """A coroutine was cancelled in a call. That is stored if the task itself did it."""
-        if not (self.is_suspended or self._attempt.is_interrupted() or self._attempt.knows_cancel):
-            ms = max(1, round((time.time() - self._attempt.started_at) * 1000))
-            task = self.current_task()
-            self.failures.note(place, error, task, is_stored=is_stored, cancelled_ms=ms)
-
-    def encode(self, place: Place, value: Any) -> tuple[_Written, Exception | None]:
-        """Return the entry of a step that returned, and the error if its result cannot be stored.
-        That error is stored in its place, because the work is done."""
-        codec = self._attempt.codec
-        try:
-            body = execution.encode_result(
-                codec, value, f"the result of step {place.name!r}", self.expected.get(place)
-            )
-        except TaskTimeoutError:
-            raise
-        except Exception as error:
-            return storage.encode_exception(place, error, is_final=True), error
-        return (place, "returned", (codec, body), None), None
-
-    def result(
-        self, place: Place, value: Any, unencodable: Exception | None, first: list[JournalEntry]
-    ) -> Any:
-        """Return the result of a step that was stored. ``first``: that of a faster attempt."""
-        if self.storage.status == "replaced":
-            self.check()
-        if first:
-            return self.read(place, first[0])
-        if unencodable is not None:
-            self.failures.note_final(unencodable)
-            raise unencodable
-        return value
-
-    def read(self, place: Place, entry: JournalEntry) -> Any:
-        """Return or raise what a stored step did."""
-        if entry.state != "raised":
-            return execution.decode_value(entry.codec, entry.body(), self.expected.get(place))
-        error, is_final = storage.decode_exception(entry)
-        if is_final:
-            self.failures.note_final(error)
-        else:
-            # If a replay has cancelled the call, the first blame only removes that cancellation.
-            for _ in range(2 if entry.cancelled_ms else 1):
-                self.failures.note(place, error, self.current_task(), is_stored=True)
-        raise error
-
-    def opened(self, answer: list[JournalEntry]) -> JournalEntry:
-        """Return the entry of a sleep or wait from the cluster's answer."""
-        if not answer:
-            self.check()
-            raise self.cancellation()
-        return answer[0]
-
-    def end_wait(self, place: Place, entry: JournalEntry, opening: _Written) -> Any:
-        """Return or raise what a sleep or wait has ended with."""
-        if entry.state == "signalled":
-            expected = self.expected.get(place)
-            return typed.from_plain(
-                execution.decode_value(entry.codec, entry.body(), expected), expected
-            )
-        if opening[1] == "sleeping":
-            return None
-        error = WaitTimeoutError(f"no signal {place.name!r} came within its timeout")
-        self.failures.note(place, error, self.current_task(), is_stored=True)
-        raise error
-
-    def suspend(self) -> None:
-        """From now on the attempt changes nothing, and it ends without an outcome."""
-        self._store_failures()
-        if not self.is_suspended:
-            self.storage.client.ignore_cancels(True)
-        self.is_suspended = True
-
-    def _admit(self) -> None:
-        """Prepare for a call that has no result yet."""
-        if self.must_ask_status():
-            self.storage.ask()
-        self._store_failures()
-        self.check()
-        if self.is_cancellation_due():
-            raise self.cancellation()
-
-    def _store_failures(self) -> None:
-        self.storage.store(self.failures.take_unstored())
-
     def _is_own_cancellation(self, handled: BaseException | None) -> bool:
         """A cancelled task may learn of it from a child, which was cancelled with it."""
         is_cancelled = self.is_cancellation_due() or self._attempt.is_cancelled()
         return is_cancelled and any(map(execution.is_cancellation, chain(handled).values()))
 
-    # --- the end of the attempt
-
     def finish(self, error: BaseException | None) -> Answer | None:
-        """End the attempt, which raised ``error`` or returned. Return its answer, if the journal
-        decides that."""
-        if self.is_suspended:
-            try:
-                # The iterator of a `map` cancels its calls when it is dropped.
-                for raised in chain(error).values():
-                    traceback.clear_frames(raised.__traceback__)
-            finally:
-                self.storage.client.ignore_cancels(False)
-        self.storage.close()
-        if self.is_suspended:
-            self._attempt.host.flush(self._attempt.ensure_children())
-            return answers.Suspended()
-        if self._matcher.wrong is not None:
-            return describe(self._matcher.wrong, is_final=True)
+        """End the attempt. Return its answer, if the journal decides that."""
         if error is None:
             return None
-        if self._matcher.has_matched_by_position() and hasattr(error, "add_note"):  # Python 3.11
-            with contextlib.suppress(Exception):  # its class may refuse attributes
-                error.add_note(f"a step {BY_POSITION}")
-        if (blame := self.failures.blame(error)) is not None:
+        if (blame := self._blame(error)) is not None:
             with contextlib.suppress(HustingsError):  # the task's own exception says more
                 self.storage.ask(blame=blame)
-        if self.failures.is_final(error):
-            return describe(error, is_final=True)
-        return None
+        is_final = not chain(error).keys().isdisjoint(map(id, self.final_errors))
+        return describe(error, is_final=True) if is_final else None
 
-
-def _class_name(error: BaseException | None) -> str:
-    """Return the same name for an exception and for its replay, whose class may be missing."""
-    if isinstance(error, RemoteTaskError):
-        return error.type_name.rpartition(".")[2]
-    return "" if error is None else type(error).__name__
+    def _blame(self, error: BaseException) -> _Blame | None:
+        """A replaced child stays failed, unless ``error`` comes from it or from an earlier one."""
+        ids, causes = [uuid.UUID(x).bytes for x, _ in self._replaced], chain(error)
+        first = next((i for i, x in enumerate(self._replaced) if id(x[1]) in causes), len(ids))
+        return (b"", b"".join(ids), b"".join(ids[first:])) if ids else None

@@ -15,13 +15,13 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from ... import _core
+from ..._base.attempt import Suspended
 from ..._core import JournalEntry
 from .. import branches
 from ..interpreter import event_loop, primitives
 from ..leftovers import scope
-from .attempt import OPEN, Inside, Journal
+from .attempt import OPEN, Inside, StepJournal
 from .matching import Place
-from .storage import Suspended
 
 if TYPE_CHECKING:
     from ..._core import _Written
@@ -67,7 +67,7 @@ class _Turns:
 class Coroutines:
     """The calls of one attempt in one event loop."""
 
-    def __init__(self, journal: Journal, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, journal: StepJournal, loop: asyncio.AbstractEventLoop) -> None:
         self._journal, self._loop = journal, loop
         self._turns = _Turns(loop)
         self._running = 0
@@ -78,7 +78,7 @@ class Coroutines:
         self._monitor: asyncio.Task[None] | None = None
 
     @classmethod
-    def of(cls, journal: Journal) -> Coroutines:
+    def of(cls, journal: StepJournal) -> Coroutines:
         """Return those of the running loop."""
         loop = asyncio.get_running_loop()
         if loop not in journal.per_loop:

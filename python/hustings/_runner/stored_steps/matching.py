@@ -3,26 +3,18 @@
 from __future__ import annotations
 
 import math
-import warnings
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from ..._core import JournalEntry
 from ..._inspect.digests.hashing import hash_of
-from ...errors import HustingsWarning, StepError
+from ...errors import StepError
 from .calls import FUNCTION_BYTES, Call
 
 MAX_STEPS = 10_000
 """Steps, sleeps and waits of one task; the cluster has the same limit."""
-BY_POSITION = (
-    "has other arguments than in an earlier attempt, and gets the result that was stored at its "
-    "position, which may be wrong. Use @hs.workflow, which stops instead; or "
-    "ctx.named_step(name, fn) if the arguments differ on purpose"
-)
 _COUNT_BYTES = 3
-_USERS_FRAME = 6
-"""The ``stacklevel`` of the caller of ``ctx.step``."""
 
 
 class Place(NamedTuple):
@@ -96,10 +88,6 @@ class Matcher:
         self._taken.add(key)
         return Place(key, number, call.name, position), entry
 
-    def has_matched_by_position(self) -> bool:
-        """Return True if a step has got the result of a call with other arguments."""
-        return bool(self._taken_by_position)
-
     def has_entries(self) -> bool:
         """Return True if the replay has not reached the last entry."""
         left = (x for key, x in self._by_key.items() if key not in self._taken)
@@ -138,7 +126,7 @@ class Matcher:
                 f"the stored result of step {call.name!r} was given to an earlier call with other "
                 "arguments, because the task calls its steps in another order than before. Sort "
                 "what the loop goes through, or give each step a name: ctx.named_step(name, fn, "
-                "...). Then run the task again from its first step: hustings retry ID"
+                "...). Then run the task again from its first step: hustings retry --from-start ID"
             )
             raise self.wrong
         return None if key in self._taken else self._by_key.get(key)
@@ -147,11 +135,6 @@ class Matcher:
         free = sorted(self._free_at(position), key=lambda entry: -entry.order)
         for entry in free:
             if entry.key[:FUNCTION_BYTES] == call.function:
-                warnings.warn(
-                    f"step {call.name!r} {BY_POSITION}",
-                    HustingsWarning,
-                    stacklevel=_USERS_FRAME,
-                )
                 self._taken_by_position.add(entry.key)
                 return entry
         if free and free[0].order >= self._reached:
@@ -174,5 +157,5 @@ def _other_step(number: int, call: Call, stored: JournalEntry) -> StepError:
         f"step {number + 1} is {call.name!r}, and was {was} in an earlier attempt: the code has "
         "changed, or does not call the same steps each time (then use ctx.named_step); run the "
         "task with the code that it began with, or run it again from its first step, by hustings "
-        "retry ID"
+        "retry --from-start ID"
     )
