@@ -62,7 +62,7 @@ async def step_in_a_coroutine():
 
 
 def test_a_step_of_a_plain_task_is_not_retried():
-    with pytest.raises(hs.StepError, match="@hs.workflow"):
+    with pytest.raises(hs.StepError, match=r"@hs\.workflow"):
         run(step_in_a_coroutine, retries=3)
     assert ran == ["begun"]
 
