@@ -3,7 +3,7 @@
 use super::arguments::{Seconds, seconds};
 use super::client::Client;
 use super::client::Home;
-use super::errors::{self, raise};
+use super::errors::raise;
 use super::outcome::{self, Decoded};
 use super::pauses::{Awaited, begin_shared_wait, is_in_task};
 use super::records::{Dict, explanation_dict};
