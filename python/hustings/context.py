@@ -169,8 +169,9 @@ class TaskContext:
         If the function returns an awaitable: ``await ctx.step(fetch, url)``.
 
         Raises:
-            StepError: It was called in a plain task or inside of a step, or the steps of a workflow
-                are not those of its earlier attempts.
+            StepError: It was called in a plain task or inside of a step. These errors end the
+                workflow without a handler: a replay differs; or the step has a ``limit``, changes
+                an argument, or takes an iterator or an object with ``commit`` and ``rollback``.
             PayloadTooLargeError: The result is over ``limits.blob_bytes``.
         """
         return cast("R", self._recorder("step").step(None, fn, args, kwargs))
@@ -232,11 +233,12 @@ class TaskContext:
         """Waits as :meth:`sleep` does until the task has a signal of this name, and returns its
         value; in a coroutine, ``await`` it. Each call takes one signal, the oldest.
 
-        ``type`` says how to build a dataclass, an enum or a model in the value, also from JSON.
+        A signal that does not fit ``type`` is logged, and the wait begins again. ``type`` also says
+        how to build a dataclass, an enum or a model in the value, also from JSON.
 
         Raises:
             WaitTimeoutError: None came within ``timeout``.
-            NotSerializableError: The value does not fit ``type``.
+            NotSerializableError: An object that was sent without pickle cannot be built.
         """
         _check_name("ctx.wait_for", name, "a signal")
         ms = None if timeout is None else _milliseconds("timeout", timeout)

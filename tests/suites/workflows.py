@@ -19,7 +19,7 @@ def main():
     parser.add_argument("--simulated", type=int, default=9_000, help="programs in this process")
     parser.add_argument("--real", type=int, default=1_000, help="programs on processes")
     parser.add_argument("--deploys", type=int, default=30, help="clusters that get new releases")
-    kinds = ["workflows", "tasks"]
+    kinds = ["workflows", "stored-tasks"]
     parser.add_argument("--rules", nargs="+", choices=kinds, default=kinds)
     arguments = parser.parse_args()
     sys.path[:0] = [str(SUPPORT), str(TASKS)]

@@ -143,7 +143,7 @@ class Trial:
         releases = [node.spec.cwd.name for node in self.group]
         for order in self.orders:
             if order.has_outage() and not order.is_held:
-                (order.future,) = self.shop.retry(order.future, resume=True)
+                (order.future,) = self.shop.retry(order.future)
                 self.counts["resumed"] += 1
             with contextlib.suppress(hs.TaskNotFoundError):  # it has failed, and will be resumed
                 while order.unsent and not order.future.done():

@@ -17,7 +17,7 @@ import workflow_strict
 import workflow_tasks as tasks
 from clusters import inline_with
 from hustings.testing import InlineCluster
-from workflow_programs import HARMLESS, SIGNAL_OFFSET, edit, generate, interpret, retries
+from workflow_programs import HARMLESS, SIGNAL_OFFSET, edit, generate, interpret, retries, walk
 
 SETTINGS = {"outcome_ttl_s": 1, "crash_budget": 1000}
 MAX_CRASHES = 6
@@ -225,22 +225,31 @@ class Killer(threading.Thread):
             os.kill(self.random.choice(runners), signal.SIGKILL)
 
 
+def _is_resumable(program):
+    """No call follows a failed step, and no deploy deletes one, whose effect would stay."""
+    guarded = (x for kind in ("finally", "gather") for op in program.ops(kind) for x in walk(op))
+    has_guarded = any(x.kind == "step" and x.fails for x in guarded)
+    return not has_guarded and edit(program).change != "delete"
+
+
 def _drive(cluster, killer, seed, folder, strict):
     program, rng = generate(seed), random.Random(seed)
     world, signals = _begin(folder, program, pause=rng.choice((0.01, 0.01, 0.2, 1.5)))
     # Some programs get their retries from an operator.
-    resumes = retries(program.root) if seed % 3 == 0 and not strict else 0
+    is_operated = _is_resumable(program) if strict else seed % 3 == 0
+    resumes = retries(program.root) if is_operated else 0
     kills_before, end = killer.ended, time.monotonic() + PATIENCE_S
     options = {"retries": 0} if resumes else {}
     if strict:
-        future = workflow_strict.submit(cluster, world, program)
+        future = workflow_strict.submit(cluster, world, program, **options)
     else:
         future = tasks.submit(cluster, world, program.root, seed, **options)
     while time.monotonic() < end:
         if hs.wait([future], rng.uniform(0.01, 0.2)).done:
             outcome = _outcome(future)
             if resumes and isinstance(outcome, (tasks.TransientError, hs.Retry)):
-                (future,), resumes = cluster.retry(future, resume=True), resumes - 1
+                (future,), resumes = cluster.retry(future), resumes - 1
+                killer.kinds["retry"] += 1
                 continue
             return program, world, outcome, kills_before
         if world.lines():

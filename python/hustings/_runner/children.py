@@ -6,9 +6,7 @@ before it. A parent that runs again therefore finds the children of its earlier 
 
 from __future__ import annotations
 
-import functools
 import hashlib
-import logging
 import threading
 import uuid
 from typing import Any
@@ -16,11 +14,9 @@ from typing import Any
 from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._core import Client
-from .._inspect.names import is_task
 from .._serialization.calls import STABLE, WITH_GLOBALS
 from . import branches, running
 
-_limited_steps: set[str] = set()
 _lock = threading.Lock()
 
 
@@ -87,18 +83,6 @@ def signal_id(digest: bytes = b"signal", *, is_lasting: bool = False) -> bytes:
     assert attempt is not None
     parent = _journal_id(attempt) if is_lasting else uuid.UUID(attempt.task_id).bytes
     return _derive(attempt, parent, digest)
-
-
-def warn_of_limit(step: Any) -> None:
-    """Say once in each process that the ``limit`` of a task does not hold for a step."""
-    while isinstance(step, functools.partial):
-        step = step.func
-    if is_task(step) and step._options.limit is not None and step.name not in _limited_steps:
-        _limited_steps.add(step.name)
-        logging.getLogger("hustings").warning(
-            "%s has a limit, which a step ignores. Only a child obeys it: use submit() instead",
-            step.name,
-        )
 
 
 def note_failure(task_id: str, error: BaseException) -> None:

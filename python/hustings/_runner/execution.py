@@ -161,7 +161,7 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
         from . import differences
 
         value = differences.with_warnings(value, attempt, edited)
-    if attempt.timeout_s or attempt.keyed_modules is not None or attempt.marks:
+    if attempt.timeout_s or attempt.keyed_modules is not None:
         with alarm.enforced(attempt):  # a hook may have caught the timeout
             is_other = verification is not None and verification.differs
             marks = marks_of(attempt, has_other_state=is_other)

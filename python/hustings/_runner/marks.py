@@ -8,27 +8,15 @@ from .._base.attempt import MARKED_INPUT, Attempt
 from .._serialization.caching import loaded
 from .._serialization.portable import reloaded_sources
 
-TIMED_OUT, OTHER_CODE, CHANGED_ARGUMENT = 1, 2, 8
-FITTED = 16
+TIMED_OUT, OTHER_CODE, FITTED = 1, 2, 16
 _log = logging.getLogger("hustings")
 _logged: set[str] = set()
 
 
-def add(attempt: Attempt, mark: int) -> bool:
-    """Mark the result of an attempt. Return False if it had this mark."""
-    before = attempt.marks
-    attempt.marks = before | mark
-    return not before & mark
-
-
 def marks_of(attempt: Attempt, *, has_other_state: bool) -> int:
-    """Return the marks for the attempt that has just returned.
-
-    They are logged too, since a result that only goes to another task warns no reader.
-    """
-    marks = attempt.marks & CHANGED_ARGUMENT
-    if attempt.host.is_timed_out:
-        marks |= TIMED_OUT  # only under the stored rules; it keeps the result out of the cache
+    """Return the marks for the attempt that has just returned."""
+    # Only the stored rules let it return after its timeout. Such a result is not cached.
+    marks = TIMED_OUT if attempt.host.is_timed_out else 0
     if (listed := attempt.keyed_modules) is None:
         return marks
     others = loaded.other_modules(listed, reloaded_sources()) if listed else []

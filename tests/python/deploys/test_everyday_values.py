@@ -116,7 +116,7 @@ def test_the_results_of_openai_travel():
         ({"other": 1}, Row, {"other": 1}),
     ],
 )
-def test_a_signal_is_built_only_into_classes_that_json_lacks(sent, hint, arrived):
+def test_a_stored_run_builds_a_signal_only_into_classes_that_json_lacks(sent, hint, arrived):
     assert repr(typed.from_plain(sent, typed.of_signal("s", hint))) == repr(arrived)
 
 

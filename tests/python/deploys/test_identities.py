@@ -21,7 +21,7 @@ def keys(app, cents):
 
 def resume(nodes, future):
     assert isinstance(future.exception(60), TimeoutError)
-    return nodes.retry(future, resume=True)[0]
+    return nodes.retry(future)[0]
 
 
 @pytest.mark.slow
@@ -48,16 +48,45 @@ def test_equal_steps_that_failed_together_keep_a_key_each(app, nodes):
 
 
 @pytest.mark.slow
-def test_a_retry_from_the_start_and_other_arguments_get_new_keys(app, nodes):
+@pytest.mark.parametrize("change", ["dearer", "price", "renamed", "child"])
+def test_a_resumed_call_with_another_key_stops_and_stays_resumable(app, nodes, change):
     future = deployed_app.pay.submit(1)
     future.exception(60)
-    (future,) = nodes.retry(future)
+    before = app.ledger()
+    app.deploy(f"{change} repaired")
+    future = resume(nodes, future)
+    with pytest.raises(hs.StepError, match=r"cents=500\) had failed .* --force .* --from-start"):
+        future.result(60)
+    assert app.ledger() == before
+    app.deploy("repaired")
+    nodes.retry(future)[0].result(60)
+    assert app.ledger() == [*before, before[-1]]
+
+
+@pytest.mark.slow
+def test_a_retry_from_the_start_and_a_forced_change_get_new_keys(app, nodes):
+    future = deployed_app.pay.submit(2)
+    future.exception(60)
+    (future,) = nodes.retry(future, from_start=True)
+    future.exception(60)
+    app.deploy("dearer")
+    (future,) = nodes.retry(future, force=True)
     future.exception(60)
     app.deploy("dearer repaired")
+    resume(nodes, future).result(60)  # the first step was replaced for good
+    forced, repeated, second = keys(app, 600)
+    assert (forced, len({*keys(app, 500), forced, second})) == (repeated, 4)
+
+
+@pytest.mark.slow
+def test_a_run_whose_patch_has_dropped_its_failed_step_succeeds_only_by_force(app, nodes):
+    future = deployed_app.pay.submit(1)
+    future.exception(60)
+    app.deploy("exchanged")
     future = resume(nodes, future)
-    future.result(60)
-    assert len({*keys(app, 500), *keys(app, 600)}) == 3
-    assert "charge_with_key(cents=500) had failed" in future.output()
+    assert "another call in its place" in str(future.exception(60))
+    nodes.retry(future, force=True)[0].result(60)
+    assert len(keys(app, 500)) == len(keys(app, 1)) == 1
 
 
 @hs.task
@@ -122,7 +151,7 @@ def test_a_retried_workflow_runs_its_failed_child_again_also_under_an_own_id(app
     for changes in ("", "repaired"):
         assert isinstance(future.exception(60), TimeoutError)
         app.deploy(changes)
-        (future,) = nodes.retry(future, resume=resumes)
+        (future,) = nodes.retry(future, from_start=not resumes)
     future.result(60)
     assert (len(keys(app, 500)), len(set(keys(app, 500)))) == (3, 1)
     first = nodes.future(name)

@@ -156,13 +156,6 @@ def test_a_resume_waits_again_after_a_signal_of_another_class(nodes):
     assert future.result(60)[1].id == "b"
 
 
-def test_a_step_is_told_that_its_limit_does_not_hold(caplog):
-    limited = hs.task(name="provider.call", limit=hs.Limit("provider", per_second=1))(lambda: 1)
-    with hs.testing.inline() as cluster:
-        cluster.submit(hs.workflow(lambda: [hs.get_context().step(limited) for _ in "ab"])).result()
-    assert caplog.text.count("Only a child obeys it") == 1
-
-
 def test_a_deadline_keeps_the_error_that_was_retried(inline):
     future = deployed_app.ship.options(retries=100, backoff=10, deadline=60).submit()
     assert isinstance(future.exception(), hs.TaskTimeoutError)

@@ -18,7 +18,9 @@ def test_each_ends_right_or_stops_without_a_further_effect(tmp_path):
 
 @pytest.mark.slow
 def test_so_do_those_on_processes_under_kills(tmp_path):
-    assert run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5, strict=True)[0] == {}
+    wrong, counts = run_on_processes(range(1_000, 1_008), tmp_path, kill_every_s=0.5, strict=True)
+    assert wrong == {}
+    assert counts["retry"]
 
 
 @pytest.mark.slow

@@ -205,7 +205,7 @@ def test_resume_repeats_a_failed_compensation_and_is_refused_after_it(cluster, l
     assert str(future.exception(60)) == "a"
     with pytest.raises(hs.HustingsError, match="after the failure"):
         cluster.retry(future, resume=True)
-    assert hs.gather(cluster.retry(future), timeout=60) == [None]
+    assert hs.gather(cluster.retry(future, from_start=True), timeout=60) == [None]
     assert words(ledger) == ["first", "caught", "a", "undo", "undo", "first", "caught", "a"]
 
 

@@ -2,24 +2,19 @@
 
 import asyncio
 import contextlib
-import csv
-import io
 import random
 import threading
 import time
 import types
 import uuid
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 
 import anyio
-import numpy as np
 import pandas as pd
 import pytest
 
 import hustings as hs
-from hustings.errors import HustingsWarning
 
 ran, code = [], []
 DAY = 86_400
@@ -229,44 +224,12 @@ def test_a_step_has_a_timeout(sleep):
         start(body, retries=1).result()
 
 
-def test_the_first_run_gets_a_copy_and_a_changed_argument_is_reported():
+def test_the_first_run_gets_a_copy():
     assert start(lambda ctx: ctx.step(lambda: ran) is ran).result() is False
-    with pytest.warns(HustingsWarning, match="changed one of its arguments"):
-        start(lambda ctx: (ctx.step(random.shuffle, list(range(99))), ctx.sleep(1))).result()
-
-
-class Loader:
-    def __init__(self):
-        self.rows = csv.reader(["1", "2"])
-
-    def read(self):
-        return next(self.rows)
-
-
-@pytest.mark.parametrize("is_named", [False, True])
-@pytest.mark.parametrize(
-    "make",
-    [
-        lambda: (next, pd.read_csv(io.StringIO("a\n1\n2"), chunksize=1)),
-        lambda: (io.StringIO("1\n2").readline,),
-        lambda: (random.Random(0).random,),
-        lambda: (np.random.default_rng(0).random,),
-        lambda: (Loader().read,),
-    ],
-)
-def test_a_source_that_a_replay_has_not_advanced_is_reported(make, is_named):
-    def body(ctx):
-        call = make()
-        for _ in range(2):
-            ctx.named_step("read", *call) if is_named else ctx.step(*call)
-            ctx.sleep(DAY)
-
-    with pytest.warns(HustingsWarning, match="changed one of its arguments"):
-        start(body).result()
 
 
 @pytest.mark.slow
-def test_sources_of_one_step_and_models_that_are_only_used_are_not_reported():
+def test_models_that_are_only_used_have_not_changed():
     from sklearn.feature_extraction.text import TfidfVectorizer
     from sklearn.neighbors import KNeighborsRegressor
 
@@ -275,15 +238,12 @@ def test_sources_of_one_step_and_models_that_are_only_used_are_not_reported():
         near = ctx.step(lambda: KNeighborsRegressor(1).fit([[x] for x in range(99)], range(99)))
         groups, found = pd.DataFrame({"k": [1, 1], "v": [1, 2]}).groupby("k"), []
         for i in range(4):
-            ctx.step(random.Random(i).random), ctx.step(random.random), ctx.step(np.random.rand)
             total = ctx.step(words.transform, ["bb"]).sum() + ctx.step(groups.sum).v[1]
             found.append(total + ctx.step(near.predict, [[i]])[0])
             ctx.sleep(DAY) if i % 2 else None
         return found
 
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", HustingsWarning)
-        assert start(body).result() == [4, 5, 6, 7]
+    assert start(body).result() == [4, 5, 6, 7]
 
 
 @hs.task

@@ -129,15 +129,25 @@ def charge_with_key(cents):
         raise TimeoutError("the answer was lost")
 
 
+def charge_fee():
+    charge_with_key(1)
+
+
 @hs.workflow
 def pay(times):
     ctx = hs.get_context()
     ctx.step(note, "reserved")
     for name in ("fee", "tax"):
         if has(name) and ctx.patched(name):
-            ctx.step(charge_with_key, 1)
+            ctx.step(charge_fee)
     for _ in range(times):
-        ctx.step(charge_with_key, 600 if has("dearer") else 500)
+        if has("renamed") or (has("exchanged") and ctx.patched("exchanged")):
+            ctx.step(charge_fee)
+        elif has("child"):
+            charge_as_child.submit().result()
+        else:
+            is_dearer = has("dearer") or (has("price") and ctx.patched("price"))
+            ctx.step(charge_with_key, 600 if is_dearer else 500)
 
 
 @hs.task
@@ -156,7 +166,7 @@ def pay_by_child(name):
 async def pay_at_once(times):
     ctx = hs.get_context()
     if has("fee") and ctx.patched("fee"):
-        ctx.step(charge_with_key, 1)
+        ctx.step(charge_fee)
     steps = [ctx.step(asyncio.to_thread, charge_with_key, 500) for _ in range(times)]
     for end in await asyncio.gather(*steps, return_exceptions=True):
         if end is not None:

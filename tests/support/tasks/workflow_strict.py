@@ -10,9 +10,9 @@ from workflow_programs import LOOP_ITEMS, edit, generate
 retried = hs.workflow(retries=1, retry_on=tasks.TransientError)
 
 
-def submit(cluster, world, program):
+def submit(cluster, world, program, **options):
     fn = root_async if program.root.style == "async" else root
-    return cluster.options(backoff=world.pause).submit(fn, world, program.seed)
+    return cluster.options(backoff=world.pause, **options).submit(fn, world, program.seed)
 
 
 def begin(kind, world, seed):

@@ -9,10 +9,10 @@ import inspect
 import json
 import logging
 import sys
+import threading
 import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
-from types import FunctionType
 from typing import Any
 
 from ..._base import around
@@ -24,9 +24,10 @@ from ...errors import NotSerializableError, StepError, WaitTimeoutError
 from ...options import TaskOptions
 from .. import answers, execution, failures
 from ..answers import Answer
-from ..children import describe_parent, warn_of_limit
+from ..children import describe_parent
 from ..journal.storage import Suspended
 from . import calls, children, frames, new_fields, outcomes, steps, stored_runs
+from .identities import describe_other_key
 from .log import Change, milliseconds
 from .loop import Loop
 from .places import Place
@@ -117,13 +118,10 @@ class Workflow:
             error = run.error.with_traceback(trace or None)
         run.is_stopped = True
         if error is None:
-            for text in run.identities.changed_calls():
-                logging.getLogger("hustings").warning(
-                    "%s had failed, and the resumed run has made another call instead. That has "
-                    "another idempotency key, so check that not both had an effect",
-                    text,
-                )
-            return None
+            is_free = run.has_stored_rules or attempt.is_forced or is_cleanup
+            if is_free or (dropped := run.identities.find_dropped()) is None:
+                return None
+            error = StepError(describe_other_key(dropped, "has made another call in its place"))
         return failures.of_attempt(attempt, error, is_final=True)
 
     # --- for the context
@@ -155,18 +153,21 @@ class Workflow:
             describe = functools.partial(
                 fakes.describe, self.run.branch().coming_key(), fn, describe
             )
-        if type(fn) is not FunctionType:
-            warn_of_limit(fn)
         declared = policy_fields(fn._options) if is_task(fn) else {}
         policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
-        step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
+        try:
+            step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)
+        except StepError as error:  # such as a generator among its arguments
+            if self.run.has_stored_rules or threading.get_ident() != self.run.thread:
+                raise
+            self.run.require_end_of_replay(f"raises {error!r:.300}")
+            self.run.stop(error)
         call = step.place.call
         if is_async and call.is_plain and not call.is_awaited:
             self.run.differ(f"{call.text} has become async")
         step.is_plain = not is_async
-        if not calls.is_immutable(fn, args, kwargs):
-            step.may_change_arguments = name is None
-            step.check_sources()
+        if not (self.run.has_stored_rules or calls.is_immutable(fn, args, kwargs)):
+            step.watch_arguments(are_compared=name is None)
         step.place.expected = typed.of_step(step.place.call.name, fn, args)
         return self._take_step(step, is_async=is_async)
 
@@ -222,6 +223,8 @@ class Workflow:
             else:
                 run.ask(Change([place.record("elapsed")]))
                 self._patches[name] = True
+            if self._patches[name] and (entry := run.log.entries.get(place.key)) is not None:
+                run.identities.last_patch = max(run.identities.last_patch, entry.order)
         return self._patches[name]
 
     def is_cancelled(self) -> bool:
@@ -327,8 +330,12 @@ class Workflow:
         )
         if own.key not in run.log.entries:
             try:
-                if (built := typed.from_plain(value, place.expected)) is value:
-                    return self._unconverted(place, value)
+                if run.has_stored_rules:
+                    built = stored_runs.convert_signal(run, place, value)
+                else:
+                    built = typed.to_type(value, place.expected)
+                if built is value:
+                    return value
                 stored, copy = outcomes.encode_value(
                     run.attempt.codec, built, "type=", own.expected
                 )
@@ -348,17 +355,6 @@ class Workflow:
             recorded = calls.Call.decode(run.log.entries[own.key].call)
             own.call = own.call._replace(has_fitted=recorded.has_fitted)
         return run.value_of(own) if run.log.state(own.key) == "returned" else _REFUSED
-
-    def _unconverted(self, place: Place, value: Any) -> Any:
-        """A value that does not fit its ``type`` arrives as it is, unless a deploy is the cause."""
-        expected = place.expected
-        is_typed = value is not None and expected is not None and expected.hint() is not None
-        if is_typed and not typed.fits(value, expected) and not self.run.refuse_signal(place):
-            self.run.differ(
-                f"{place.call.text} has got a {type(value).__name__} under other code, which does "
-                f"not fit its type {typed.show_hint(expected)}"
-            )
-        return value
 
     # --- for the client; see `RecordedCalls`
 

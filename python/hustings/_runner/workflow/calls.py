@@ -53,13 +53,15 @@ class Call(NamedTuple):
     is_awaited: bool = False
     """The step is a plain function that has returned an awaitable."""
     stale: str = ""
-    """The class of an iterator that the step got after a replay; see ``sources``."""
+    """Only stored runs have it."""
     is_plain: bool = False
     """The step is known to be no ``async def``."""
     has_fitted: bool = False
     """Its result fitted the annotation of its function."""
     origin: bytes = b""
     """The key of the place from which its identity derives; empty: its own. See ``identities``."""
+    replaces: bytes = b""
+    """The identity and origin of the failed step in whose stead a forced resume has called it."""
 
     def encode(self) -> bytes:
         """Return it as the field ``call`` of an entry."""

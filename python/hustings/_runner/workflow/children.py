@@ -38,8 +38,9 @@ from .run import Run, describe_misfit
 
 def submit(run: Run, place: Place, send: Callable[[], Future[Any]], *, has_id: bool) -> Future[Any]:
     """Record and submit a child, or find it again. Raise what it was refused for."""
-    if opening := run.open(place, place.record("child")):
-        run.ask(Change(opening))
+    if run.open(place, place.record("child")):
+        run.require_same_key(place)
+        run.ask(Change(run.open(place, place.record("child"))))
     entry = run.log.entries[place.key]
     if entry.child:
         return run.log.client.future(entry.child)

@@ -7,6 +7,7 @@ calls.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -38,6 +39,7 @@ class _First:
     bare: Call
     """The call without the state of ``fn``."""
     whole: Call
+    describe: Callable[[], Call]
 
 
 class Fakes:
@@ -47,6 +49,14 @@ class Fakes:
         self._first: dict[bytes, _First] = {}
         self.results: dict[bytes, Any] = {}
         """The results of mocks that cannot be stored."""
+        self.changes: dict[bytes, list[str]] = {}
+        """The state that steps have changed. It is lost if a replay makes the callable anew."""
+
+    def note_changes(self, key: bytes) -> None:
+        """An attempt of a step has ended."""
+        if (first := self._first.get(key)) is not None and first.whole is not first.bare:
+            with contextlib.suppress(StepError):
+                self.changes[key] = first.describe().other_arguments(first.whole)
 
     def is_same(self, key: bytes, fn: Any) -> bool:
         """Return True if the step has the callable that it had at first."""
@@ -60,7 +70,7 @@ class Fakes:
                 whole = bare if is_mock(fn) else describe()
             except StepError:  # a replay raises it if that has another object
                 whole = bare
-            first = self._first[key] = _First(fn, bare, whole)
+            first = self._first[key] = _First(fn, bare, whole, describe)
         if not self.is_same(key, fn):
             return bare if is_mock(fn) else describe()
         if bare.difference(first.bare) is None:

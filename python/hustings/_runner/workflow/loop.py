@@ -107,6 +107,7 @@ class Loop:
                 self._attempts[place.key].cancel()
             if place.key in self._log.entries or step.began_at:  # no handler may run beside it
                 await self.ended(place, step=step)
+                step.require_same_arguments()
             if self._log.state(place.key) != "returned":
                 self._run.failures.note(place.key)
             raise

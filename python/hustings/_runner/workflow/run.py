@@ -26,12 +26,11 @@ from ..leftovers import scope
 from . import calls, frames, new_fields, outcomes, stored_runs
 from .calls import Call
 from .fakes import Fakes
-from .identities import Identities
+from .identities import Identities, describe_other_key
 from .log import OPEN, Change, EndOfJournal, Log
 from .patches import Patches
 from .places import Branch, Place
 from .resuming import Failures
-from .sources import StaleSources
 
 if TYPE_CHECKING:
     from .log import Record
@@ -74,7 +73,9 @@ class Run:
         self.has_left = False
         """An exception has ended its function, so only hooks still run."""
         self.failures = Failures(self.main)
-        self.stale_sources = StaleSources()
+        self.has_stored_rules = (
+            attempt.has_stored_rules or log.run_level < stored_runs.EFFECTS_LEVEL
+        )
         self.is_stopped = False
         self.error: BaseException | None = None
         """Why it was stopped; ``None`` if it was suspended or replaced."""
@@ -160,6 +161,15 @@ class Run:
         for entry in self.unreached.values():
             self.check()
             self.differ(f"the journal has {Call.decode(entry.call).text}, and the code {doing}")
+
+    def require_same_key(self, place: Place) -> None:
+        """Stop if a step or child would replace a failed step, unless the resume was forced."""
+        if self.has_stored_rules or not self.log.repeated or place.key in self.log.entries:
+            return
+        if replaced := self.identities.take_replaced(place.key, place.call):
+            if not self.attempt.is_forced:
+                self.stop(StepError(describe_other_key(replaced[1], f"calls {place.call.text}")))
+            place.call = place.call._replace(replaces=replaced[0])
 
     def open(self, place: Place, record: Record) -> list[Record]:
         """Return the entry to write for a call, if the journal lacks it."""

@@ -26,11 +26,11 @@ from ..._inspect.names import classes_for_retries
 from ..._inspect.objects import is_mock
 from ..._serialization import typed
 from ...errors import Retry, StepError, TaskTimeoutError
-from .. import alarm, marks
+from .. import alarm
 from ..children import as_task_id
 from ..journal.storage import Suspended
 from ..leftovers import scope, threads
-from . import new_fields, outcomes
+from . import arguments, new_fields, outcomes
 from .calls import Call
 from .fakes import calls_mock
 from .log import Change
@@ -99,7 +99,7 @@ class Step:
             self.place.call, run.log.task_key = self.place.call._replace(task_key=task_key), ""
         self.is_withdrawn = False
         """The coroutine that awaited it was cancelled."""
-        self.may_change_arguments = self.is_plain = False
+        self.is_plain = self._has_objects = self._is_compared = False
         self.timeout_s: float | None = None
         self.began_at, self._is_timed_out = 0.0, False
         self.scope = scope.for_step()
@@ -125,16 +125,43 @@ class Step:
         self._counts[digest] += 1
         return as_task_id(hash_of(f"{self.idempotency_key} {self._counts[digest]}", [digest]))
 
-    def check_sources(self) -> None:
-        """Note if this step is about to run with an iterator that a replayed step has had."""
-        run, place = self.run, self.place
-        if run.log.state(place.key) in FINAL:
-            fn: Any = self._fn
-            if run.fakes is not None and run.fakes.is_same(place.key, fn):
-                fn = functools.partial(tuple, *fn.args, **fn.keywords)  # only its arguments are new
-            run.stale_sources.add(fn)
-        elif kind := run.stale_sources.find(self._fn):
-            place.call = place.call._replace(stale=kind)
+    def watch_arguments(self, *, are_compared: bool) -> None:
+        """Check its arguments, which are not all immutable, before and after it runs."""
+        self._has_objects, self._is_compared = True, are_compared
+        fakes, place = self.run.fakes, self.place
+        if fakes is not None and not fakes.is_same(place.key, self._fn):  # so it is no fake
+            self._refuse(arguments.find_refusal(self._fn))
+            if changed := fakes.changes.get(place.key):
+                place.call = place.call._replace(changed=", ".join(changed))
+
+    def _refuse(self, reason: str) -> None:
+        if reason:
+            self.run.stop(StepError(f"step {self.place.call.name} {reason}"))
+
+    def _check_before_call(self) -> None:
+        run = self.run
+        if self._has_objects:
+            self._refuse(arguments.find_refusal(self._fn, may_be_fake=run.fakes is not None))
+        run.require_same_key(self.place)
+
+    def _note_changes(self) -> None:
+        try:
+            changed = self._describe().other_arguments(self._call)
+        except StepError:  # they could be compared before
+            changed = ["its arguments"]
+        self.place.call = self.place.call._replace(changed=", ".join(changed))
+        if self.run.fakes is not None:
+            self.run.fakes.note_changes(self.place.key)
+
+    def require_same_arguments(self) -> None:
+        """Stop if the step, which has ended, has changed its arguments."""
+        if self._is_compared and (changed := self.place.call.changed):
+            if self.run.log.state(self.place.key) != "returned":
+                self.run.ask(Change(repeated=self.place.key))
+            self._refuse(
+                f"has changed {changed}, which a replay would not repeat. Let it return a changed "
+                "copy. If the change does not matter, use ctx.named_step with the name of the step"
+            )
 
     def needs_other_node(self) -> bool:
         """Return True if its last attempt comes, and its function has only failed on this node.
@@ -156,6 +183,8 @@ class Step:
         """Return the entry that must be stored before the next attempt."""
         if self._awaitable is not None:
             return self.place.record("running")
+        if not self.began_at:
+            self._check_before_call()
         self.run.begun.add(self.place.key)
         self.place.call = self.place.call._replace(
             attempts=self.place.call.attempts + 1, is_plain=self.is_plain
@@ -307,6 +336,8 @@ class Step:
             with contextlib.suppress(Suspended):
                 change = Change([self._record(*ended)])
                 await self.run.in_turn(self.run.ask_async(change, ends_step=True))
+        elif self._is_compared:
+            self._note_changes()
 
     async def _await_function(self) -> Any:
         value, self._awaitable = self._awaitable, None
@@ -341,6 +372,8 @@ class Step:
             if not isinstance(error, (asyncio.CancelledError, SystemExit)):
                 run.stop(error)
         run.step_errors.pop(self.place.key, None)
+        if self._is_compared:
+            self._note_changes()
         if error is None:
             run.working_steps.add(self.place.call.name)
         return self._returned(value) if error is None else self._failed(error)
@@ -359,10 +392,6 @@ class Step:
             stored, self._value = self._encode(value)
         except Exception as error:  # its work is done, so no retry helps
             return place.record("raised", outcomes.encode_error(error))
-        if self.may_change_arguments:
-            with contextlib.suppress(StepError):
-                changed = self._describe().other_arguments(self._call)
-                place.call = place.call._replace(changed=", ".join(changed))
         if place.expected is not None and not (self.run.fakes is not None and calls_mock(self._fn)):
             has_fitted = new_fields.fits(stored[0], self._value, place.expected)
             place.call = place.call._replace(has_fitted=has_fitted)
@@ -385,7 +414,7 @@ class Step:
         place = self.place
         place.call = call = place.call._replace(failures=place.call.failures + 1)
         is_final = isinstance(error, StepError) or typed.is_misfit(error)
-        ms = None if is_final else self._policy.delay_ms(error, call.failures)
+        ms = None if is_final or call.changed else self._policy.delay_ms(error, call.failures)
         if ms is None:
             return place.record("raised", outcomes.encode_error(error))
         words = traceback.format_exception_only(error)[0].strip()
@@ -400,19 +429,7 @@ class Step:
     def outcome(self) -> Any:
         """Return or raise what is stored."""
         run, place = self.run, self.place
-        if place.call.changed and marks.add(run.attempt, marks.CHANGED_ARGUMENT):
-            _log.warning(
-                "step %s changed %s, which a replay does not repeat",
-                place.call.name,
-                place.call.changed,
-            )
-        if place.call.stale and marks.add(run.attempt, marks.CHANGED_ARGUMENT):
-            _log.warning(
-                "step %s got a %s that a replay had not advanced, so it may have read the same "
-                "items as an earlier step; give each step an offset or a seed instead",
-                place.call.name,
-                place.call.stale,
-            )
+        self.require_same_arguments()
         value, self._value = self._value, _NOT_READ
         if run.log.state(place.key) == "returned":
             return run.value_of(place) if value is _NOT_READ else value

@@ -160,8 +160,24 @@ def loads_as(body: Any, expected: Expected) -> Any:
     return _build(value, expected) if is_typed else value
 
 
+def to_type(value: Any, expected: Expected | None) -> Any:
+    """Return a signal as its ``type``, or raise. JSON is converted into classes that it lacks."""
+    if expected is None or (hint := expected.hint()) is None:
+        return value
+    if fits(value, expected, is_exact=True):
+        return value
+    is_plain = type(value) in (dict, list, str, int, float)
+    if is_plain and not _module("fitting").is_json(hint):
+        built = _module("building").from_json(value, hint, expected.what)
+        if built is not value:
+            return built
+    raise misfit(
+        f"{expected.what} is a {type(value).__name__} that does not fit {show_hint(expected)}"
+    )
+
+
 def from_plain(value: Any, expected: Expected | None) -> Any:
-    """Convert the JSON of a signal, if its ``type`` has a class that JSON lacks."""
+    """Like ``to_type``, for stored runs: most values that do not fit stay as they are."""
     if expected is None or expected.hint() is None:
         return value
     from .building import from_json
@@ -195,12 +211,12 @@ def as_json(value: Any) -> Any:
     return Sent([JSON, "JSON value"], {"value": value})
 
 
-def fits(value: Any, expected: Expected | None) -> bool:
+def fits(value: Any, expected: Expected | None, *, is_exact: bool = False) -> bool:
     """Return False if the annotation rules the value out."""
     try:
-        return expected is None or _module("fitting").fits(value, expected.hint())
-    except (AttributeError, NameError, TypeError):  # such as a class that refuses `issubclass`
-        return True
+        return expected is None or _module("fitting").fits(value, expected.hint(), is_exact)
+    except (AttributeError, NameError, RecursionError, TypeError):
+        return True  # such as a class that refuses `issubclass`
 
 
 @functools.cache

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import itertools
+from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, cast, get_args, get_origin
 
@@ -13,14 +15,16 @@ from .sent import name_of
 _SAMPLE = 10
 """The first items of a list or dict that are looked at, since each replay repeats this."""
 _MAX_DEPTH = 6
+_COLLECTIONS = (list, tuple, set, frozenset, deque, dict, str)
 _PROMOTED = {(int, float), (int, complex), (float, complex)}
 
 
-def fits(value: Any, hint: Any) -> bool:
-    """Return False only if the annotation is understood, and rules the value out."""
-    if hint is Any or hint is type(value):
+def fits(value: Any, hint: Any, is_exact: bool = False) -> bool:
+    """Return False only if the annotation is understood, and rules the value out. ``is_exact``: all
+    items and the fields of dataclasses count, and a bool is no number."""
+    if hint is Any or (hint is type(value) and not is_exact):
         return True
-    return any(_fits_one(value, option) for option in hints.members([hint]))
+    return any(_fits_one(value, option, is_exact) for option in hints.members([hint]))
 
 
 def needs_class(value: Any, hint: Any) -> type | None:
@@ -50,7 +54,7 @@ def is_json(hint: Any, depth: int = 0) -> bool:
     return True
 
 
-def _fits_one(value: Any, hint: Any) -> bool:
+def _fits_one(value: Any, hint: Any, is_exact: bool) -> bool:
     cls, arguments, kind = get_origin(hint) or hint, get_args(hint), type(value)
     if cls is Literal:
         return any(type(x).__name__ == kind.__name__ and repr(x) == repr(value) for x in arguments)
@@ -60,17 +64,25 @@ def _fits_one(value: Any, hint: Any) -> bool:
         return (
             isinstance(value, dict)
             and cls.__required_keys__ <= value.keys()
-            and all(fits(x, hints.of_field(cls, k)) for k, x in value.items())
+            and all(fits(x, hints.of_field(cls, k), is_exact) for k, x in value.items())
         )
     # The class of a script is another object in each attempt.
     if not (issubclass(kind, cls) or name_of(cls) in map(name_of, kind.__mro__)):
         return (kind, cls) in _PROMOTED
-    if kind is dict and len(arguments) == 2 and issubclass(cls, Mapping):
-        return _all_fit(value, arguments[0]) and _all_fit(value.values(), arguments[1])
+    if is_exact and dataclasses.is_dataclass(cls):
+        given = (x for x in dataclasses.fields(cls) if getattr(value, x.name) is not x.default)
+        return all(fits(getattr(value, x.name), hints.of_field(cls, x.name), True) for x in given)
     if cls is tuple and arguments and ... not in arguments:
-        return len(value) == len(arguments) and all(map(fits, value, arguments))
-    return not (arguments and kind in (list, tuple)) or _all_fit(value, arguments[0])
+        exact = itertools.repeat(is_exact)
+        return len(value) == len(arguments) and all(map(fits, value, arguments, exact))
+    if len(arguments) == 2 and issubclass(cls, Mapping) and (is_exact or kind is dict):
+        keys, values = arguments
+        return _all_fit(value, keys, is_exact) and _all_fit(value.values(), values, is_exact)
+    if arguments and (isinstance(value, _COLLECTIONS) if is_exact else kind in (list, tuple)):
+        return _all_fit(value, arguments[0], is_exact)
+    return not (is_exact and kind is bool and cls is int)
 
 
-def _all_fit(values: Iterable[Any], hint: Any) -> bool:
-    return all(fits(x, hint) for x in itertools.islice(values, _SAMPLE))
+def _all_fit(values: Iterable[Any], hint: Any, is_exact: bool) -> bool:
+    sample = itertools.islice(values, None if is_exact else _SAMPLE)
+    return all(fits(x, hint, is_exact) for x in sample)
