@@ -86,15 +86,22 @@ class TaskContext:
     _info: Attempt | dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     _started_at: float = field(default=0.0, repr=False, compare=False)
     _is_same_in_replays = True
+    _call_key = ""  # in a chunk whose calls run at once
 
     @property
     def idempotency_key(self) -> str:
         """A text that stays the same in every attempt, and also when the failed task is run again
         under a new id. Give it to a service that must not act twice. In a workflow, each step has
-        its own, which stays the same in the step's attempts and after a resume."""
+        its own, which stays the same in the step's attempts and after a resume. So has each call of
+        a chunk."""
         if self._step is not None:
             return self._step.idempotency_key
-        return str(self._attempt.first_id or self.task_id)
+        if self._attempt.call_keys is not None and not self._call_key:
+            raise NoTaskError(
+                "idempotency_key: this thread belongs to no single call of its chunk; call "
+                "get_context() in the coroutine, or use asyncio.to_thread"
+            )
+        return self._call_key or str(self._attempt.first_id or self.task_id)
 
     @property
     def scheduled_for(self) -> datetime | None:
@@ -352,7 +359,7 @@ def get_context() -> TaskContext:
     kind, task_id = TaskContext, attempt.cleanup_of or attempt.task_id
     if workflow := _workflow_of(attempt):  # its steps may have the id among their arguments
         kind, task_id = _WorkflowContext, str(uuid.UUID(bytes=workflow.run.log.run_id))
-    return kind(
+    context = kind(
         task_id=task_id,
         attempt=attempt.number,
         fencing_token=attempt.fencing_token,
@@ -364,6 +371,9 @@ def get_context() -> TaskContext:
         gpus=_gpus(attempt.gpus),
         _info=attempt,
     )
+    if attempt.call_keys is not None:
+        vars(context)["_call_key"] = attempt.call_keys.get("")
+    return context
 
 
 def _workflow_of(attempt: Attempt) -> Workflow | None:

@@ -31,7 +31,7 @@ from ._platform.processes import after_fork
 from ._serialization import initializers
 from ._serialization.calls import Series
 from .errors import ConfigError, QueueFullError
-from .tasks import Task, chunked
+from .tasks import Task, chunked, may_chunk
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -167,7 +167,7 @@ class Executor(concurrent.futures.Executor):
         check_map(chunksize, buffersize, called._options)
         deadline = Deadline(timeout)
         calls: Iterator[tuple[Any, ...]] = zip(*iterables, strict=False)
-        grouped = chunksize > 1 and isinstance(called, Task)
+        grouped = chunksize > 1 and may_chunk(called)
         if grouped:
             assert isinstance(called, Task)
             called, calls = chunked(called, chunksize), chunks(calls, chunksize)

@@ -15,6 +15,7 @@ from collections.abc import (
     Iterator,
     Mapping,
 )
+from contextvars import ContextVar
 from types import FunctionType
 from typing import (
     TYPE_CHECKING,
@@ -30,7 +31,7 @@ from typing import (
 
 from ._base.durations import MAX_S, Duration
 from ._base.imports import asyncio
-from ._base.warning import warn
+from ._client import parent
 from ._client.current import current_cluster, has_local_cluster
 from ._client.option_types import CallOptions, DecoratorOptions, MapOptions, Unpack
 from ._client.schedules import Pace, refuse_pace, take_pace
@@ -448,7 +449,7 @@ class ChunkCall:
             return _run_all(fn, calls)
         results = []
         try:
-            for args in calls:
+            for args in parent.with_own_keys(calls):
                 results.append(fn(*args))
         except Exception as error:
             vars(error)[INDEX_IN_CHUNK] = len(results)
@@ -457,7 +458,12 @@ class ChunkCall:
 
 
 async def _run_all(fn: Callable[..., Any], calls: list[tuple[Any, ...]]) -> list[Any]:
+    keys, attempt = ContextVar[str]("hustings_call_key"), parent.task.attempt()
+    assert attempt is not None
+    attempt.call_keys = None if attempt.has_stored_rules else keys
+
     async def run(index: int) -> Any:
+        keys.set(f"{attempt.first_id or attempt.task_id}-{index}")
         try:
             return await fn(*calls[index])
         except Exception as error:
@@ -467,13 +473,17 @@ async def _run_all(fn: Callable[..., Any], calls: list[tuple[Any, ...]]) -> list
     return list(await asyncio.gather(*map(run, range(len(calls)))))
 
 
+def may_chunk(call: object) -> bool:
+    """Whether several calls may be one task, which would count once for a limit, and have one
+    journal. A parent with stored rules must find the chunks that it has recorded."""
+    if not isinstance(call, Task):
+        return False
+    has_stored_rules = (attempt := parent.task.attempt()) is not None and attempt.has_stored_rules
+    return has_stored_rules or not (call._options.limit or call._options.workflow)
+
+
 def chunked(inner: Task[..., R], chunksize: int) -> Task[..., list[R]]:
     """A task that runs up to ``chunksize`` calls of ``inner``; its timeout grows with the chunk."""
-    if (limit := inner._options.limit) is not None and limit.per_second:
-        warn(
-            f"map: the limit {limit.key!r} counts a chunk as one start, so {chunksize} times as "
-            "many calls start in a second. Leave out chunksize="
-        )
     made, timeout = chunk_task(ChunkCall(inner), inner), inner._options.timeout
     return made if timeout is None else made.options(timeout=min(timeout * chunksize, MAX_S))
 

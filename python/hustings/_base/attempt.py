@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+    from contextvars import ContextVar
     from random import Random
     from types import FunctionType
 
@@ -134,6 +135,7 @@ class Attempt(Assignment):
     journal_lock: threading.Lock | None = None
     cache: Cache | None = None
     children: Children | None = None
+    call_keys: ContextVar[str] | None = None  # of the calls of a chunk that run at once
 
     def ensure_children(self) -> Children:
         """Return ``children``, which is created if necessary. Any thread may call it."""

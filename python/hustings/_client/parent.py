@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Protocol
 
 from .._base.attempt import MARKED_INPUT, Attempt
@@ -104,6 +104,16 @@ def note_reads(record: bytes) -> None:
     """The caller has read a cached result, so its own depends on the same files."""
     if (attempt := task.attempt()) is not None and attempt.cache is not None:
         attempt.cache.add_record(record)
+
+
+def with_own_keys(calls: Iterable[Any]) -> Iterator[Any]:
+    """Yield the calls of a chunk, and give each its own ``idempotency_key`` meanwhile."""
+    attempt = task.attempt()
+    first_id = None if attempt is None else attempt.first_id or attempt.task_id
+    for index, call in enumerate(calls):
+        if attempt is not None and not attempt.has_stored_rules:
+            attempt.first_id = f"{first_id}-{index}"
+        yield call
 
 
 def is_suspended() -> bool:

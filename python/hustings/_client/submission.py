@@ -27,7 +27,7 @@ from ..errors import (
 from ..future import gather
 from ..history.tasks import AnyTask, Explanation, TaskEvent, build_explanation, build_history
 from ..options import TaskOptions, Variants, check_key, task_id_bytes
-from ..tasks import Task, as_task, chunked
+from ..tasks import Task, as_task, chunked, may_chunk
 from . import offload, parent
 from .bars import CallsBar
 from .binding import CALL_CARRIED as CALL_CARRIED, Bound, NamedCall, Send as Send, Shipping
@@ -180,8 +180,9 @@ class BaseCluster:
             fn: A task, a function, or a registered name.
             *iterables: Arguments; the shortest one ends the calls.
             timeout: Seconds for all results, from this call.
-            chunksize: So many calls travel, run and fail as one task (where pickle is allowed).
-                ``"auto"`` chooses by their measured time, and copies each call's arguments.
+            chunksize: So many calls travel, run and fail as one task (where pickle is allowed),
+                unless they have a limit. ``"auto"`` chooses by their measured time, and copies
+                each call's arguments.
             buffersize: Tasks submitted ahead of the consumer; ``None``: all, at once.
             ordered: Results in the order of the calls, else as they come.
             progress: Shows a bar, which counts finished calls.
@@ -202,7 +203,7 @@ class BaseCluster:
         total = min((len(i) for i in iterables if isinstance(i, Sized)), default=None)
         calls: Iterable[tuple[Any, ...]] = zip(*iterables, strict=False)
         # A chunk would have one key, which changes with each of its calls, and one journal.
-        may_group = self._allow_pickle and isinstance(called, Task) and not called._options.cache
+        may_group = self._allow_pickle and may_chunk(called) and not called._options.cache
         grouped = size > 1 and may_group and not called._options.workflow
         if grouped:
             assert isinstance(called, Task)

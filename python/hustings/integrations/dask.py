@@ -79,6 +79,8 @@ def get(
         num_workers = sum(m.slots for m in home.members() if m.alive) or 1
     # Dask's default of six tasks in a call would run six slow ones in one slot.
     how["chunksize"] = how.get("chunksize") or dask.config.get("chunksize", 1)
+    if options and options.get("limit") is not None:
+        how["chunksize"] = 1  # the limit would count a chunk as one call
     with home.executor(max_workers=num_workers, **(options or {})) as executor:
         pool = _RetryingPool(executor) if options and options.get("retries") else executor
         return dask.multiprocessing.get(dsk, keys, pool=pool, num_workers=num_workers, **how)

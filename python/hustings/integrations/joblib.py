@@ -16,6 +16,7 @@ from joblib.parallel import (  # type: ignore[import-untyped,import-not-found,un
     ThreadingBackend,
 )
 
+from .._client import parent
 from .._client.current import current_cluster, has_opened_cluster
 from .._inspect import names
 from .._runner import running
@@ -73,6 +74,8 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
         if self._is_inside_a_task():
             raise FallbackToBackend(ThreadingBackend(nesting_level=self.nesting_level))
         self.parallel = parallel
+        if parallel is not None and self._options.get("limit") is not None:
+            parallel.batch_size = 1  # the limit would count a batch as one call
         self._jobs = self.effective_n_jobs(n_jobs)
         self._cluster_of_run = self._home()
         self._is_local = functools.cache(self._has_only_local_nodes)
@@ -128,8 +131,9 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
         return self._cluster if self._cluster is not None else current_cluster()
 
 
-def run_batch(batch: Callable[[], Any]) -> Any:
+def run_batch(batch: Any) -> Any:
     """What a runner calls: the batch travels as an argument, so the cluster learns one function."""
+    batch.items = parent.with_own_keys(batch.items)
     results = batch()
     _memmaps.check_copies()
     return results

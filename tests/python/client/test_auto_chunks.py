@@ -92,12 +92,6 @@ def test_the_error_of_a_single_call_names_its_index(cluster):
     assert "the call at index 2 failed" in "".join(getattr(raised.value, "__notes__", ()))
 
 
-def test_chunks_of_a_given_size_warn_that_they_exceed_a_rate(cluster):
-    limited = cluster.options(limit=hs.Limit("chunked rate", per_second=100))
-    with pytest.warns(hs.HustingsWarning, match="20 times as many calls"):
-        assert list(limited.map(abs, range(40), chunksize=20)) == list(range(40))
-
-
 @pytest.mark.slow
 def test_futures_large_values_and_options_of_each_call_keep_single_tasks(cluster):
     for via, item in (
