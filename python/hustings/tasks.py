@@ -44,6 +44,7 @@ from ._inspect.names import (
     reference_of,
     unwrap,
 )
+from ._inspect.parameters import adapt
 from ._serialization import typed
 from .errors import ConfigError
 from .options import RETRY_RULES, TaskOptions, Variants, check_key, check_names
@@ -439,12 +440,19 @@ def workflow(fn: Any = None, /, **options: Any) -> Any:
 class ChunkCall:
     """Runs several calls of one task in one go: what ``map(chunksize=...)`` submits."""
 
+    _hustings_chunk = True
+
     def __init__(self, inner: Task[..., Any]) -> None:
         self.inner = inner
 
+    @property
+    def function(self) -> Callable[..., Any]:
+        """What each call runs."""
+        return self.inner._function
+
     def __call__(self, calls: list[tuple[Any, ...]]) -> Any:
-        fn = self.inner._function
-        if inspect.iscoroutinefunction(fn):
+        fn = adapt(self.function, parent.task.attempt())
+        if inspect.iscoroutinefunction(self.function):
             # All at once, on the runner's event loop.
             return _run_all(fn, calls)
         results = []

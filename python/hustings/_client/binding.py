@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
+import inspect
 import os
 import pickle
 import sys
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from .. import _core
 from .._base.tracing import carrying
 from .._inspect.names import NUMBERS, is_named, is_sent_by_value
+from .._inspect.parameters import callee_of, parameters_of
 from .._serialization import input_classes, typed
 from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of, stable_digest
 from .._serialization.portable import PortableFunction
@@ -47,10 +49,11 @@ class NamedCall:
         self._key: str | None = None
         self._bound: Bound | None = None
         self._bound_stream: Bound | None = None
-        self.django_priority: int | None = None
+        self.hints: dict[str, Any] = {}
+        """The fields of ``TaskSpec`` that an integration knows of the function."""
 
     def _hints(self) -> dict[str, Any]:
-        return {} if self.django_priority is None else {"django_priority": self.django_priority}
+        return self.hints
 
     def options(self, **options: Any) -> NamedCall:
         """Return a copy with different options."""
@@ -110,6 +113,7 @@ class Bound:
         "_cached",
         "_codec",
         "_encoder",
+        "_inner",
         "_sent",
         "_shipping",
         "_state",
@@ -159,6 +163,9 @@ class Bound:
             )
         self._encoder = CallEncoder(cluster._client, codec, function, packer, call._options)
         self._shipping = shipping
+        inner = inspect.unwrap(callee_of(function)[0])
+        self._inner = inner if hasattr(inner, "__code__") else _sender
+        """A notebook's autoreload replaces its code, and with that the names of its parameters."""
         self._by_name = None if cluster._allow_pickle else function
         """The function, if the nodes run their registered copy of it."""
         self._sent: tuple[object, list[_core.SharedPart] | None, Expected | None, Send] | None = (
@@ -218,7 +225,8 @@ class Bound:
             if is_child:
                 send = parent.task.watching(send, may_share=bool(call._options.concurrency))
         else:
-            sent, identity = self._sent, None if snapshot is None else snapshot.identity
+            sent = self._sent
+            identity = self._inner.__code__ if snapshot is None else snapshot.identity
             if (
                 sent is None
                 or sent[0] is not identity
@@ -300,7 +308,8 @@ class Bound:
         client = self.cluster._client
         function, _ = _function_hashes(self.cluster, call, self._codec, snapshot)
         bundle = None if self._shipping is None else self._shipping.part_at(client)
-        options = call._options.to_json(digest, call._options._explicit_fields())
+        names = _names_of(self.cluster, call, snapshot)
+        options = call._options.to_json(digest, {**names, **call._options._explicit_fields()})
         bound = client.call(
             _name_at(self.cluster, call), function, self._codec, options, (bundle, None)
         )
@@ -335,11 +344,24 @@ def _sender(
     """Return the function that submits payloads of this task."""
     client, options = cluster._client, call._options
     function, plain = _function_hashes(cluster, call, codec, snapshot, expected)
-    fields = options.to_json(digest, {**lineage, **call._hints(), **options._explicit_fields()})
+    hints = {**call._hints(), **_names_of(cluster, call, snapshot)}
+    fields = options.to_json(digest, {**lineage, **hints, **options._explicit_fields()})
     bound = client.call(_name_at(cluster, call), function, codec, fields, (bundle, plain))
     classes = () if snapshot is None else snapshot.classes
     on_sent = functools.partial(input_classes.note, classes) if classes else None
     return carrying(bound.submit, options.traceparent, on_sent)
+
+
+def _names_of(
+    cluster: Connection, call: Task[..., Any] | NamedCall, snapshot: FunctionSnapshot | None
+) -> dict[str, str]:
+    """Return the ``TaskSpec`` field with the function's parameters, unless its code travels."""
+    if isinstance(call, NamedCall) or (snapshot and snapshot.function.target[0] == "closure"):
+        return {}
+    module = getattr(callee_of(call._function)[0], "__module__", None)
+    if cluster._allow_pickle and (module == "__main__" or is_sent_by_value(module)):
+        return {}
+    return {"parameters": parameters_of(call._function)}
 
 
 def _function_hashes(

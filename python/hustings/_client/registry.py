@@ -11,13 +11,14 @@ import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any
 
 from .. import _core
 from .._inspect import project
 from .._inspect.modules import place_of
-from .._inspect.names import find
+from .._inspect.names import find, is_named
+from .._inspect.parameters import parameters_of
 from .._serialization.codec import encode_call
 from ..errors import ConfigError, NoQuorumError
 from ..tasks import Task
@@ -49,18 +50,55 @@ def import_tasks(modules: Sequence[str]) -> dict[str, str]:
     Raises ``ConfigError`` for a module that fails or leads to no task, and for two functions of
     one name.
     """
-    found: dict[str, str] = {}
-    functions: dict[str, object] = {}
-    for name in modules:
-        for task, reference in _tasks_behind(name):
-            is_other = functions.setdefault(task.name, task._function) != task._function
-            if is_other and found[task.name] != reference:
-                raise ConfigError(
-                    f"--tasks {name}: the name {task.name!r} means {found[task.name]} and "
-                    f"{reference}; give one of them another name="
-                )
-            found[task.name] = reference
+    found, conflicts = _by_name(pair for name in modules for pair in _tasks_behind(name))
+    for conflict in conflicts.values():
+        raise ConfigError(f"--tasks: {conflict}")
     return found
+
+
+def _by_name(tasks: Iterable[tuple[Task[..., Any], str]]) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the reference for each name, and an error's text for the names of two functions."""
+    found: dict[str, tuple[Any, str]] = {}
+    conflicts = {}
+    for task, reference in tasks:
+        known, known_at = found.get(task.name, (task._function, reference))
+        if known != task._function and known_at != reference:
+            # After a reload, another module may still hold the earlier definition.
+            if is_named(known) == is_named(task._function) or not _is_same(known, task._function):
+                conflicts[task.name] = _conflict(task.name, known_at, reference)
+            elif is_named(known):
+                continue
+        found[task.name] = task._function, reference
+    return {name: reference for name, (_, reference) in found.items()}, conflicts
+
+
+def _conflict(name: str, one: str, other: str) -> str:
+    return f"the name {name!r} means {one} and {other}; give one of them another name"
+
+
+def refuse_other(name: str, known: object, given: object) -> None:
+    """Refuse to replace a function or reference by another, except by its own new definition."""
+    if not _is_same(known, given):
+        raise ConfigError(f"register: {_conflict(name, _origin(known)[0], _origin(given)[0])}")
+
+
+def _is_same(known: object, given: object) -> bool:
+    (one, old), (other, new) = _origin(known), _origin(given)
+    if old is None or new is None or old.co_filename != new.co_filename:
+        return one == other
+    # A script may also be imported as a module. Lambdas differ only in their lines.
+    is_other_line = new.co_name == "<lambda>" and old.co_firstlineno != new.co_firstlineno
+    return one.partition(":")[2] == other.partition(":")[2] and not is_other_line
+
+
+def _origin(fn: Any) -> tuple[str, CodeType | None]:
+    from .._serialization.typed.hints import function_of
+
+    try:
+        fn = function_of(find(fn) if isinstance(fn, str) else fn)
+        return f"{fn.__module__}:{fn.__qualname__}", getattr(fn, "__code__", None)
+    except (Exception, SystemExit):  # its module may be importable only in runners
+        return str(fn), None
 
 
 def import_initializer(reference: str) -> Any:
@@ -125,7 +163,7 @@ def register(
 def describe(task: Any) -> tuple[str, str]:
     """Return the signature of a function and the options that it declares, for its nodes."""
     own = task._options.to_json(b"", task._hints()) if _is_a(task, Task) else "{}"
-    return project.parameters_of(task), own
+    return parameters_of(task), own
 
 
 def _files_of(modules: Iterable[str]) -> list[str]:
@@ -134,10 +172,10 @@ def _files_of(modules: Iterable[str]) -> list[str]:
     return [os.path.abspath(x) for x in found if isinstance(x, str) and os.path.isfile(x)]
 
 
-def imported_tasks() -> dict[str, str]:
-    """Return name and reference of the tasks in all modules that this process has imported."""
+def imported_tasks() -> tuple[dict[str, str], dict[str, str]]:
+    """Return ``_by_name`` of the tasks in all modules that this process has imported."""
     modules = [x for x in list(sys.modules.values()) if type(x) is ModuleType and not _is_ours(x)]
-    return {task.name: reference for module in modules for task, reference in _tasks_in(module)}
+    return _by_name(pair for module in modules for pair in _tasks_in(module))
 
 
 def _tasks_behind(name: str) -> list[tuple[Task[..., Any], str]]:

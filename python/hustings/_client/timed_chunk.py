@@ -12,6 +12,7 @@ from types import CoroutineType
 from typing import Any
 
 from .._inspect.names import INDEX_IN_CHUNK, SCALARS
+from .._inspect.parameters import adapt
 from .._serialization.attempts import pickle_value
 from .._serialization.portable import load
 from . import parent
@@ -22,6 +23,8 @@ Frozen = tuple[Any, ...] | bytes
 
 class TimedChunk:
     """Runs calls until a time is over."""
+
+    _hustings_chunk = True
 
     def __init__(self, function: Callable[..., Any], pickled: Frozen | None) -> None:
         """``pickled``: the function, if it has a state of which each call needs a copy."""
@@ -35,7 +38,8 @@ class TimedChunk:
         of the map and the index of the first call."""
         results: list[Frozen] = []
         attempt, began = parent.task.attempt(), time.perf_counter()
-        function, copying_s, processor_began = self.function, 0.0, time.thread_time()
+        function, copying_s = adapt(self.function, attempt), 0.0
+        has_moved, processor_began = function is not self.function, time.thread_time()
         try:
             for index, call in enumerate(calls, first[1]):
                 if attempt is not None:
@@ -43,6 +47,7 @@ class TimedChunk:
                 if self.pickled is not None:
                     before = time.perf_counter()
                     function = thaw(self.pickled)[0]
+                    function = adapt(function, attempt) if has_moved else function
                     copying_s += time.perf_counter() - before
                 result = function(*(call if type(call) is tuple else thaw(call)))
                 if type(result) is CoroutineType:

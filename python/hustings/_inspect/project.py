@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import functools
-import inspect
 import sys
-from typing import Any
 
 from .digests.hashing import hash_of
 from .modules import checksum, own_files, text_of
-from .names import unwrap
-from .signatures import signature_of
 
 _OTHERS = sys.stdlib_module_names | {"hustings"}
 _packages: set[str] = set()
@@ -30,17 +26,3 @@ def _digest(packages: frozenset[str], _imported: int) -> int:
     names.update(name for name in imported if name.partition(".")[0] in packages)
     parts = [f"{name} {checksum(text_of(name))}".encode(errors="replace") for name in sorted(names)]
     return int.from_bytes(hash_of("project", parts)[:8], "big") or 1
-
-
-def target_of(fn: Any) -> Any:
-    """Return the callable that gets the arguments of a task."""
-    return getattr(fn := unwrap(fn), "_hustings_target", fn)
-
-
-def parameters_of(fn: Any) -> str:
-    """Return the names of a task's parameters, as ``(a, *rest, b)``; empty if they are unknown."""
-    try:
-        parameters = signature_of(target_of(fn)).parameters.values()
-    except (TypeError, ValueError):
-        return ""
-    return str(inspect.Signature([inspect.Parameter(x.name, x.kind) for x in parameters]))

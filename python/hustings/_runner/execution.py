@@ -11,7 +11,7 @@ import importlib
 import pickle
 import sys
 from collections.abc import Callable
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
 from typing import Any, cast
 
 from .. import _core
@@ -20,9 +20,11 @@ from .._base.attempt import Attempt
 from .._base.imports import asyncio
 from .._inspect import names
 from .._inspect.names import NUMBERS, WORKFLOW_MARK
+from .._inspect.parameters import is_chunk, parameters_of, rebind
 from .._platform.allocator import reuse_large_blocks
 from .._serialization import attempts, edits, future_arguments, typed
 from .._serialization.portable import PortableFunction, load
+from .._serialization.unpickling import call_carried
 from ..errors import CancelledError, StreamUnreadError, TaskTimeoutError
 from . import alarm, coroutine, failures, gpus, preemption
 from .answers import Answer, Returned
@@ -34,6 +36,9 @@ Decoded = tuple[Any, Any, dict[str, Any]]
 
 _EXECUTOR_INITIALIZER = "\0initializer"
 """``initializers.ARGUMENT``; that module is not imported, so that runners start quickly."""
+_MAX_FITTING = 1024
+_fitting: dict[tuple[int, str], FunctionType] = {}
+"""Functions by their ``id`` and their parameters, so that most calls need no further look."""
 
 
 def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> Decoded:
@@ -58,6 +63,8 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
             args, kwargs, has_types = _with_inputs(args, kwargs, attempt)
             is_typed |= has_types
         initializer = kwargs.pop(_EXECUTOR_INITIALIZER, None) if kwargs else None
+        if attempt.parameters and (id(fn), attempt.parameters) not in _fitting:
+            args, kwargs = _by_names(fn, attempt.parameters, args, kwargs)
         if is_typed and initializer is None:
             args, kwargs = typed.build_arguments(fn, args, kwargs)
     except Exception as error:
@@ -82,6 +89,20 @@ def decode(fn: Any, payload: Any, attempt: Attempt, prepares: bool = True) -> De
 def _recording() -> Any:
     """Most runners never need it, and an import statement would cost each cached call."""
     return importlib.import_module(f"{__package__}.recording")
+
+
+def _by_names(fn: Any, former: str, args: Any, kwargs: dict[str, Any]) -> tuple[Any, Any]:
+    """Give each argument to the parameter that it was meant for. A chunk does that itself."""
+    if fn is call_carried:
+        if is_chunk(args[0]):
+            return args, kwargs
+        moved, kwargs = rebind(former, args[0], args[1:], kwargs)
+        return (args[0], *moved), kwargs
+    if type(fn) is FunctionType and parameters_of(fn) == former:
+        if len(_fitting) >= _MAX_FITTING:
+            _fitting.clear()
+        _fitting[id(fn), former] = fn
+    return rebind(former, fn, args, kwargs)
 
 
 def _with_inputs(

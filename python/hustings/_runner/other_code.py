@@ -8,7 +8,7 @@ from typing import Any
 
 from .._base.attempt import Attempt
 from .._inspect.modules import is_own
-from .._inspect.project import target_of
+from .._inspect.parameters import target_of
 from .._serialization import attempts, exceptions, typed
 from .._serialization.typed import hints
 from .answers import Raised, Returned

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import logging
 import os
@@ -25,6 +26,7 @@ from .._client import current
 from .._client.binding import NamedCall
 from .._client.schedules import take_pace
 from .._client.submission import check_options
+from .._inspect.parameters import text_of
 from .._runner.nested import find_cluster
 from .._runner.running import here
 from .._serialization.exceptions import causes
@@ -194,7 +196,8 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
             # It stands for the nodes of all queues.
             how = {name: x for name, x in how.items() if name not in ("labels", "resources")}
         call = NamedCall(task.module_path, check_options(how))
-        call.django_priority = int(task.priority)
+        parameters = text_of(functools.partial(task.func, *[None] * task.takes_context))
+        call.hints = {"django_priority": int(task.priority), "parameters": parameters}
         future = cluster._submit(call, tuple(plain(result.args)), plain(result.kwargs))
         future.accepted(self._timeout)
         change(result, id=future.task_id)

@@ -152,7 +152,7 @@ def runnable(task: Any) -> Task[..., Any]:
         return run(task, args, kwargs)
 
     vars(call)["_returns_coroutine"] = iscoroutinefunction(task.func)
-    # `hustings check` binds stored arguments to it.
+    # Arguments are bound to its parameters.
     vars(call)["_hustings_target"] = functools.partial(task.func, *[None] * task.takes_context)
     return make_task(name=task.module_path, **how)(call)
 

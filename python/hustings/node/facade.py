@@ -14,7 +14,7 @@ import weakref
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .. import _core, certs
@@ -27,7 +27,13 @@ from .._client import current
 from .._client.interrupts import is_clean_exit
 from .._client.kept_tasks import KeptTasks
 from .._client.registered import Registration
-from .._client.registry import check_modules, declare_schedules, import_tasks, register
+from .._client.registry import (
+    check_modules,
+    declare_schedules,
+    import_tasks,
+    refuse_other,
+    register,
+)
 from .._client.schedules import refuse_pace
 from .._local import release
 from .._local.arguments import (
@@ -342,12 +348,19 @@ class Node(TaskMethods, FixedSettings):
     def _register(
         self, name: str, source: str | bytes, declared: object = None, modules: Sequence[str] = ()
     ) -> None:
-        self._single.set_up(name, lambda node: register(node, name, source, declared, modules))
+        self._refuse_other(name, declared or source)
+        action = partial(register, name=name, source=source, task=declared, modules=modules)
+        self._single.set_up(name, action)
+
+    def _refuse_other(self, name: str, fn: object) -> None:
+        if isinstance(known := self._single.functions.get(name), partial):
+            refuse_other(name, known.keywords["task"] or known.keywords["source"], fn)
 
     def register(self, name: str, fn: Callable[..., Any] | str) -> None:
         """Lets this node run ``fn`` (a callable, or ``"module:qualname"``) under ``name``. Tasks of
         that name go only to nodes that registered it. A function of a script or notebook is
-        copied as it is now. The module in a text is imported, to find the options of its task."""
+        copied as it is now. The module in a text is imported, to find the options of its task.
+        A name that has another function is a ``ConfigError``; a new definition replaces the old."""
         check_texts(Node.register, locals())
         if isinstance(fn, str):
             self._register(name, fn)

@@ -209,12 +209,18 @@ class NodeGroup(Sequence["Node"], TaskMethods, FaultMethods["Node"], FixedSettin
 
     def register(self, name: str, fn: Callable[..., Any] | str) -> None:
         """``Node.register`` on all nodes, also on those that are stopped or are added later."""
+        self._refuse_other(name, fn)
         for node in self._nodes:
             node.register(name, fn)
 
     def _register_task(self, made: Task[..., Any]) -> None:
+        self._refuse_other(made.name, made)
         for node in self._nodes:
             node._register_task(made)
+
+    def _refuse_other(self, name: str, fn: object) -> None:
+        for node in self._nodes:  # before any of them has it
+            node._refuse_other(name, fn)
 
     @property
     def cluster(self) -> Cluster:

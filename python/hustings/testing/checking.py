@@ -22,7 +22,7 @@ from .._client.selection import MAX_LISTED
 from .._client.submission import BaseCluster
 from .._inspect.modules import place_of
 from .._inspect.names import WORKFLOW_MARK, find, unwrap
-from .._inspect.project import parameters_of, target_of
+from .._inspect.parameters import parameters_of, rebind, target_of
 from .._inspect.signatures import signature_of
 from .._runner import execution
 from .._runner.inline import InlineHost
@@ -37,7 +37,6 @@ from .._serialization import typed
 from ..errors import ConfigError
 from . import journal_files
 from .inline_cluster import InlineCluster
-from .parameters import find_moved
 from .report import CheckReport, Effect
 
 REQUEST_TIMEOUT_S = 60.0
@@ -64,7 +63,6 @@ class _Check:
         self._functions = import_tasks(check_modules(tasks))
         self._allow_pickle, self._timeout = allow_pickle, timeout
         self.values, self.report = Values(), CheckReport()
-        self._parameters_of = functools.cache(parameters_of)
 
     def add(self, cluster: InlineCluster, saved: bytes, skip: Sequence[str]) -> None:
         stored = cluster._client.load_call(saved)
@@ -109,7 +107,8 @@ class _Check:
         return "unknown", f"its replay takes more than {self._timeout:g} s{place_of(late)}"
 
     def _bind(self, signatures: list[str], fn: Any, payload: Any, attempt: Attempt) -> Verdict:
-        """Compare the arguments with the function, and with the ``signatures`` of the nodes."""
+        """Compare the arguments with the function; without names, also with the ``signatures`` of
+        the nodes."""
         try:
             args, kwargs = execution.decode_arguments(fn, payload, attempt)
             if attempt.unbuilt is not None:
@@ -119,11 +118,14 @@ class _Check:
             signature_of(target).bind_partial(*args, **kwargs)  # a decorator may add arguments
         except Exception as error:
             return "fail", f"its arguments do not fit: {error}"
-        if args and not signatures:
+        if args and not (signatures or attempt.parameters):
             self.report.not_known["the order of parameters that no node has registered"] += 1
-        for former in signatures:
-            if moved := find_moved(former, self._parameters_of(fn), len(args), kwargs):
-                return "misbind", moved
+        call = list(range(len(args))), dict.fromkeys(kwargs)
+        for former in () if attempt.parameters else signatures:
+            with contextlib.suppress(TypeError):
+                if rebind(former, fn, *call) == call:
+                    continue
+            return "misbind", f"the nodes have {former}, and this code has {parameters_of(fn)}"
         # A decorator may convert them.
         reason = not hasattr(target, "__wrapped__") and typed.unbuilt_argument(target, args, kwargs)
         return ("fail", reason) if reason else None

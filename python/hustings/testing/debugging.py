@@ -15,6 +15,7 @@ from .._client.insight.description import describe
 from .._client.registry import imported_tasks, search_folder
 from .._client.submission import BaseCluster
 from .._inspect.names import find, unwrap
+from .._inspect.parameters import adapt
 from .._runner import coroutine, execution, loading, running
 from .._runner.interpreter import event_loop
 from .._runner.stored_steps.api import StoredTask
@@ -46,7 +47,8 @@ class _Session(InlineCluster):
 
     def __init__(self, root: Callable[[], None], *, allow_pickle: bool) -> None:
         self._root = root
-        self._begin({**imported_tasks(), _ROOT: f"{__name__}:debug"}, allow_pickle)
+        functions, self._conflicts = imported_tasks()
+        self._begin({**functions, _ROOT: f"{__name__}:debug"}, allow_pickle)
 
     def _load(self, name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
         return self._root if name == _ROOT else super()._load(name, reference, pickled)
@@ -88,10 +90,12 @@ def debug(cluster: BaseCluster, task: Any, fn: Callable[..., Any] | None) -> Any
         _, args, kwargs = execution.decode(called, payload, attempt)
         if attempt.unbuilt is not None:
             raise attempt.unbuilt
+        called = adapt(called, earlier) if is_carried else called
         return functools.partial(called, *args[is_carried:], **kwargs)
 
     def root() -> None:
         attempt = _inherit(earlier)
+        attempt.parameters = "" if is_carried else earlier.parameters
         try:
             with entered(function, attempt.shared) as called:
                 call = functools.partial(make_call, called, attempt)
@@ -140,12 +144,15 @@ def _function_of(stored: _core.StoredTask, name: str, allow_pickle: bool) -> Any
     if allow_pickle and any(source := stored.source()):
         return loading.load_function(name, *source)
     module = name.rpartition(".")[0]
-    if name not in imported_tasks() and all(map(str.isidentifier, module.split("."))):
+    if name not in imported_tasks()[0] and all(map(str.isidentifier, module.split("."))):
         try:
             importlib.import_module(module)
         except ModuleNotFoundError as error:
             if not module.startswith(str(error.name)):
                 raise
-    if (reference := imported_tasks().get(name)) is None:
+    functions, conflicts = imported_tasks()
+    if name in conflicts:
+        raise ConfigError(f"debug: {conflicts[name]}, or give fn=")
+    if (reference := functions.get(name)) is None:
         raise ConfigError(f"debug: this process has no task {name!r}; import it, or give fn=")
     return unwrap(find(reference))

@@ -8,7 +8,7 @@ import functools
 import math
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NoReturn, TypeVar, cast
 
 from .. import _core, cluster
@@ -45,6 +45,9 @@ Begun = tuple[int, bytes, Attempt, str, "str | None", "bytes | None"]
 class InlineCluster(ClusterMethods):
     """What :func:`inline` makes: the part of ``Cluster`` that takes work, and a clock."""
 
+    _conflicts: Mapping[str, str] = {}
+    """Imported modules may be unrelated, so a name of two functions is refused only in a call."""
+
     def __init__(
         self, *, tasks: Sequence[str] = (), allow_pickle: bool = True, client: str | None = None
     ) -> None:
@@ -52,7 +55,8 @@ class InlineCluster(ClusterMethods):
             raise TypeError(f"allow_pickle={allow_pickle!r}: give True or False")
         check_key("client", client)
         functions = import_tasks(check_modules(tasks))
-        self._begin(functions if tasks or allow_pickle else imported_tasks(), allow_pickle, client)
+        known, self._conflicts = (functions, {}) if tasks or allow_pickle else imported_tasks()
+        self._begin(known, allow_pickle, client)
         for reference in functions.values():
             task = find(reference)
             if task.pace is not None:
@@ -283,6 +287,8 @@ class InlineCluster(ClusterMethods):
 
     def _load(self, name: str, reference: str | None, pickled: bytes | None) -> Callable[..., Any]:
         key = name, reference or pickled
+        if name in self._conflicts and not self._allow_pickle:
+            raise ConfigError(f"{self._conflicts[name]}, or choose the modules by tasks=")
         if key not in self._functions:
             self._functions[key] = loading.load_function(name, reference, pickled)
         return self._functions[key]

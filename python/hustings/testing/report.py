@@ -27,8 +27,8 @@ class Finding:
 
     effect: Effect
     """They would ``pause``, ``fail``, or ``wait`` for a missing function. ``misbind``: arguments
-    would reach other parameters. ``unknown``: they could not be checked. ``unchecked``: they are
-    skipped or bring their own code, which is no problem."""
+    without names would reach other parameters. ``unknown``: they could not be checked.
+    ``unchecked``: they are skipped or bring their own code, which is no problem."""
     function: str
     reason: str
     """The reason for the first call of the group."""

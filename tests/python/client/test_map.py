@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 from collections.abc import Iterator
 from pathlib import Path
@@ -112,3 +113,71 @@ def test_a_bad_argument_is_refused_at_the_call(
 ) -> None:
     with pytest.raises(error, match=next(iter(how))):
         cluster.map(sample_tasks.square, [1], **how)
+
+
+KEYS: list[str] = []
+
+
+def note_key(last: bool) -> None:
+    KEYS.append(hs.get_context().idempotency_key)
+    if last:
+        raise ValueError("last")
+
+
+async def note_key_async(last: bool) -> None:
+    await asyncio.sleep(0)
+    note_key(last)
+
+
+@pytest.mark.parametrize("fn", [note_key, note_key_async])
+@pytest.mark.parametrize("by_executor", [False, True])
+def test_each_call_of_a_chunk_keeps_a_key_of_its_own(fn: Any, by_executor: bool) -> None:
+    KEYS.clear()
+    with hs.testing.inline() as inline:
+        source = inline.executor(retries=1) if by_executor else inline.options(retries=1)
+        results = source.map(fn, [False, False, True], chunksize=3)
+        inline.wait_idle(600)
+        with pytest.raises(ValueError, match="last"):
+            list(results)
+    assert len(set(KEYS)) == 3
+    assert KEYS[:3] * 2 == KEYS
+
+
+async def key_in_thread(is_passed: bool) -> str:
+    context, loop = hs.get_context(), asyncio.get_running_loop()
+    await asyncio.sleep(0)
+    find = (lambda: context) if is_passed else hs.get_context
+    return await loop.run_in_executor(None, lambda: find().idempotency_key)
+
+
+@pytest.mark.slow
+def test_a_thread_of_a_chunk_has_the_key_of_its_call_or_none(cluster: hs.Cluster) -> None:
+    assert len(set(cluster.map(key_in_thread, [True] * 3, chunksize=3, timeout=60))) == 3
+    with pytest.raises(hs.NoTaskError, match="no single call"):
+        list(cluster.map(key_in_thread, [False] * 2, chunksize=2, timeout=60))
+
+
+def own_ids(_: int) -> tuple[str, str]:
+    return hs.get_context().task_id, hs.get_context().idempotency_key
+
+
+def map_with_limit() -> list[tuple[str, str]]:
+    limited = hs.task(own_ids, limit=hs.Limit("chunks", per_second=1000))
+    return list(limited.map(range(4), chunksize=2))
+
+
+def test_calls_with_a_limit_stay_single_tasks() -> None:
+    with hs.testing.inline() as inline:
+        limit = hs.Limit("chunks", per_second=1000)
+        for source in (inline.options(limit=limit), inline.executor(limit=limit)):
+            results = source.map(own_ids, range(4), chunksize=4)
+            inline.wait_idle()
+            assert len({task for task, _ in results}) == 4
+        assert len({task for task, _ in inline.submit(map_with_limit).result()}) == 4
+
+
+@pytest.mark.slow
+def test_a_task_with_stored_rules_keeps_its_chunks_and_their_keys() -> None:
+    config = hs.Config.ci(limits=hs.Limits(feature_level=19))
+    with hs.Cluster.local(1, slots=2, config=config) as stored:
+        assert len(set(stored.submit(map_with_limit).result(60))) == 2

@@ -7,7 +7,6 @@ import pytest
 import deployed_app
 import hustings as hs
 from harness import ROOT
-from hustings.testing.parameters import find_moved
 
 ORDERS = [deployed_app.order, deployed_app.order_async]
 CHANGES = {
@@ -102,27 +101,6 @@ def test_the_command_reads_large_values_from_a_new_leader(app, nodes, command):
     assert (done.returncode, done.stdout.count("would pause: 1 x")) == (1, 2)
     assert [len(x.history()) for x in futures] == histories
     assert app.ledger() == ["charged", "box"] * 2
-
-
-@pytest.mark.parametrize(
-    ("former", "present", "positional", "keywords", "moved"),
-    [
-        ("(payer, payee)", "(payee, payer)", 2, [], "payer would reach payee"),
-        ("(payer, payee)", "(payee, payer)", 0, ["payer", "payee"], ""),
-        ("(a, b)", "(a, new, b)", 2, [], "b would reach new"),
-        ("(a, b)", "(a, new, b)", 1, ["b"], ""),
-        ("(a, b)", "(b)", 1, [], "a would reach b"),
-        ("(a, b)", "(a, renamed, new)", 2, [], ""),
-        ("(a, /, b)", "(a, b, *, new)", 2, [], ""),
-        ("(a, *rest)", "(a, new, *rest)", 2, [], "*args would reach new"),
-        ("(a, *rest)", "(a, *others)", 3, [], ""),
-        ("(a, b)", "(a, renamed, **more)", 1, ["b"], "b would reach **kwargs"),
-        ("(a, **more)", "(a, b, **more)", 1, ["b"], ""),
-    ],
-)
-def test_arguments_that_would_reach_other_parameters(former, present, positional, keywords, moved):
-    found = find_moved(former, present, positional, keywords)
-    assert found.partition(":")[0].removeprefix("the argument for ") == moved
 
 
 @pytest.mark.slow(versions=True)

@@ -175,3 +175,16 @@ def test_joblibs_own_tests_of_parallel_pass(tmp_path: Path, record_property: Any
     counts = run_suite(tmp_path, "joblib_suite", "--pyargs", "joblib.test.test_parallel")
     record_property("counts", counts)
     assert counts["passed"] >= 100
+
+
+def own_ids() -> tuple[str, str]:
+    return hs.get_context().task_id, hs.get_context().idempotency_key
+
+
+def test_each_call_has_its_key_and_with_a_limit_its_task(cluster: hs.Cluster, backend: Any) -> None:
+    calls = [joblib.delayed(own_ids)()] * 8
+    tasks, keys = zip(*joblib.Parallel(n_jobs=2, batch_size=4)(calls), strict=True)
+    assert len(set(tasks)) < len(set(keys)) == 8
+    limit = hs.Limit("batches", per_second=1000)
+    with joblib.parallel_config(backend="hustings", cluster=cluster, limit=limit):
+        assert len({task for task, _ in joblib.Parallel(n_jobs=2, batch_size=4)(calls)}) == 8

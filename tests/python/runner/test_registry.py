@@ -253,3 +253,49 @@ with hs.Cluster.connect(*sys.argv[1:], allow_pickle=True) as c:
         for text in told[:2]:
             assert f"code of Python 3.99, and this is Python {here}" in text
         assert told[2] == "3"
+
+
+def define(source: str, file: str) -> Any:
+    scope = {"__name__": "__main__"}
+    exec(compile(source, file, "exec"), scope)
+    return scope["fn"]
+
+
+def test_a_name_is_refused_to_another_function_but_not_to_a_new_definition() -> None:
+    first, second = hs.Node("first", slots=1, config=CI), node("second")
+    for other in ("registry_tasks:count", "missing_module:mail", tasks.count, len):
+        with pytest.raises(hs.ConfigError, match="'mail' means registry_tasks:mail and"):
+            second.register("mail", other)
+    with pytest.raises(hs.ConfigError, match="another name"):
+        second.task(name="mail")(lambda: 1)
+    with pytest.raises(hs.ConfigError, match="another name"):
+        hs.NodeGroup([first, second]).register("mail", len)
+    assert not first._single.functions
+    second.register("mail", tasks.mail)
+    for name, source in [("def", "def fn(): return {}"), ("lambda", "fn = lambda: {}")]:
+        for cell in (1, 2):
+            second.register(name, define(source.format(cell), f"<cell {cell}>"))
+    with pytest.raises(hs.ConfigError, match="another name"):
+        second.register("lambda", define("\nfn = lambda: 3", "<cell 2>"))
+
+
+def test_an_inline_cluster_refuses_only_calls_of_a_name_with_two_functions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = "import hustings as hs\n@hs.task(name={!r})\ndef export(): return {}\n"
+    files = {"one": source.format("twice", 1), "two": source.format("twice", 2)}
+    files |= {"edited": source.format("once", 3), "holder": "from twin_edited import export"}
+    monkeypatch.syspath_prepend(tmp_path)
+    for name, text in files.items():
+        (tmp_path / f"twin_{name}.py").write_text(text)
+    try:
+        modules = {name: importlib.import_module(f"twin_{name}") for name in files}
+        (tmp_path / "twin_edited.py").write_text(source.format("once", 44))
+        importlib.reload(modules["edited"])
+        with hs.testing.inline(allow_pickle=False) as inline:
+            assert inline.submit("once").result() == 44
+            with pytest.raises(hs.ConfigError, match="twin_one:export and twin_two:export"):
+                modules["one"].export.submit().result()
+    finally:
+        for name in files:
+            sys.modules.pop(f"twin_{name}", None)
