@@ -44,6 +44,8 @@ MAX_PER_SECOND = 10_000
 """The greatest numbers of a :class:`Limit`."""
 MIN_MEMORY = 1 << 20
 """The least ``memory``, in bytes: an interpreter alone has more."""
+ANY_KEY = "any"
+"""Stands for the key in options that the calls with different keys share."""
 ON_DUPLICATE = ("join", "reject", "replace")
 ON_EXPIRED = ("refuse", "new")
 RUN_IN = ("process", "thread")

@@ -47,7 +47,7 @@ from ._inspect.names import (
 from ._inspect.parameters import adapt
 from ._serialization import typed
 from .errors import ConfigError
-from .options import RETRY_RULES, TaskOptions, Variants, check_key, check_names
+from .options import ANY_KEY, RETRY_RULES, TaskOptions, Variants, check_key, check_names
 
 if TYPE_CHECKING:
     from ._client.binding import Bound
@@ -102,11 +102,11 @@ class Task(Generic[P, R]):
         "_bound_stream",
         "_function",
         "_key",
-        "_keyless",
         "_name",
         "_named",
         "_options",
         "_packer",
+        "_prototype",
         "_travels_as",
         "_variants",
         "pace",
@@ -130,8 +130,8 @@ class Task(Generic[P, R]):
     _bound_stream: Bound | None
     """The same for calls of ``stream``."""
     _variants: Variants[Task[P, R]] | None
-    _keyless: Task[P, R] | None
-    """The same task without the key that ``options(key=...)`` gave it."""
+    _prototype: Task[P, R] | None
+    """The same task with ``ANY_KEY`` for the key that ``options(key=...)`` gave it."""
     _key: str | None
     """That key."""
 
@@ -153,7 +153,7 @@ class Task(Generic[P, R]):
         self._named = name is not None
         self._name = _checked_name(name) if name is not None else _default_name(fn)
         self._travels_as = travels_as
-        self.pace = self._key = self._keyless = None
+        self.pace = self._key = self._prototype = None
         self._forget()
         self._check_place()
         typed.declare(self._name, fn)
@@ -168,7 +168,7 @@ class Task(Generic[P, R]):
         vars(made).update(vars(self))
         made._function, made._travels_as = self._function, self._travels_as
         made._name, made._named, made._options = self._name, self._named, self._options
-        made.pace, made._key, made._keyless = self.pace, None, None
+        made.pace, made._key, made._prototype = self.pace, None, None
         made._forget()
         return made
 
@@ -266,13 +266,13 @@ class Task(Generic[P, R]):
     def options(self, **options: Unpack[CallOptions]) -> Task[P, R]:
         """The same task with other options: ``square.options(retries=3).submit(2)``."""
         if (key := options.get("key")) is not None:
-            del options["key"]
-            return _KeyedTask(self.options(**options) if options else self, key)
+            options["key"] = ANY_KEY
         if not options:
             return self
         if self._variants is None:
             self._variants = Variants()
-        return self._variants.get(options, self._with_options)
+        made = self._variants.get(options, self._with_options)
+        return made if key is None else _KeyedTask(made, key)
 
     def _with_options(self, given: Mapping[str, Any]) -> Task[P, R]:
         options = dict(given)
@@ -355,33 +355,33 @@ class Task(Generic[P, R]):
 
 
 class _KeyedTask(Task[P, R]):
-    """A task with a key. As a key often belongs to one call alone, all else is that of the task
-    without it, also what was prepared for a cluster."""
+    """A task with a key. As a key often belongs to one call alone, all else is that of its
+    prototype, also what was prepared for a cluster."""
 
-    _keyless: Task[P, R]
+    _prototype: Task[P, R]
     _key: str
 
-    def __init__(self, keyless: Task[P, R], key: str) -> None:
-        self._keyless, self._key = keyless, cast("str", check_key("key", key))
+    def __init__(self, prototype: Task[P, R], key: str) -> None:
+        self._prototype, self._key = prototype, cast("str", check_key("key", key))
         self._bound = self._bound_stream = None
-        vars(self).update(vars(keyless))
+        vars(self).update(vars(prototype))
 
     def __getattr__(self, name: str) -> Any:
         if name == "_options":
-            options = self._options = self._keyless._options.with_options({"key": self._key})
+            options = self._options = self._prototype._options.with_options({"key": self._key})
             return options
-        return getattr(self._keyless, name)
+        return getattr(self._prototype, name)
 
     def __get__(self, instance: Any, owner: type) -> Any:
-        return _KeyedTask(self._keyless.__get__(instance, owner), self._key)
+        return _KeyedTask(self._prototype.__get__(instance, owner), self._key)
 
     def options(self, **options: Unpack[CallOptions]) -> Task[P, R]:
-        made = self._keyless.options(**options)
+        made = self._prototype.options(**options)
         return made if "key" in options else _KeyedTask(made, self._key)
 
     @property
     def packer(self) -> CallPacker:
-        return self._keyless.packer
+        return self._prototype.packer
 
 
 @overload

@@ -19,7 +19,7 @@ from .._serialization import input_classes, typed
 from .._serialization.calls import CallEncoder, Series, digest_by_value, digest_of, stable_digest
 from .._serialization.portable import PortableFunction
 from ..errors import TaskNotRegisteredError
-from ..options import TaskOptions, Variants, task_id_bytes
+from ..options import ANY_KEY, TaskOptions, Variants, task_id_bytes
 from ..tasks import Task
 from . import parent
 from .cache import ProjectCode
@@ -44,8 +44,8 @@ class NamedCall:
         self.name = name
         self._options = options or TaskOptions()
         self._variants: Variants[NamedCall] = Variants()
-        self._keyless: NamedCall | None = None
-        """This call without the key from ``options(key=...)``."""
+        self._prototype: NamedCall | None = None
+        """This call with ``ANY_KEY`` for the key from ``options(key=...)``."""
         self._key: str | None = None
         self._bound: Bound | None = None
         self._bound_stream: Bound | None = None
@@ -57,12 +57,13 @@ class NamedCall:
 
     def options(self, **options: Any) -> NamedCall:
         """Return a copy with different options."""
-        key = options.pop("key") if options.get("key") is not None else None
+        if (key := options.get("key")) is not None:
+            options["key"] = ANY_KEY
         made = self._variants.get(options, self._with_options) if options else self
         if key is None:
             return made
         keyed = NamedCall(made.name, made._options.with_options({"key": key}))
-        keyed._keyless, keyed._key = made, key
+        keyed._prototype, keyed._key = made, key
         return keyed
 
     def _with_options(self, options: Mapping[str, Any]) -> NamedCall:

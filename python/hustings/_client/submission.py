@@ -583,7 +583,7 @@ class BaseCluster:
         """Like :meth:`submit`, but never blocks the event loop. Calls under one limit keep their
         order. The arguments must not change until it returns."""
         call = task_of(fn)
-        limit = (call._keyless or call)._options.limit
+        limit = (call._prototype or call)._options.limit
         # Equal children of a task are numbered in their order.
         lane = self if self._is_nested else None if limit is None else limit.key
         submit = functools.partial(self._submit, call, args, kwargs)
@@ -646,13 +646,13 @@ class BaseCluster:
         if self._is_ending:
             self._check_open()
         self._has_submitted = True
-        keyless = call._keyless
-        plain = keyless or call
+        prototype = call._prototype
+        plain = prototype or call
         bound = plain._bound
         if bound is None or bound.client is not self._client:  # saves a call for each task
             bound = self._bind(plain)
         send, payload = bound.pack(plain, args, kwargs)
-        return send(payload) if keyless is None else send(payload, key=call._key)
+        return send(payload) if prototype is None else send(payload, key=call._key)
 
     def _bind(self, call: Task[..., Any] | NamedCall) -> Bound:
         """Return the task's binding to this cluster, which the task caches."""

@@ -129,10 +129,9 @@ def test_what_is_no_failed_task_is_refused(cluster: hs.Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_call_by_name_may_follow_what_the_function_declares() -> None:
+def test_a_call_by_name_follows_what_the_function_declares() -> None:
     with hs.Cluster.local(1, name="own", tasks=["fault_tasks"], config=hs.Config.ci()) as made:
         place = made.members()[0].address
         done = run_command("submit", "fault_tasks.third_time_lucky", "--connect", place)
         assert (done.returncode, done.stdout) == (0, "[3, 50.0]\n"), done.stderr
-        plain = made.submit("fault_tasks.third_time_lucky")
-        assert isinstance(plain.exception(60), ValueError)
+        assert made.submit("fault_tasks.third_time_lucky").result(60) == (3, 50.0)
