@@ -134,4 +134,4 @@ def test_a_call_by_name_follows_what_the_function_declares() -> None:
         place = made.members()[0].address
         done = run_command("submit", "fault_tasks.third_time_lucky", "--connect", place)
         assert (done.returncode, done.stdout) == (0, "[3, 50.0]\n"), done.stderr
-        assert made.submit("fault_tasks.third_time_lucky").result(60) == (3, 50.0)
+        assert made.submit("fault_tasks.third_time_lucky").result(60) == [3, 50.0]
