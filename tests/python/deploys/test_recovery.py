@@ -59,7 +59,7 @@ def test_force_resumes_after_an_alert_also_twice_and_under_a_new_leader(app, nod
 @pytest.mark.slow
 def test_force_does_not_pass_over_calls_outside_of_handlers(nodes):
     future = failed(deployed_app.deliver, "outside")
-    with pytest.raises(hs.HustingsError, match="also not by force"):
+    with pytest.raises(hs.HustingsError, match="also not with --force"):
         nodes.retry(future, resume=True, force=True)
 
 
@@ -90,15 +90,15 @@ def test_nor_is_a_task_below_a_workflow_that_has_refunded_and_failed(app, nodes,
 
 
 @pytest.mark.slow
-def test_resume_takes_a_mix_and_a_bare_retry_names_the_repeated_steps(app, nodes, command):
+def test_a_retry_takes_a_mix_and_repeats_steps_only_from_the_start(app, nodes, command):
     task, resumed, bare = (
         failed(deployed_app.ship),
         *(failed(deployed_app.deliver, "") for _ in "ab"),
     )
     app.deploy("repaired")
-    hs.gather(nodes.retry(task, resumed, resume=True), timeout=60)
+    hs.gather(nodes.retry(task, resumed), timeout=60)
     assert app.ledger().count("charged") == 2
-    assert "finished steps run again: note" in command("retry", bare.task_id).stderr
+    assert command("retry", "--from-start", bare.task_id).returncode == 0
     nodes.wait_idle(60)
     assert app.ledger().count("charged") == 3
 
