@@ -12,6 +12,7 @@ import pytest
 
 import hustings as hs
 import sample_tasks
+from clusters import inline_with
 from harness import eventually
 
 
@@ -176,8 +177,6 @@ def test_calls_with_a_limit_stay_single_tasks() -> None:
         assert len({task for task, _ in inline.submit(map_with_limit).result()}) == 4
 
 
-@pytest.mark.slow
 def test_a_task_with_stored_rules_keeps_its_chunks_and_their_keys() -> None:
-    config = hs.Config.ci(limits=hs.Limits(feature_level=19))
-    with hs.Cluster.local(1, slots=2, config=config) as stored:
-        assert len(set(stored.submit(map_with_limit).result(60))) == 2
+    with inline_with(hs.testing.inline(), feature_level=19) as stored:
+        assert len(set(stored.submit(map_with_limit).result())) == 2

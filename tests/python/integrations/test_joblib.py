@@ -181,6 +181,7 @@ def own_ids() -> tuple[str, str]:
     return hs.get_context().task_id, hs.get_context().idempotency_key
 
 
+@pytest.mark.slow
 def test_each_call_has_its_key_and_with_a_limit_its_task(cluster: hs.Cluster, backend: Any) -> None:
     calls = [joblib.delayed(own_ids)()] * 8
     tasks, keys = zip(*joblib.Parallel(n_jobs=2, batch_size=4)(calls), strict=True)
