@@ -194,7 +194,7 @@ class HustingsBackend(BaseTaskBackend):  # type: ignore[misc]
         cluster = self._cluster()
         if isinstance(cluster, InlineCluster):
             # It stands for the nodes of all queues.
-            how = {name: x for name, x in how.items() if name not in ("labels", "resources")}
+            how |= {"labels": {}, "resources": {}}
         call = NamedCall(task.module_path, check_options(how))
         parameters = text_of(functools.partial(task.func, *[None] * task.takes_context))
         call.hints = {"django_priority": int(task.priority), "parameters": parameters}
