@@ -59,13 +59,13 @@ fn not_loaded(words: &str) -> Report {
 #[test]
 fn a_call_by_name_gets_the_declared_options_also_while_no_node_has_the_function() {
     let mut bench = Bench::new(1);
-    let options = crate::proto::TaskSpec { retries: 2, drop_arguments: true, ..Default::default() };
+    let options = crate::proto::TaskSpec { memory: 2, drop_arguments: true, ..Default::default() };
     let declared = [("mail".to_owned(), crate::task::Declaration::new(options).unwrap())];
     let registry = Registry::new([("mail".to_owned(), FunctionHash(1))].into(), false);
     let options_of = |bench: &mut Bench, id| {
         bench.ask(id, "mail");
         let spec = &bench.state().live()[&TaskId(id)].spec;
-        (spec.retries, spec.drop_arguments)
+        (spec.memory, spec.drop_arguments)
     };
     bench.hear(NodeId(1), ToLeader::Registry(registry.with_options(declared.into()).into()));
     assert_eq!(options_of(&mut bench, 1), (2, true));
