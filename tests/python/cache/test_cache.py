@@ -80,7 +80,8 @@ def test_a_timeout_that_a_stored_task_has_caught_is_not_cached(stored_cluster, r
     cluster.options(cache=True, run_in=run_in).submit(token).result(60)
     cluster.clear_cache()
     future = cluster.options(cache=True, timeout=1.5, run_in=run_in).submit(read)
-    assert future.result(30) == bytes(size)
+    with pytest.warns(hs.HustingsWarning, match="caught a timeout"):
+        assert future.result(30) == bytes(size)
     assert [event.kind for event in future.history()][-2:] == ["timed_out", "succeeded"]
     options = {"timeout": 1.5, "run_in": run_in}
     parent = cached.submit(lambda: hs.current_cluster().options(**options).submit(read).result())
