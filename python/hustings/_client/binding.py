@@ -162,7 +162,15 @@ class Bound:
             self._cached = CachedCalls(
                 function, call.name, call._options, cluster._project_code, self._state
             )
-        self._encoder = CallEncoder(cluster._client, codec, function, packer, call._options)
+        self._encoder = CallEncoder(
+            cluster._client,
+            codec,
+            function,
+            packer,
+            has_id=call._options.task_id is not None,
+            has_key=call._options.key is not None and call._options.on_duplicate is None,
+            is_cached=bool(cache),
+        )
         self._shipping = shipping
         inner = inspect.unwrap(callee_of(function)[0])
         self._inner = inner if hasattr(inner, "__code__") else _sender

@@ -17,7 +17,6 @@ from .parts import bring, forget
 from .repeated import ArgumentPickler, Pickled, pickle_whole
 
 if TYPE_CHECKING:
-    from ..options import TaskOptions
     from .capture.script import CallPacker, Checked, FunctionSnapshot
 
 WITH_GLOBALS, BY_VALUE, STABLE = range(3)
@@ -78,14 +77,16 @@ class CallEncoder:
         codec: str,
         function: Callable[..., Any] | None,
         packer: CallPacker | None,
-        options: TaskOptions,
+        *,
+        has_id: bool,
+        has_key: bool,
+        is_cached: bool,
     ) -> None:
         """``function`` is ``None`` if only its name is known, and ``packer`` if the function is not
-        sent."""
+        sent. ``has_id``: the user has chosen the task's id. ``has_key``: only equal calls join."""
         self._client, self._codec, self._pickles = client, codec, codec == "pickle"
         self._function, self._packer = function, packer
-        self._has_id, self._is_cached = options.task_id is not None, bool(options.cache)
-        self._is_compared = self._has_id or not (options.key is None or options.on_duplicate)
+        self._has_id, self._is_compared, self._is_cached = has_id, has_id or has_key, is_cached
         self._had_futures = False
         self._pickle: Callable[..., Pickled] = pickle_whole
         # The executor searches the payloads of dask, which therefore stay in one piece.
