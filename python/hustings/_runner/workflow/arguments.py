@@ -85,6 +85,6 @@ def _parts_of(value: Any) -> Iterable[Any]:
     if kind in (MethodType, BuiltinFunctionType):
         return (name_or_object(value.__self__),)
     if kind is SimpleNamespace:
-        return vars(value).values()
+        return tuple(vars(value).values())
     is_data = objects.is_own_class(kind) and not objects.is_named_like_client(kind)
     return (objects.fields_of(value) or {}).values() if is_data else ()
