@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import math
 import time
-import warnings
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from ..errors import HustingsWarning
+from .._base.warning import warn
 
 MAX_TASKS = 5_000
 """Tasks that are read, the latest ones; each costs a request."""
@@ -40,8 +39,7 @@ def task_rows(cluster: Any) -> list[dict[str, Any]]:
     source, now = (cluster, time.time()) if kept is None else (kept, kept.read_at)
     tasks = [task for task in source.tasks(limit=_MAX_LISTED) if task["attempt"]]
     if len(tasks) > MAX_TASKS:
-        text = f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn"
-        warnings.warn(text, HustingsWarning, stacklevel=2)
+        warn(f"only the latest {MAX_TASKS} of {len(tasks)} tasks are drawn")
     # A leader has only the id of a node that left before it was elected.
     events = cluster.events
     name_of = events.name_of

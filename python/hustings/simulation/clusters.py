@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
 from typing import Any
 
 from .. import _core
-from .._base import ineffective
+from .._base import ineffective, warning
 from .._base.numbers import number, pair, whole
 from .._base.random_failures import RandomFailures
 from .._base.stored_names import restore_class_names
 from .._local.arguments import PerNode, Position, check_position, cores, per_node
 from .._local.scoring import ScoreFn, check_score_fn
-from ..config import Config
-from ..errors import ConfigError, HustingsWarning, did_you_mean
+from ..config import Config, with_store
+from ..errors import ConfigError, did_you_mean
 from ..history.events import EventLog
 from ..loads import LoadsArgument, constant, resolve
 from .repeating import Recipe
@@ -157,13 +156,11 @@ class Simulation(FixedArguments):
     ) -> None:
         nodes, script = whole("nodes", nodes, 1, MAX_NODES), list(script)
         self._arguments = {name: x for name, x in locals().items() if name not in ("self", "seed")}
-        if config is not None and not isinstance(config, Config):
-            raise ConfigError(f"config={config!r}: give a hustings.Config")
+        config = with_store(config, None)
         if failures is not None and not isinstance(failures, RandomFailures):
             raise ConfigError(f"failures={failures!r}: give a hustings.RandomFailures")
         if disk not in (True, False, "simulated"):
             raise ConfigError(f'disk={disk!r}: give True, False or "simulated"')
-        config = config or Config()
         failures = failures or config.faults
         unused = [ineffective.SIMULATION] if tasks_per_s or workers else [ineffective.NO_TASKS]
         unused += [] if config.distances or positions is not None else [ineffective.ONE_PLACE]
@@ -259,8 +256,7 @@ class Simulation(FixedArguments):
         seconds = number("seconds", seconds, 1e-3, MAX_SECONDS)
         steps = self._spec["script"]
         if steps and min(at for at, *_ in steps) > seconds:
-            text = f"script has no effect: its first step comes after seconds={seconds:g}"
-            warnings.warn(text, HustingsWarning, stacklevel=3)
+            warning.warn(f"script has no effect: its first step comes after seconds={seconds:g}")
         return {**self._spec, "seconds": seconds, "seed": check_seed(self.seed)}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -296,11 +292,9 @@ def _rerun(spec: Mapping[str, Any], labels: dict[str, Any], seed: int) -> Run:
 def _warn_of_skipped(results: Sequence[Mapping[str, Any]]) -> None:
     if skipped := [result["skipped_s"][0] for result in results if result["skipped_s"]]:
         share = f" in {len(skipped)} of {len(results)} runs" if len(results) > 1 else ""
-        warnings.warn(
+        warning.warn(
             f"script: a step could not be performed as written{share}, first at "
-            f"{min(skipped):g} s: nobody led then, or a node was in two groups of a partition",
-            HustingsWarning,
-            stacklevel=3,
+            f"{min(skipped):g} s: nobody led then, or a node was in two groups of a partition"
         )
 
 

@@ -14,7 +14,7 @@ from .. import _core
 from .._base import ineffective, warning
 from .._base.numbers import number, pair, plain, whole
 from .._local.arguments import Position, check_position, cores
-from ..config import Config
+from ..config import Config, with_store
 from ..errors import ConfigError
 from ..history.events import EventLog
 from .clusters import check_way
@@ -105,9 +105,7 @@ class TaskSimulation(FixedArguments):
         workloads = list(workload) if isinstance(workload, Sequence) else [workload]
         if not workloads or not all(isinstance(one, Workload) for one in workloads):
             raise ConfigError(f"workload={workload!r}: give a hustings.Workload, or a list of them")
-        config = config or Config()
-        if not isinstance(config, Config):
-            raise ConfigError(f"config={config!r}: give a hustings.Config")
+        config = with_store(config, None)
         positions = plain(positions)
         unused = [] if positions or config.distances else [ineffective.ONE_PLACE]
         unused += [ineffective.ONE_CLIENT] if len(workloads) == 1 else []

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from ..errors import HustingsWarning
+from .._base.warning import warn
 from ..history.gaps import Gap
 from . import style
 
@@ -25,11 +24,9 @@ def mark_gaps(
     reasons = list(dict.fromkeys(gap.why for gap in gaps))
     more = f"; and {len(reasons) - MAX_REASONS} more" if len(reasons) > MAX_REASONS else ""
     why = "; ".join(reasons[:MAX_REASONS]) + more
-    warnings.warn(
+    warn(
         f"events are missing from this plot: {why}. A node's events end with its process, unless "
-        "a connected client has read them",
-        HustingsWarning,
-        stacklevel=3,
+        "a connected client has read them"
     )
     style.note(ax, f"Events are missing{' (grey)' if x else ''}: {why}", style.RED)
     if x is not None:
