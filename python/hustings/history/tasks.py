@@ -3,6 +3,7 @@ have failed. Failed tasks are kept for days and can run again."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import pickle
 import re
@@ -16,6 +17,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from .. import _core
+from .._base.durations import as_seconds
 from .._base.json_text import TOO_DEEP
 from .._base.tracebacks import with_source
 from .._serialization import typed
@@ -254,9 +256,8 @@ def _ms(name: str, when: When | None) -> int:
 def parse_when(text: str) -> float:
     """``90s``, ``15m``, ``12h`` or ``3d`` before now, or a date and time of this machine's zone, as
     seconds since 1970."""
-    ago = re.fullmatch(r"(\d+(?:\.\d+)?)\s*([smhd])", text.strip())
-    if ago:
-        return max(0.001, time.time() - float(ago[1]) * _UNITS_S[ago[2]])
+    with contextlib.suppress(TypeError):  # it is no duration
+        return max(0.001, time.time() - as_seconds("", text.strip()))
     try:
         at = datetime.fromisoformat(text.strip().replace("Z", "+00:00")).timestamp()
     except (ValueError, OverflowError, OSError):
@@ -264,9 +265,6 @@ def parse_when(text: str) -> float:
     if at < 0:
         raise ValueError(f"{text!r}: give 90s, 15m, 12h or 3d, or a time as 2026-01-31T18:00")
     return at
-
-
-_UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 def show_time(at: float) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import reprlib
 import uuid
@@ -11,7 +10,6 @@ from dataclasses import asdict, fields
 from typing import Any
 
 from ... import _core
-from ..._base.durations import as_seconds
 from ..._base.json_text import TooDeepError, parse_json
 from ..._client import retries, selection
 from ..._client.insight.arguments import show_call
@@ -198,8 +196,6 @@ def _failed_filter(arguments: Namespace) -> dict[str, Any]:
     asked |= selection.check_filter(client=arguments.client, limit_key=arguments.limit_key)
     for name in ("since", "until"):
         text = getattr(arguments, name)
-        with contextlib.suppress(TypeError):
-            text = f"{as_seconds(name, text):f}s"  # parse_when takes a single unit, up to days
         try:
             asked[name] = None if text is None else parse_when(text)
         except ValueError as error:
