@@ -50,16 +50,11 @@ def local_limits(
 def check_position(value: object) -> tuple[float, float]:
     """A position is two finite numbers, or one on a line. Raises ``ConfigError``."""
     value = plain(value)
-    if isinstance(value, (int, float)) and not isinstance(value, bool):
-        value = (value, 0.0)
-    elif isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 1:
-        value = (value[0], 0.0)
-    if isinstance(value, Sequence) and not isinstance(value, (str, bytes)) and len(value) == 2:
-        x, y = map(plain, value)
-        if all(
-            isinstance(c, (int, float)) and not isinstance(c, bool) and abs(c) < 1e12
-            for c in (x, y)
-        ):
+    given = value if isinstance(value, Sequence) and not isinstance(value, bytes) else [value]
+    if len(given) in (1, 2):
+        x, y = plain(given[0]), plain(given[1]) if len(given) == 2 else 0.0
+        are_numbers = all(isinstance(c, (int, float)) and not isinstance(c, bool) for c in (x, y))
+        if are_numbers and abs(x) < 1e12 and abs(y) < 1e12:
             return float(x), float(y)
     raise ConfigError(f"position={value!r}: give two finite numbers, e.g. (0.0, 1.5), or one")
 

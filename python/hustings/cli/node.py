@@ -164,13 +164,18 @@ def _stop_when_idle(node: Node, limit_s: float) -> None:
 
 
 def _node(arguments: argparse.Namespace, config: Config | None, tls: str | None) -> Node:
+    try:
+        labels = check_labels(dict(_pairs("--label", arguments.label)))
+        resources = check_resources(_resources(arguments.resource), cpu=False)
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
     return Node(
         arguments.name,
         join=_join(arguments.join),
         initializer=arguments.initializer and import_initializer(arguments.initializer),
         position=_position(arguments.position),
-        labels=_labels(arguments.label),
-        resources=_resources(arguments.resource),
+        labels=labels,
+        resources=resources,
         idle=loads.measured(own_process=True),
         config=config,
         tls=tls,
@@ -260,24 +265,12 @@ def _pairs(option: str, words: list[str]) -> list[tuple[str, str]]:
     return [(name, value) for name, _, value in (word.partition("=") for word in words)]
 
 
-def _labels(words: list[str]) -> dict[str, str] | None:
-    pairs = _pairs("--label", words)
-    try:
-        return check_labels(dict(pairs))
-    except ValueError as error:
-        raise ConfigError(str(error)) from None
-
-
-def _resources(words: list[str]) -> dict[str, float] | None:
+def _resources(words: list[str]) -> dict[str, float]:
     pairs = _pairs("--resource", words)
     try:
-        amounts = {name: float(amount) for name, amount in pairs}
+        return {name: float(amount) for name, amount in pairs}
     except ValueError:
         raise ConfigError(f"--resource {' '.join(words)}: give NAME=AMOUNT, a number") from None
-    try:
-        return check_resources(amounts, cpu=False)
-    except ValueError as error:
-        raise ConfigError(str(error)) from None
 
 
 def _join(text: str | None) -> str:

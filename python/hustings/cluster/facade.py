@@ -85,9 +85,6 @@ UNNAMED = "local"
 _CONNECT_INSTEAD = "use Cluster.connect for nodes that run already"
 _POLL_S = 0.02
 _serials = itertools.count()
-"""Default limit of a task list."""
-
-
 _HANDOVER_S = 61.0
 """A minute for the callbacks of a leadership, and a second for the handover itself."""
 
@@ -1214,9 +1211,7 @@ class Cluster(ClusterMethods, FaultMethods[LocalNode]):
         header = ("node", "role", "state", "score", "queued", "running", "address")
         rows: list[tuple[object, ...]] = []
         for m in now.members:
-            leads = now.leader is not None and m.id == now.leader.id
-            role = "leader" if leads else "voter" if m.voter else "worker"
-            state = "alive" if m.alive else "gone"
+            role, state = now.role_of(m), "alive" if m.alive else "gone"
             state = "cut off" if not m.alive and self._supervisor.links.is_cut(m.name) else state
             rows.append((m.name, role, state, m.score_text, m.queued, m.running, m.address))
         broken = [str(fault) for fault in self.faults()]
