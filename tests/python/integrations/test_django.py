@@ -75,6 +75,7 @@ def fail_once():
     raise OwnError
 
 @task
+@options(workflow=True)
 def nap():
     hs.get_context().sleep(5)
 

@@ -11,7 +11,7 @@ import random
 import sqlite3
 import sys
 import types
-from typing import Literal
+from typing import Literal, NamedTuple
 from unittest import mock
 
 import numpy as np
@@ -169,6 +169,11 @@ def test_a_transaction_is_refused_before_the_step_runs(call):
 
 
 class RemoteClient:
+    __iter__ = None  # as those of pymongo
+
+    def __next__(self):
+        raise TypeError
+
     def __init__(self):
         self._ids = itertools.count()
 
@@ -203,6 +208,10 @@ class Approval:
     is_given: bool
 
 
+class Vote(NamedTuple):
+    is_given: bool
+
+
 @pytest.mark.parametrize(
     ("kind", "wrong", "right"),
     [
@@ -213,6 +222,7 @@ class Approval:
         (Literal["yes", "no"], ["maybe"], "no"),
         (list[int], [[*range(20), "a"], (1,)], [1]),
         (dict[str, bool], [{"a": "false"}], {"a": False}),
+        (Vote, [Vote("false")], Vote(False)),
         (set[int], [{"a"}], {1}),
         (Approval, ["stop", None, Books(1), Approval("false")], Approval(False)),
     ],

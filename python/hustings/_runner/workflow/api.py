@@ -26,7 +26,7 @@ from .. import answers, execution, failures
 from ..answers import Answer
 from ..children import describe_parent
 from ..journal.storage import Suspended
-from . import calls, children, frames, new_fields, outcomes, steps, stored_runs
+from . import calls, children, frames, new_fields, outcomes, steps, stored_runs, stored_signals
 from .identities import describe_other_key
 from .log import Change, milliseconds
 from .loop import Loop
@@ -331,7 +331,7 @@ class Workflow:
         if own.key not in run.log.entries:
             try:
                 if run.has_stored_rules:
-                    built = stored_runs.convert_signal(run, place, value)
+                    built = stored_signals.convert_signal(run, place, value)
                 else:
                     built = typed.to_type(value, place.expected)
                 if built is value:

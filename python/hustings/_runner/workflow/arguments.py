@@ -10,7 +10,7 @@ import queue
 import random
 import sys
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
@@ -70,7 +70,7 @@ def _is_source(value: Any) -> bool:
         return kind is not random.SystemRandom and name_or_object(value) is value
     if issubclass(kind, _QUEUES) or kind.__name__ == "_TemporaryFileWrapper":
         return True
-    is_iterator = hasattr(kind, "__next__") or hasattr(kind, "__anext__")
+    is_iterator = issubclass(kind, (Iterator, AsyncIterator))
     return is_iterator and value is not sys.stdout and value is not sys.stderr
 
 

@@ -160,7 +160,8 @@ class Step:
                 self.run.ask(Change(repeated=self.place.key))
             self._refuse(
                 f"has changed {changed}, which a replay would not repeat. Let it return a changed "
-                "copy. If the change does not matter, use ctx.named_step with the name of the step"
+                "copy. If the change does not matter, use ctx.named_step with the name of the "
+                "step, or hs.mark_client for the class of a client"
             )
 
     def needs_other_node(self) -> bool:

@@ -72,6 +72,8 @@ def _fits_one(value: Any, hint: Any, is_exact: bool) -> bool:
     if is_exact and dataclasses.is_dataclass(cls):
         given = (x for x in dataclasses.fields(cls) if getattr(value, x.name) is not x.default)
         return all(fits(getattr(value, x.name), hints.of_field(cls, x.name), True) for x in given)
+    if is_exact and issubclass(cls, tuple) and hasattr(cls, "_fields"):
+        return all(fits(getattr(value, x), hints.of_field(cls, x), True) for x in cls._fields)
     if cls is tuple and arguments and ... not in arguments:
         exact = itertools.repeat(is_exact)
         return len(value) == len(arguments) and all(map(fits, value, arguments, exact))
