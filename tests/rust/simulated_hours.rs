@@ -54,7 +54,6 @@ fn each_planted_bug_is_found_for_what_it_is() {
         (Bug::TimeLeftIgnored, Broken::OverLimit),
         (Bug::RetriedOnSameNode, Broken::AgainstRule),
         (Bug::RefusalCounts, Broken::AgainstRule),
-        (Bug::OtherCallJoined, Broken::AgainstRule),
         (Bug::StepFailuresDropped, Broken::AgainstJournal),
         (Bug::ChildNamedByAttempt, Broken::AgainstJournal),
         (Bug::OwnSignalIdDropped, Broken::AgainstJournal),

@@ -26,6 +26,8 @@ from .schedules import refuse_pace
 
 ENVIRONMENT = "HUSTINGS_TASKS"
 """Tells runners which modules to import before anything else, with commas in between."""
+_seen: dict[tuple[str, str], Task[..., Any]] = {}
+"""The tasks of the searched modules, by name and reference."""
 CONNECT_NOTICE_S = 1.0
 """A module of tasks that waits so long for a connection during its import is reported."""
 
@@ -115,7 +117,7 @@ def declare_schedules(node: _core.Node, functions: Mapping[str, str], allow_pick
     """Tells a node which of these tasks, by name and reference, run by themselves and when."""
     codec = "pickle" if allow_pickle else "safe"
     for name, reference in functions.items():
-        task = find(reference)
+        task = find_task(name, reference)
         if _is_a(task, Task) and task.pace is not None:
             own = task._options.codec or codec
             options, pace = (
@@ -147,7 +149,7 @@ def register(
     if task is None and isinstance(source, str):
         # Its calls report the error. The module may also be importable only in runners.
         with contextlib.suppress(Exception, SystemExit):
-            task = find(source)
+            task = find_task(name, source)
     signature, own = describe(task)
     if isinstance(source, str):
         module = source.partition(":")[0]
@@ -258,7 +260,16 @@ def _is_ours(module: ModuleType) -> bool:
 def _tasks_in(module: ModuleType) -> Iterator[tuple[Task[..., Any], str]]:
     for attribute, value in list(vars(module).items()):
         if _is_a(value, Task):
-            yield value, value.reference() or f"{module.__name__}:{attribute}"
+            reference = value.reference() or f"{module.__name__}:{attribute}"
+            _seen[value.name, reference] = value
+            yield value, reference
+
+
+def find_task(name: str, reference: str) -> Any:
+    """Like ``find``, but for a plain function return the task of this name that a module has made
+    of it, as by ``nightly = hs.task(cron=...)(report)``."""
+    found = find(reference)
+    return found if _is_a(found, Task) else _seen.get((name, reference), found)
 
 
 def _is_a(value: object, kind: type) -> bool:

@@ -21,7 +21,6 @@ from .. import _core
 from .._base.warning import say
 from .._client.registry import declare_schedules, import_tasks, register
 from .._inspect.modules import own_files, path_of
-from .._inspect.names import find
 from .._local.runners import package_env
 from ..errors import ConfigError, HustingsError
 
@@ -116,7 +115,7 @@ def describe_tasks(answer: str, allow_pickle: str, *modules: str) -> None:
     try:
         functions = import_tasks(modules)
         for name, reference in functions.items():
-            register(found, name, reference, find(reference))
+            register(found, name, reference)
         declare_schedules(found, functions, bool(allow_pickle))
     except ConfigError as error:
         found = str(error)

@@ -17,9 +17,8 @@ from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.warning import warn
 from .._client import current
 from .._client.callbacks import after_callbacks
-from .._client.registry import check_modules, describe, import_tasks, imported_tasks
+from .._client.registry import check_modules, describe, find_task, import_tasks, imported_tasks
 from .._client.stream import Stream
-from .._inspect.names import find
 from .._runner import coroutine, loading
 from .._runner.answers import Answer
 from .._runner.inline import InlineHost
@@ -57,8 +56,8 @@ class InlineCluster(ClusterMethods):
         functions = import_tasks(check_modules(tasks))
         known, self._conflicts = (functions, {}) if tasks or allow_pickle else imported_tasks()
         self._begin(known, allow_pickle, client)
-        for reference in functions.values():
-            task = find(reference)
+        for name, reference in functions.items():
+            task = find_task(name, reference)
             if task.pace is not None:
                 self.schedule(task, **vars(task.pace))
 
@@ -67,7 +66,7 @@ class InlineCluster(ClusterMethods):
     ) -> None:
         self.name = f"inline-{id(self):x}"
         self._allow_pickle = allow_pickle
-        described = {name: (at, *describe(find(at))) for name, at in functions.items()}
+        described = {name: (at, *describe(find_task(name, at))) for name, at in functions.items()}
         self._native = _core.InlineCluster(described, allow_pickle)
         self._client = self._native.client()
         self._name_client(self._client, client)

@@ -153,7 +153,8 @@ oneof! {
         Command::Expel { node } => Case::Remove(pb::Remove { node: node.0, expelled: true }),
         Command::Offer(names) => Case::Offer(pb::Offer { names: names.clone(), note: None }),
         Command::Declare(all) => {
-            Case::Declare(pb::Declare { functions: declarations_to_proto(all.iter().map(|(name, own)| (name, own))) })
+            let functions = declarations_to_proto(all.iter().map(|(name, own)| (name, own)));
+            Case::Declare(pb::Declare { functions })
         }
         Command::Note(note) => Case::Offer(pb::Offer { names: Vec::new(), note: note.write() }),
         Command::Forget(functions) => Case::Forget(pb::Forget { functions: functions.write() }),

@@ -56,7 +56,8 @@ const COMPENSATED: &str = "it cannot resume: it, its parent or its child made ca
                            them";
 const NOT_IN_HANDLERS: &str = "it cannot resume, also not with --force: it, its parent or its child made calls after \
                                the failure that were not in the handlers of that one failure, or failed below feature \
-                               level 16. With --from-start (from_start=True) it repeats all its steps";
+                               level 16. With --from-start (from_start=True) it repeats all its \
+                               steps";
 const HANDLED: &str = "its workflow has seen this failure and has continued, perhaps with a refund or with another \
                        call in its place; add --force (force=True) to run it all the same";
 const RAN_AGAIN: &str = "it ran again already, and that run did not fail";

@@ -78,7 +78,7 @@ record! {
             deadline_ms: it.deadline_ms,
         },
         dedup_key: (!it.key.is_empty()).then(|| {
-            let on_duplicate = Convert::read(it.on_duplicate, keep).unwrap_or(OnDuplicate::JoinEqual);
+            let on_duplicate = Convert::read(it.on_duplicate, keep).unwrap_or_default();
             Box::new(DedupKey { key: it.key, on_duplicate })
         }),
         needs: Option::<Needs>::read(it.needs, keep)?.filter(|n| !n.is_plain()).map(Arc::new),

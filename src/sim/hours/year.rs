@@ -149,6 +149,13 @@ mod tests {
     }
 
     #[test]
+    fn a_call_that_joins_another_is_found() {
+        let bug = Some(Bug::OtherCallJoined);
+        let year = run(&YearSpec { month: HOUR * 2, leaders: Leaders::One, seed: 0, bug });
+        assert!(year.hours.findings.iter().any(|it| it.problem.contains("joined another call")));
+    }
+
+    #[test]
     fn a_depth_that_is_too_high_or_too_low_is_found() {
         for bug in [Bug::EndedAncestorsCount, Bug::AncestorsNotCounted] {
             let year =

@@ -1,5 +1,6 @@
 """How the options of a call by name combine with those that its function declares."""
 
+import contextlib
 import pickle
 
 import pytest
@@ -52,6 +53,9 @@ def test_pickled_options_have_no_attribute_that_earlier_releases_lack():
     assert vars(pickle.loads(pickle.dumps(options))) == vars(TaskOptions())
 
 
+PASSWORD = "s3cr3t"
+
+
 @hs.task(name="declared.secret", keep_arguments=False, retries=1)
 def log_in(password):
     fail()
@@ -68,3 +72,30 @@ def test_stored_options_load_without_the_option_that_is_gone():
     stored = TaskOptions(retries=1)
     vars(stored)["own_options"] = True
     assert pickle.loads(pickle.dumps(stored)).to_json() == '{"retries": 1}'
+
+
+@hs.workflow
+def log_in_twice():
+    with contextlib.suppress(ConnectionError):
+        hs.get_context().step(log_in, PASSWORD)
+    log_in.submit(PASSWORD).result()
+
+
+def test_a_workflow_does_not_show_the_arguments_that_a_function_does_not_keep():
+    with hs.testing.inline() as inline:
+        (failed := log_in_twice.submit()).exception()
+        shown = str(inline.describe(failed.task_id))
+    assert (shown.count("(...)"), "s3cr3t" in shown) == (2, False), shown
+
+
+def report():
+    fail()
+
+
+nightly = hs.task(name="declared.nightly", retries=2, every="1d")(report)
+
+
+def test_a_task_under_another_name_than_its_function_has_its_options_and_schedule():
+    with hs.testing.inline(tasks=[__name__]) as inline:
+        assert [x.name for x in inline.schedules()] == ["declared.nightly"]
+        assert inline.submit("declared.nightly").exception().args == (3,)

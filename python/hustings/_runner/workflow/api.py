@@ -367,7 +367,7 @@ class Workflow:
     ) -> Future[Any]:
         """Submit a child by ``send``, unless the journal has it."""
         module, _, name = task.name.rpartition(".")
-        fn = getattr(task, "_function", None) or getattr(sys.modules.get(module), name, None)
+        fn = task if is_task(task) else getattr(sys.modules.get(module), name, None)
         call, options = (
             self.run.call_of_function("child", fn, args, kwargs, task.name),
             task._options,

@@ -18,7 +18,7 @@ from ... import _core
 from ..._inspect.digests import stable
 from ..._inspect.digests.hashing import hash_of
 from ..._inspect.digests.released import arguments as released
-from ..._inspect.names import SCALARS, in_one_line, unwrap
+from ..._inspect.names import SCALARS, in_one_line, is_task, unwrap
 from ..._inspect.objects import SECRET, fields_of, is_mock, name_of, variables_of
 from ..._inspect.signatures import signature_of
 from ...errors import StepError, TaskTimeoutError
@@ -124,7 +124,7 @@ def of_function(
 ) -> Call:
     """Describe a step, or a child with this name. ``is_stable``: its run has stable digests.
     ``with_state``: ``self`` and the variables of a closure count. Raises ``StepError``."""
-    fn = unwrap(fn)
+    is_secret, fn = is_task(fn) and not fn._options.keep_arguments, unwrap(fn)
     while isinstance(fn, functools.partial):
         fn, args, kwargs = unwrap(fn.func), (*fn.args, *args), {**fn.keywords, **kwargs}
     held: dict[str, Any] = {}
@@ -140,7 +140,8 @@ def of_function(
     module = "" if name else str(getattr(fn, "__module__", None) or "")
     if not name and is_mock(fn):
         name, module = fn._extract_mock_name().rpartition(".")[2][-MAX_NAME:], _MOCKS
-    return _describe(is_stable, kind, name or name_of(fn)[-MAX_NAME:], bound, module)
+    call = _describe(is_stable, kind, name or name_of(fn)[-MAX_NAME:], bound, module)
+    return call._replace(text=f"{kind} {call.name}(...)") if is_secret else call
 
 
 def is_immutable(fn: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:

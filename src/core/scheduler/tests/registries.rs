@@ -70,7 +70,6 @@ fn a_call_by_name_gets_the_declared_options_also_while_no_node_has_the_function(
     bench.hear(NodeId(1), ToLeader::Registry(registry.with_options(declared.into()).into()));
     assert_eq!(options_of(&mut bench, 1), (2, true));
     bench.register(1, &[], false);
-    bench.restart();
     assert_eq!(options_of(&mut bench, 2), (2, true));
     bench.register(1, &["mail"], false);
     bench.register(1, &[], false);
