@@ -420,17 +420,17 @@ class TaskOptions:
         _keep(other, given)
         # Other values need no record, since nothing takes them for unset.
         if unset := {x for x in given if getattr(other, x) in (_DECLARED[x][0], {}, {"cpu": 1})}:
-            vars(other)[_EXPLICIT] = unset.union(vars(self).get(_EXPLICIT, ()))
+            vars(other)[_EXPLICIT] = tuple(sorted(unset | self._set_to_default()))
         return other
+
+    def _set_to_default(self) -> set[str]:
+        """Return the options that were given, but with their default values."""
+        return set(vars(self).get(_EXPLICIT, ()))
 
     def _explicit_fields(self) -> dict[str, list[str]]:
         """Return the field of ``TaskSpec`` that names the options which a call has set."""
-        names = sorted(_FIELDS.get(name, name) for name in vars(self).get(_EXPLICIT, ()))
+        names = sorted(_FIELDS.get(name, name) for name in self._set_to_default())
         return {"explicit_fields": names} if names else {}
-
-    def __getstate__(self) -> dict[str, Any]:
-        # Earlier releases refuse an attribute that they lack.
-        return {name: x for name, x in vars(self).items() if name != _EXPLICIT}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         # Stored tasks have an option that no longer exists.
@@ -439,10 +439,9 @@ class TaskOptions:
     def to_json(self, call_digest: bytes = b"", lineage: Mapping[str, Any] | None = None) -> str:
         """Those that are not as by default, and ``lineage``, as fields of ``TaskSpec``."""
         told: dict[str, Any] = {"call_digest": list(call_digest)} if call_digest else {}
-        for name, value in self.__getstate__().items():
-            default, _, travel = _DECLARED[name]
-            if value != default:
-                told.update(travel(name, value))
+        for name, value in vars(self).items():
+            if name != _EXPLICIT and value != _DECLARED[name][0]:
+                told.update(_DECLARED[name][2](name, value))
         told.update(lineage or {})
         if needs := {name: told.pop(name) for name in _NEEDS if name in told}:
             told["needs"] = needs

@@ -404,7 +404,7 @@ def task(fn: Callable[..., Any] | None = None, /, **options: Any) -> Any:
         raise TypeError(
             "task: a task_id belongs to one call; use .options(task_id=...).submit(...)"
         )
-    checked = TaskOptions(**options)
+    checked = TaskOptions().with_options(options)
     for rule in RETRY_RULES:
         if options.get(rule) is not None and "retries" not in options:
             raise ConfigError(f"task: {rule}= is about retries, and there are none; add retries=3")

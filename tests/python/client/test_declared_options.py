@@ -1,6 +1,7 @@
 """How the options of a call by name combine with those that its function declares."""
 
 import contextlib
+import functools
 import pickle
 
 import pytest
@@ -46,11 +47,6 @@ def test_an_option_of_the_call_wins_and_otherwise_the_declared_one(
 ):
     error = cluster.options(**options).submit(name).exception(60)
     assert error.args == (attempts,)
-
-
-def test_pickled_options_have_no_attribute_that_earlier_releases_lack():
-    options = TaskOptions().with_options({"retries": 0})
-    assert vars(pickle.loads(pickle.dumps(options))) == vars(TaskOptions())
 
 
 PASSWORD = "s3cr3t"
@@ -99,3 +95,11 @@ def test_a_task_under_another_name_than_its_function_has_its_options_and_schedul
     with hs.testing.inline(tasks=[__name__]) as inline:
         assert [x.name for x in inline.schedules()] == ["declared.nightly"]
         assert inline.submit("declared.nightly").exception().args == (3,)
+
+
+@pytest.mark.parametrize(("retries", "attempts"), [(0, 1), (1, 2)])
+def test_a_step_has_its_declared_retries_also_behind_a_partial(retries, attempts):
+    step = functools.partial(hs.task(retries=retries)(report))
+    with hs.testing.inline():
+        run = hs.workflow(retries=2)(lambda: hs.get_context().step(step))
+        assert run.submit().exception().args == (attempts,)

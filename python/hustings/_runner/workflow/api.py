@@ -26,7 +26,17 @@ from .. import answers, execution, failures
 from ..answers import Answer
 from ..children import describe_parent
 from ..journal.storage import Suspended
-from . import calls, children, frames, new_fields, outcomes, steps, stored_runs, stored_signals
+from . import (
+    arguments,
+    calls,
+    children,
+    frames,
+    new_fields,
+    outcomes,
+    steps,
+    stored_runs,
+    stored_signals,
+)
 from .identities import describe_other_key
 from .log import Change, milliseconds
 from .loop import Loop
@@ -153,7 +163,12 @@ class Workflow:
             describe = functools.partial(
                 fakes.describe, self.run.branch().coming_key(), fn, describe
             )
-        declared = policy_fields(fn._options) if is_task(fn) else {}
+        if self.run.has_stored_rules:
+            declared = policy_fields(fn._options) if is_task(fn) else {}
+        elif is_task(task := arguments.function_of(fn, args)):
+            declared = policy_fields(task._options, task._options._set_to_default())
+        else:
+            declared = {}
         policy = self._policy._replace(**{**declared, **own}) if declared or own else self._policy
         try:
             step = Step(self.run, describe, functools.partial(fn, *args, **kwargs), policy)

@@ -26,10 +26,7 @@ _CONTAINERS = (list, tuple, dict, set, frozenset, deque)
 def find_refusal(call: Any, *, may_be_fake: bool = False) -> str:
     """Return why the partial of a step must not run; empty if it may. ``may_be_fake``: a test may
     have made its function, so what that holds does not count."""
-    fn = call.args[0] if call.args and _is_to_thread(call.func) else call.func
-    while isinstance(fn, functools.partial):
-        fn = fn.func
-    if is_task(fn) and fn._options.limit is not None:
+    if is_task(fn := function_of(call.func, call.args)) and fn._options.limit is not None:
         return "has a limit, which only a child obeys: call it with submit()"
     ahead: list[Any] = [*call.args, *call.keywords.values(), None if may_be_fake else call.func]
     found, seen = _refusal_of(getattr(call.func, "__self__", None)), dict[int, Any]()
@@ -40,8 +37,13 @@ def find_refusal(call: Any, *, may_be_fake: bool = False) -> str:
     return found
 
 
-def _is_to_thread(fn: Any) -> bool:
-    return getattr(fn, "__module__", "") == "asyncio.threads"
+def function_of(fn: Any, args: tuple[Any, ...]) -> Any:
+    """Return the callable of a step, behind ``asyncio.to_thread`` and partials."""
+    if args and getattr(fn, "__module__", "") == "asyncio.threads":
+        fn = args[0]
+    while isinstance(fn, functools.partial):
+        fn = fn.func
+    return fn
 
 
 def _refusal_of(value: Any) -> str:
