@@ -39,9 +39,9 @@ def find_refusal(call: Any, *, may_be_fake: bool = False) -> str:
 
 def function_of(fn: Any, args: tuple[Any, ...]) -> Any:
     """Return the callable of a step, behind ``asyncio.to_thread`` and partials."""
-    if args and getattr(fn, "__module__", "") == "asyncio.threads":
+    if args and type(fn) is FunctionType and fn.__module__ == "asyncio.threads":
         fn = args[0]
-    while isinstance(fn, functools.partial):
+    while type(fn) is functools.partial:
         fn = fn.func
     return fn
 

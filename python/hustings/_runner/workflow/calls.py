@@ -124,7 +124,8 @@ def of_function(
 ) -> Call:
     """Describe a step, or a child with this name. ``is_stable``: its run has stable digests.
     ``with_state``: ``self`` and the variables of a closure count. Raises ``StepError``."""
-    is_secret, fn = is_task(fn) and not fn._options.keep_arguments, unwrap(fn)
+    given, fn = fn, unwrap(fn)
+    is_secret = given is not fn and is_task(given) and not given._options.keep_arguments
     while isinstance(fn, functools.partial):
         fn, args, kwargs = unwrap(fn.func), (*fn.args, *args), {**fn.keywords, **kwargs}
     held: dict[str, Any] = {}
