@@ -503,7 +503,9 @@ def chunk_task(run: Callable[..., Any], inner: Task[..., Any]) -> Task[..., Any]
 
 
 def as_task(fn: Callable[..., Any]) -> Task[..., Any]:
-    """``fn`` as a task; a plain function gets default options."""
+    """``fn`` as a task; a plain function gets default options, and a partial those of its task."""
+    if type(fn) is functools.partial and isinstance(fn.func, Task):
+        return Task(fn, None, fn.func._options)
     return fn if isinstance(fn, Task) else Task(fn)
 
 

@@ -168,11 +168,8 @@ impl<F: Future> Session<F> {
             _ => {
                 let retry_after = Duration::from_millis(rejection.retry_after_ms.into());
                 let message = rejection.message;
-                self.refuse(id, Settled::Refused { refusal, message, retry_after, existing });
-                if refusal == Refusal::IdConflict {
-                    self.table.forget(id);
-                }
-                return;
+                let refused = Settled::Refused { refusal, message, retry_after, existing };
+                return self.refuse(id, refused);
             }
         }
         // The function's body may have been lost together with the batch.
@@ -206,6 +203,8 @@ impl<F: Future> Session<F> {
     fn refuse(&mut self, id: TaskId, settled: Settled) {
         self.output
             .extend(self.table.remove(id).map(|entry| Effect::Refuse(entry.future, settled)));
+        // The next submission of this id may be accepted.
+        self.table.forget(id);
     }
 }
 

@@ -132,13 +132,15 @@ fn a_second_copy_of_an_outcome_does_not_settle_another_call_with_its_id() {
 }
 
 #[test]
-fn a_conflict_does_not_refuse_the_next_submission_of_its_id() {
-    let mut session = connected();
-    let _refused = submit(&mut session, ID, "wrong");
-    assert!(session.flush_tasks().is_some());
-    assert_eq!(step(&mut session, START, rejected(Refusal::IdConflict)).len(), 1);
-    submit(&mut session, ID, "right");
-    assert!(session.flush_tasks().is_some());
+fn a_refusal_does_not_refuse_the_next_submission_of_its_id() {
+    for (refusal, next) in [(Refusal::IdConflict, "other"), (Refusal::Duplicate, "first")] {
+        let mut session = connected();
+        let _refused = submit(&mut session, ID, "first");
+        assert!(session.flush_tasks().is_some());
+        assert_eq!(step(&mut session, START, rejected(refusal)).len(), 1);
+        submit(&mut session, ID, next);
+        assert!(session.flush_tasks().is_some());
+    }
 }
 
 #[test]

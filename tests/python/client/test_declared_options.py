@@ -103,3 +103,8 @@ def test_a_step_has_its_declared_retries_also_behind_a_partial(retries, attempts
     with hs.testing.inline():
         run = hs.workflow(retries=2)(lambda: hs.get_context().step(step))
         assert run.submit().exception().args == (attempts,)
+
+
+def test_a_partial_of_a_task_has_its_options():
+    with hs.testing.inline() as inline:
+        assert inline.submit(functools.partial(log_in, PASSWORD)).exception().args == (2,)

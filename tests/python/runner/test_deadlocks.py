@@ -85,14 +85,12 @@ async def test_streams_of_large_items_are_read_side_by_side_in_a_coroutine(one_s
                 assert len(await asyncio.wait_for(anext(stream), 30)) == size
 
 
-def test_a_call_that_joins_other_arguments_is_told(one_slot, gate):
+def test_a_call_that_has_other_arguments_does_not_join(one_slot, gate):
     keyed = one_slot.options(key="joined")
     first, same, other = (keyed.submit(pass_gate, gate.path, x) for x in (1, 1, 2))
-    one_slot.flush(30)
+    assert isinstance(other.exception(30), hs.DuplicateTaskError)
     gate.open()
     assert hs.gather(first, same) == [1, 1]
-    with pytest.warns(hs.HustingsWarning, match="same key= and other arguments"):
-        assert other.result(30) == 1
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
+from types import FunctionType
 from typing import Any
 
 from ..._base import around
@@ -165,7 +166,7 @@ class Workflow:
             )
         if self.run.has_stored_rules:
             declared = policy_fields(fn._options) if is_task(fn) else {}
-        elif is_task(task := arguments.function_of(fn, args)):
+        elif type(task := arguments.function_of(fn, args)) is not FunctionType and is_task(task):
             declared = policy_fields(task._options, task._options._set_to_default())
         else:
             declared = {}
