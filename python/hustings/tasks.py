@@ -301,6 +301,8 @@ class Task(Generic[P, R]):
         fn: Any = self._function
         if isinstance(fn, ChunkCall):
             return fn.inner._is_coroutine()
+        if type(fn) is functools.partial and isinstance(fn.func, Task):
+            return fn.func._is_coroutine()
         wrapped = (
             inspect.unwrap(self._function)
             if isinstance(fn, (FunctionType, classmethod, staticmethod))
