@@ -154,8 +154,11 @@ class Enforced:
         return
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        if isinstance(error, (TaskTimeoutError, Suspended, GeneratorExit)):
-            return
+        if not isinstance(error, (TaskTimeoutError, Suspended, GeneratorExit)):
+            self.check(error)
+
+    def check(self, error: BaseException | None = None) -> None:
+        """Raise the timeout if it has fired, in place of ``error``."""
         timeout = self._find_timeout()
         # The host turns the cancellation of a coroutine into the timeout.
         if timeout is not None and (error is None or not isinstance(error, asyncio.CancelledError)):

@@ -183,9 +183,9 @@ def finish(attempt: Attempt, run: Callable[[], Any]) -> Answer:
 
         value = differences.with_warnings(value, attempt, edited)
     if attempt.timeout_s or attempt.keyed_modules is not None:
-        with alarm.enforced(attempt):  # a hook may have caught the timeout
-            is_other = verification is not None and verification.differs
-            marks = marks_of(attempt, has_other_state=is_other)
+        if attempt.timeout_s:  # a hook may have caught it
+            alarm.enforced(attempt).check()
+        marks = marks_of(attempt, has_other_state=verification is not None and verification.differs)
     answer = _answer_of(attempt, value, marks, reads)
     if attempt.is_child_of_workflow and type(answer) is Returned:
         from .other_code import complete_result
