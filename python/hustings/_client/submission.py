@@ -16,6 +16,7 @@ from .. import _core
 from .._base.durations import MAX_S, Duration, as_seconds
 from .._base.tracing import current
 from .._inspect.digests.hashing import hash_of, utf8
+from .._inspect.names import is_named
 from .._serialization.calls import Series, are_passive, digest_of
 from .._serialization.codec import encode_value
 from .._serialization.parts import Ref
@@ -379,7 +380,9 @@ class BaseCluster:
         if call._options.cache:
             raise ConfigError("schedule: with cache= only its first run would compute anything")
         self._check_open()
-        digest = digest_of(None, None, args, kwargs)
+        # Methods, partials, closures and lambdas hold arguments, or share their name.
+        held = None if isinstance(call, NamedCall) or is_named(call._function) else call._function
+        digest = digest_of(held, None, args, kwargs)
         if name is None:
             name = call.name
             self._refuse_replacing(name, digest, has_arguments=bool(args or kwargs))

@@ -99,7 +99,9 @@ def rebind(
         if (name := _at(old, at)) not in new_names:
             # After a move, a new name at this position may as well be a new parameter.
             is_certain = (renamed := _at(new, at)) and name and len(old) == len(new)
-            if renamed in old_names or (has_moved and not is_certain):
+            # So may one with a default, if parameters were added.
+            may_be_new = has_moved or (len(new) > len(old) and _has_default(callee, renamed))
+            if renamed in old_names or (may_be_new and not is_certain):
                 raise refuse(f"argument {at + 1} has no certain place")
             name = renamed
         placed.append((name, value))
@@ -112,6 +114,11 @@ def rebind(
     if any(placed[at][0] != _at(new, at) for at in range(fixed)):
         raise refuse("an argument of its partial has moved")
     return given[fixed:], kwargs
+
+
+def _has_default(callee: Any, name: str) -> bool:
+    found = signature_of(callee).parameters.get(name)
+    return found is not None and found.default is not found.empty
 
 
 def _at(order: list[str], position: int) -> str:

@@ -186,6 +186,7 @@ def test_names_follow_code_that_is_replaced_in_place(deploy):
         ("a, b=0", "b=0", "1", None),
         ("a, *, b=0", "b=0", "1", None),
         ("a, b", "b, renamed", "1, 2", None),
+        ("a, b", "a, new=0, renamed=0", "1, 2", None),
         ("a, b", "new=0, renamed=0, b=0", "1, 2", None),
         ("a, *rest", "a, new=0, *rest", "1, 2", None),
         ("a, b, *rest", "a, *rest", "1, 2", None),

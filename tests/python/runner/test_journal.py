@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import sys
 import uuid
 from datetime import datetime, timedelta, timezone
@@ -207,6 +208,13 @@ def test_a_schedule_that_replaces_one_with_other_arguments_needs_a_name(inline):
     assert sorted(x.every for x in inline.schedules()) == [3600, 7200]
     inline.schedule(note, "south", every="3h", name=f"{__name__}.note")
     assert sorted(x.every for x in inline.schedules()) == [3600, 10800]
+
+
+def test_schedules_of_two_partials_do_not_replace_each_other(inline):
+    for _ in range(2):
+        inline.schedule(functools.partial(note, "north"), every="1h")
+    with pytest.raises(hs.ConfigError, match="other arguments"):
+        inline.schedule(functools.partial(note, "south"), every="1h")
 
 
 def test_a_periodic_task_of_a_script_is_refused(monkeypatch):

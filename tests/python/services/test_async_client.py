@@ -40,7 +40,7 @@ async def test_calls_of_any_size_keep_their_order_through_an_outage(tmp_path, le
         await waiting.accepted_async(60)
     async with cluster:
         # It ends only after the restart below, so a call that blocked would never get there.
-        signal = asyncio.create_task(cluster.signal_async(waiting, "more", 0))
+        signal = asyncio.create_task(cluster.signal_async(waiting, "more", app.Parcel(0)))
         in_turn = app.apply.options(limit=hs.Limit("account", concurrent=1))
         sizes = enumerate((2_000_000, 10, 100_000, 3_000) * 3)
         futures = await asyncio.gather(
