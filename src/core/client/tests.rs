@@ -133,7 +133,7 @@ fn a_second_copy_of_an_outcome_does_not_settle_another_call_with_its_id() {
 
 #[test]
 fn a_refusal_does_not_refuse_the_next_submission_of_its_id() {
-    for (refusal, next) in [(Refusal::IdConflict, "other"), (Refusal::Duplicate, "first")] {
+    for (refusal, next) in [(Refusal::IdConflict, "other"), (Refusal::Invalid, "first")] {
         let mut session = connected();
         let _refused = submit(&mut session, ID, "first");
         assert!(session.flush_tasks().is_some());
