@@ -333,8 +333,7 @@ impl ClusterState {
             OnDuplicate::JoinEqual if !may_join() => Met::Refused(Refusal::Duplicate {
                 existing: holder,
                 detail: format!(
-                    "key {:?} is held by task {holder}, which has other arguments or code. Submit this call \
-                     when that task has ended, or give on_duplicate=\"replace\" or \"join\"",
+                    "key {:?} is held by task {holder}, which has other arguments or code",
                     dedup_key.key
                 ),
             }),
