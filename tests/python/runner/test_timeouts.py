@@ -108,6 +108,26 @@ def test_the_timeout_of_a_workflow_fails_its_step(cluster, fn):
     assert type(future.exception(60)) is hs.TaskTimeoutError
 
 
+def catching_flow(**options):
+    with contextlib.suppress(OSError):
+        return flow(**options)
+    return hs.get_context().step(end, "returns")
+
+
+async def catching_flow_async(**options):
+    with contextlib.suppress(OSError):
+        return await flow_async(**options)
+    return await hs.get_context().step(end, "returns")
+
+
+@pytest.mark.parametrize("fn", [catching_flow, catching_flow_async])
+def test_a_workflow_may_catch_the_timeout_of_a_step_but_not_its_own(cluster, fn):
+    workflows = cluster.options(workflow=True)
+    assert workflows.submit(fn, timeout=TIMEOUT_S).result(60) == "partial"
+    future = workflows.options(timeout=2 * TIMEOUT_S).submit(fn)
+    assert type(future.exception(60)) is hs.TaskTimeoutError
+
+
 @pytest.mark.parametrize("how", ["returns", "raises"])
 @pytest.mark.parametrize("fn", [flow, flow_async])
 def test_a_step_fails_and_its_hook_sees_that(fn, how, monkeypatch):

@@ -95,14 +95,14 @@ def replay(
                 own, main = main or begin(), None
                 loop = workflow.loop = Loop(workflow.run, package)
                 value = await loop.run(own)
-                workflow.run.require_end_of_replay("returns")
+                workflow.run.require_success()
                 return value
 
     while True:
         with _Replay(attempt):
             if isinstance(value := begin(), CoroutineType):
                 break
-            workflow.run.require_end_of_replay("returns")
+            workflow.run.require_success()
             return value
     workflow.awaits_hooks = True
     if attempt.host.awaits_coroutines:

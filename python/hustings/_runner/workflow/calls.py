@@ -62,6 +62,8 @@ class Call(NamedTuple):
     """The key of the place from which its identity derives; empty: its own. See ``identities``."""
     replaces: bytes = b""
     """The identity and origin of the failed step in whose stead a forced resume has called it."""
+    is_timed_out: bool = False
+    """The ``timeout`` of the workflow has ended the last attempt of the step."""
 
     def encode(self) -> bytes:
         """Return it as the field ``call`` of an entry."""

@@ -79,6 +79,8 @@ class Run:
         self.is_stopped = False
         self.error: BaseException | None = None
         """Why it was stopped; ``None`` if it was suspended or replaced."""
+        self.timeout: BaseException | None = None
+        """The error of a step that the workflow's own ``timeout`` has ended."""
         self.unread: dict[bytes, bool] = {}
         """Waits that took a signal while nobody waited for them, and whether they were given up."""
         self.steps: set[Any] = set()
@@ -161,6 +163,12 @@ class Run:
         for entry in self.unreached.values():
             self.check()
             self.differ(f"the journal has {Call.decode(entry.call).text}, and the code {doing}")
+
+    def require_success(self) -> None:
+        """Check that the function, which has returned, may succeed."""
+        self.require_end_of_replay("returns")
+        if self.timeout is not None:
+            raise self.timeout
 
     def require_same_key(self, place: Place) -> None:
         """Stop if a step or child would replace a failed step, unless the resume was forced."""

@@ -413,7 +413,9 @@ class Step:
 
     def _failed(self, error: BaseException) -> Record:
         place = self.place
-        place.call = call = place.call._replace(failures=place.call.failures + 1)
+        is_timed_out = isinstance(error, TaskTimeoutError) and self.run.is_timed_out()
+        call = place.call._replace(failures=place.call.failures + 1, is_timed_out=is_timed_out)
+        place.call = call
         is_final = isinstance(error, StepError) or typed.is_misfit(error)
         ms = None if is_final or call.changed else self._policy.delay_ms(error, call.failures)
         if ms is None:
@@ -436,4 +438,6 @@ class Step:
             return run.value_of(place) if value is _NOT_READ else value
         error = run.error_of(place)
         run.failures.note(place.key, error)
+        if place.call.is_timed_out and not run.has_stored_rules:
+            run.timeout = error
         raise error
