@@ -108,15 +108,7 @@ def _draw_outages(story: Story, ax: Axes, x: Any, low: float, high: float) -> No
         ax.plot(ends, (lane.y, lane.y), color="white", linewidth=2.5, zorder=1.5)
         ax.plot(ends, (lane.y, lane.y), color=style.RED, linestyle=":", zorder=2.5)
         if low <= since <= high:
-            ax.plot(
-                since,
-                lane.y,
-                marker="X",
-                markersize=11,
-                color=style.RED,
-                markeredgecolor="white",
-                zorder=8,
-            )
+            ax.plot(since, lane.y, markersize=11, zorder=8, **style.CROSS)
 
 
 def _draw_steps(story: Story, ax: Axes, x: Any, low: float, high: float) -> list[Any]:

@@ -164,8 +164,7 @@ def _axes(ax: Axes | None, places: Mapping[str, Place], circles: Sequence[Circle
     ax.set(facecolor="white", aspect="equal", adjustable="datalim", xticks=[], yticks=[])
     ax.update_datalim([(left, low), (right, top)])
     ax.margins(0)
-    for side in ax.spines.values():
-        side.set_visible(False)
+    ax.spines[:].set_visible(False)
     for circle in circles:
         ax.add_artist(circle)
     return ax

@@ -112,25 +112,18 @@ def tell_story(obj: Any) -> Story:
         raise ValueError(
             f"{len(names)} nodes: at most {MAX_LANES} can be drawn; filter the events by node"
         )
-    lanes = {name: Lane(name, len(names) - 1 - i) for i, name in enumerate(names)}
     start, end_us = log[0]["at_us"], log[-1]["at_us"]
-    story = Story(
-        log=log,
-        start_us=start,
-        end=max((end_us - start) / 1e6, 1e-3),
-        lanes=lanes,
-        nodes=len(known),
-        faults=log.faults(),
-    )
+    story = story_of_faults(log, names, start, max((end_us - start) / 1e6, 1e-3))
+    story.nodes = len(known)
     _collect_marks(story)
     _collect_reigns(story)
     unknown = [(gap.since_us, 0.0) for gap in log.gaps("leader")]
     for name, history in log.scores().items():
-        if name in lanes:
+        if name in story.lanes:
             recorded = zip(history.at_us, history.scores, strict=True)
             lost = [(us, 0.0) for us, _ in log._downtimes.get(name, ()) if start <= us <= end_us]
             points = sorted([*recorded, *unknown, *lost], key=lambda point: point[0])
-            lanes[name].scores = [(story.at(us), score) for us, score in points]
+            story.lanes[name].scores = [(story.at(us), score) for us, score in points]
     return story
 
 

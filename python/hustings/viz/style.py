@@ -36,6 +36,8 @@ yellow is darkened."""
 _TONES = ((0.0, "#000000"), (0.45, "#222222"), (0.45, "#FFFFFF"), (0.5, "#666666"))
 """What the colours of further names are mixed with, and how much of it."""
 RED = "#C1121F"
+CROSS: Look = {"marker": "X", "color": RED, "markeredgecolor": "white"}
+"""Where a node went down."""
 FROZEN: Look = {"facecolor": "#CFE8F7", "edgecolor": "#5AA9D6", "hatch": "xxxx"}
 ORANGE, PURPLE, INK, SOFT, FAINT = "#F28E2B", "#7B3294", "#222222", "#666666", "#C9CDD2"
 GRID = "#EEEEEE"
@@ -123,8 +125,7 @@ def plain(ax: Axes, grid: str = "x") -> None:
     """White, with a faint grid and no frame."""
     ax.set_facecolor("white")
     ax.figure.set_facecolor("white")
-    for side in ("top", "right", "left"):
-        ax.spines[side].set_visible(False)
+    ax.spines[["top", "right", "left"]].set_visible(False)
     ax.grid(axis=grid, color=GRID, zorder=-1)  # type: ignore[arg-type]
     ax.set_axisbelow(True)
     ax.tick_params(labelsize=TEXT, colors=INK)

@@ -143,24 +143,17 @@ class Timeline:
                 color=style.SOFT,
             )
 
+    def _bar(self, lane: Lane, since: float, length: float, **look: Any) -> None:
+        self.ax.barh(lane.y, self.x(length), left=self.x(since), height=self.bar, **look)
+
     def _reigns(self, lane: Lane) -> None:
-        for since, until in lane.believed:
-            self.ax.barh(
-                lane.y,
-                self.x(until - since),
-                left=self.x(since),
-                height=self.bar,
-                edgecolor=style.colour_of(lane.name),
-                zorder=2.8,
-                **_BELIEF,
-            )
         colour = style.colour_of(lane.name)
+        for since, until in lane.believed:
+            self._bar(lane, since, until - since, edgecolor=colour, zorder=2.8, **_BELIEF)
         least = self.seconds(1.5)
         for since, until, term in lane.led:
             length = max(until - since, least)
-            self.ax.barh(
-                lane.y, self.x(length), left=self.x(since), height=self.bar, color=colour, zorder=3
-            )
+            self._bar(lane, since, length, color=colour, zorder=3)
             room = length / self.story.end * self.points - 6
             size = min(style.TEXT, 0.8 * self.bar * self.lane_points)
             for words in (f"leads, term {term}", f"term {term}", f"{term}"):
@@ -220,12 +213,12 @@ class Timeline:
         done = [h for h in begun if h.outcome == "done"]
         vain = [h for h in begun if h.outcome != "done"]
         for some, line, label in ((done, "-", "hands over"), (vain, ":", "hands over in vain")):
-            if some and len(some) <= ARROWS:
+            look: style.Look = {"color": style.INK, "linewidth": 1.2, "linestyle": line}
+            if len(some) <= ARROWS:
                 for handover in some:
                     at = self.x(self.story.at(handover.at_us))
-                    self._arrow(at, lanes[handover.from_node].y, lanes[handover.to_node].y, line)
+                    self._arrow(at, lanes[handover.from_node].y, lanes[handover.to_node].y, look)
             if some:
-                look: style.Look = {"color": style.INK, "linewidth": 1.2, "linestyle": line}
                 handles.append(style.line(label, marker=">", markersize=5, **look))
         failovers = [e for e in self.elections if e.cause == "failover"]
         for election in failovers if len(failovers) <= BATONS else ():
@@ -235,21 +228,10 @@ class Timeline:
                 self.ax.plot((at, at), (old.y, new.y), color=style.SOFT, linewidth=0.8, zorder=2.5)
         return handles
 
-    def _arrow(self, at: float, old: float, new: float, line: str) -> None:
-        self.ax.annotate(
-            "",
-            (at, new + self.bar * (0.5 if old > new else -0.5)),
-            (at, old),
-            zorder=6,
-            arrowprops={
-                "arrowstyle": "-|>,head_width=0.22,head_length=0.4",
-                "color": style.INK,
-                "linewidth": 1.2,
-                "linestyle": line,
-                "shrinkA": 0,
-                "shrinkB": 0,
-            },
-        )
+    def _arrow(self, at: float, old: float, new: float, look: style.Look) -> None:
+        tip = new + self.bar * (0.5 if old > new else -0.5)
+        shape = {"arrowstyle": "-|>,head_width=0.22,head_length=0.4", "shrinkA": 0, "shrinkB": 0}
+        self.ax.annotate("", (at, tip), (at, old), zorder=6, arrowprops={**look, **shape})
 
 
 def _in_vain(campaigns: list[float], lane: Lane) -> list[float]:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import cycle
 from typing import TYPE_CHECKING, Any
 
 from ..history.faults import Fault
@@ -65,7 +66,7 @@ class Troubles:
         places = [(f, self.story.lanes[f.node].y) for f in down if f.node in self.story.lanes]
         if not places:
             return []
-        look: style.Look = {"marker": "X", "color": style.RED, "markeredgecolor": "white"}
+        look = style.CROSS
         label = " or ".join(word for word in DOWN if any(x.what == word for x in down))
         size = min(11.0, max(6.0, 0.5 * self.lane_points))
         crowd = max(Counter(y for _, y in places).values()) * size / self.points
@@ -92,16 +93,10 @@ class Troubles:
             self.ax.plot((self.x(since), self.x(until)), (y, y), **{"zorder": 1, **look})
 
     def _frozen(self) -> list[Any]:
-        look = style.FROZEN
         found = self.story.faults_of("frozen")
         for fault in found:
-            lane = self.story.lanes.get(fault.node)
-            if lane is not None:
-                since, until = self._ends(fault)
-                self.ax.barh(
-                    lane.y, until - since, left=since, height=0.5, linewidth=0.8, zorder=2, **look
-                )
-        return [style.patch("frozen", **look)] if found else []
+            self._bar(fault.node, fault, height=0.5, linewidth=0.8, zorder=2, **style.FROZEN)
+        return [style.patch("frozen", **style.FROZEN)] if found else []
 
     def _partitions(self) -> list[Any]:
         """A background for each side, from the cut to the mending; of a node that was cut off from
@@ -110,15 +105,13 @@ class Troubles:
         alone = [fault for fault in found if fault.isolated]
         sided = [fault for fault in found if not fault.isolated]
         for fault in sided:
-            since, until = self._ends(fault)
-            for side, group in enumerate(fault.groups):
+            for group, look in zip(fault.groups, cycle(_SIDES)):
                 for name in group:
-                    self._background(name, since, until, _SIDES[side % len(_SIDES)], 0.0)
-            for edge in (since, until):
+                    self._bar(name, fault, height=1.0, linewidth=0, zorder=0.0, **look)
+            for edge in self._ends(fault):
                 self.ax.axvline(edge, color=style.SOFT, linewidth=0.8, linestyle="--", zorder=0.6)
         for fault in alone:
-            since, until = self._ends(fault)
-            self._background(fault.isolated, since, until, _CUT_OFF, 0.1)
+            self._bar(fault.isolated, fault, height=1.0, linewidth=0, zorder=0.1, **_CUT_OFF)
         sides = min(max((len(fault.groups) for fault in sided), default=0), len(style.SIDES))
         handles = [
             style.patch(f"partition, side {side + 1}", **look)
@@ -128,14 +121,11 @@ class Troubles:
             handles.append(style.patch("cut off from all", **_CUT_OFF))
         return handles
 
-    def _background(
-        self, name: str, since: float, until: float, look: style.Look, z: float
-    ) -> None:
+    def _bar(self, name: str, fault: Fault, **look: Any) -> None:
         lane = self.story.lanes.get(name)
         if lane is not None:
-            self.ax.barh(
-                lane.y, until - since, left=since, height=1.0, linewidth=0, zorder=z, **look
-            )
+            since, until = self._ends(fault)
+            self.ax.barh(lane.y, until - since, left=since, **look)
 
     def _links(self) -> list[Any]:
         """A line along the listener's lane while it hears badly, an arrow from whom."""
