@@ -28,7 +28,8 @@ and neither is a fault.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -116,10 +117,8 @@ class Verdict:
 class _Task:
     """What is known of one task; the rows themselves are not kept."""
 
-    kinds: set[str] = field(default_factory=set)
-    submissions: int = 0
-    refusals: int = 0
-    starts: int = 0
+    rows: Counter[str] = field(default_factory=Counter)
+    """How many of each kind."""
     tokens: set[object] = field(default_factory=set)
     repeated: int = 0
     outcomes: dict[str, None] = field(default_factory=dict)
@@ -127,14 +126,10 @@ class _Task:
 
     def take(self, kind: str, token: object, outcome: str | None) -> None:
         """Adds one row."""
-        self.kinds.add(kind)
-        self.submissions += kind == "submitted"
-        self.refusals += kind == "refused"
-        if kind == "started":
-            self.starts += 1
-            if token is not None:
-                self.repeated += token in self.tokens
-                self.tokens.add(token)
+        self.rows[kind] += 1
+        if kind == "started" and token is not None:
+            self.repeated += token in self.tokens
+            self.tokens.add(token)
         if outcome is not None:
             self.outcomes[outcome] = None
             if token is not None and kind == "outcome":
@@ -143,7 +138,7 @@ class _Task:
     @property
     def exists(self) -> bool:
         """It ran, or somebody was told how it ended."""
-        return bool(self.outcomes or self.kinds & {"started", "ended"})
+        return bool(self.outcomes or self.rows["started"] or self.rows["ended"])
 
 
 def check_history(rows: Iterable[Mapping[str, Any]]) -> Verdict:
@@ -153,26 +148,23 @@ def check_history(rows: Iterable[Mapping[str, Any]]) -> Verdict:
         ValueError: a row has an unknown kind, no task, or an outcome that does not fit its kind;
             the text gives its position, the field and what would be right.
     """
-    tasks: dict[str, _Task] = {}
-    count = 0
+    tasks: dict[str, _Task] = defaultdict(_Task)
     for kind, task, token, outcome in _checked(rows):
-        count += 1
-        tasks.setdefault(task, _Task()).take(kind, token, outcome)
+        tasks[task].take(kind, token, outcome)
 
-    def those(broken: Iterator[tuple[str, bool]]) -> tuple[str, ...]:
-        return tuple(sorted(task for task, is_broken in broken if is_broken))
+    def those(is_broken: Callable[[_Task], object]) -> tuple[str, ...]:
+        return tuple(sorted(k for k, t in tasks.items() if is_broken(t)))
 
+    repeated = those(lambda t: t.rows["started"] > 1)
     return Verdict(
-        rows=count,
-        counts={kind: sum(kind in t.kinds for t in tasks.values()) for kind in KINDS},
-        lost=those((k, "accepted" in t.kinds and not t.outcomes) for k, t in tasks.items()),
+        rows=sum(t.rows.total() for t in tasks.values()),
+        counts={kind: sum(kind in t.rows for t in tasks.values()) for kind in KINDS},
+        lost=those(lambda t: t.rows["accepted"] and not t.outcomes),
         double={k: tuple(t.outcomes) for k, t in sorted(tasks.items()) if len(t.outcomes) > 1},
-        invented=those((k, t.exists and not t.submissions) for k, t in tasks.items()),
-        contradictions=those(
-            (k, t.exists and 0 < t.submissions <= t.refusals) for k, t in tasks.items()
-        ),
-        unfounded=those((k, bool(t.starts and t.decided_by - t.tokens)) for k, t in tasks.items()),
-        duplicate_starts={k: t.starts - 1 for k, t in sorted(tasks.items()) if t.starts > 1},
+        invented=those(lambda t: t.exists and not t.rows["submitted"]),
+        contradictions=those(lambda t: t.exists and 0 < t.rows["submitted"] <= t.rows["refused"]),
+        unfounded=those(lambda t: t.rows["started"] and t.decided_by - t.tokens),
+        duplicate_starts={k: tasks[k].rows["started"] - 1 for k in repeated},
         same_token_starts={k: t.repeated for k, t in sorted(tasks.items()) if t.repeated},
     )
 
