@@ -477,7 +477,7 @@ class ElectionReader:
         until = change.at_us if change.lost_us is None else change.lost_us
         table = _table_at(reign.terms[0].scored, until)
         change.table = [row for row in table if str(row["subject"]) != reign.leader]
-        change.best = self._best(change, reign)
+        change.best = self._best(change, until)
 
     def _lost_us(
         self, change: _Change, reign: _Reign, outage: int | None, standing: dict[str, Row]
@@ -510,10 +510,9 @@ class ElectionReader:
         suspected = change.at_us if change.suspicion is None else int(change.suspicion["at_us"])
         return outage[0] if outage[1] is None or outage[1] >= suspected else None
 
-    def _best(self, change: _Change, reign: _Reign) -> str | None:
+    def _best(self, change: _Change, lost_us: int) -> str | None:
         """The best-ranked voter that the winner could reach and that did not go down."""
         partitions = self._partitions.at(change.at_us)
-        lost_us = change.at_us if change.lost_us is None else change.lost_us
         winner = self._name_of(change.winner)
         for row in change.table:
             node = str(row["subject"])

@@ -8,8 +8,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
 
-from .fields import with_fields
-
 NODE_FAULTS = {"killed": ("restarted",), "frozen": ("resumed", "killed", "restarted")}
 """What is done to a node, and the words that end it."""
 LINK_FAULTS = ("cut", "delayed", "lossy")
@@ -76,7 +74,7 @@ def read_faults(rows: Iterable[Mapping[str, Any]], name_of: Callable[[object], s
     reader = _Reader(name_of)
     for row in rows:
         if row["kind"] == "fault":
-            reader.take(with_fields(row))
+            reader.take(row)
         elif row["kind"] == "node_started":
             reader.take_start(name_of(row["node"]), int(row["at_us"]))
     return reader.found

@@ -79,10 +79,8 @@ class Summary:
         if self.is_electing:
             lines.append(("unfinished", "1 election has no winner"))
         if self.failover_s is not None:
-            names = ("p50", "p99", "max")
-            times = (milliseconds(s) for s in self.failover_s)
-            text = ", ".join(f"{n} {t}" for n, t in zip(names, times, strict=True))
-            lines.append(("failovers", text))
+            p50, p99, most = map(milliseconds, self.failover_s)
+            lines.append(("failovers", f"p50 {p50}, p99 {p99}, max {most}"))
         won, known = self.best_won
         if known:
             lines.append(("best-ranked won", f"{won} of {known} failovers"))

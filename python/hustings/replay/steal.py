@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..history.ordering import natural_order
-from . import logs
 from .messages import Message, Recording
 from .scenes import Scene, film_clock
 from .source import Source
@@ -67,7 +66,7 @@ def film_steal(log: Source, at_us: int, four: Sequence[Message], recording: Reco
         steps=steps,
         clock=clock,
         marks=marks,
-        logs=logs.within(recording.logs, since, until),
+        logs=shown.logs,
     )
 
 

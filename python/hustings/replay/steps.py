@@ -92,13 +92,12 @@ class _Event:
 def say(words: str, *told: str | Sequence[str] | int) -> list[Part]:
     """``words`` with each ``{}`` replaced by one name, by several with commas and "and", or by a
     number."""
-    parts: list[Part] = []
-    pieces = words.split("{}")
+    first, *pieces = words.split("{}")
+    parts: list[Part] = [first]
     for place, piece in enumerate(pieces):
+        value = told[place]
+        parts += [str(value)] if isinstance(value, int) else _list(value)
         parts.append(piece)
-        if place < len(pieces) - 1:
-            value = told[place]
-            parts += [str(value)] if isinstance(value, int) else _list(value)
     return [part for part in parts if part]
 
 
@@ -174,7 +173,7 @@ class Teller:
             at = until_us if event is None else event.at_us
             while waiting and int(waiting[0]["at_us"]) <= at:
                 self._now.apply(waiting.popleft())
-            parts = [] if event is None else self._say(event)
+            parts: list[Part] = [] if event is None else getattr(self, f"_say_{event.kind}")(event)
             if event is not None and parts and len(steps) < MOST_STEPS:
                 steps.append(Step(event.at_us, event.kind, parts))
         return steps
@@ -318,10 +317,6 @@ class Teller:
                 parts += say(" {} still believes that it leads, but without a majority", old)
                 parts += [" it can do nothing."]
         return parts
-
-    def _say(self, event: _Event) -> list[Part]:
-        teller = getattr(self, f"_say_{event.kind}", None)
-        return [] if teller is None else teller(event)
 
     def _say_fault(self, event: _Event) -> list[Part]:
         word, where = event.about
