@@ -115,11 +115,6 @@ class Callbacks:
                 self._thread.start()
                 atexit.register(self._finish_at_exit)
 
-    @property
-    def has_jobs(self) -> bool:
-        """Whether a callback is registered for ``on_elected``."""
-        return bool(self._listed("on_elected"))
-
     def finish(self, core: _core.Node, timeout: float) -> bool:
         """End the leadership of a node that stops, and wait for its callbacks. The node still leads
         meanwhile, so no successor begins. Return False if one runs beyond ``timeout``."""

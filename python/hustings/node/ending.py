@@ -63,8 +63,7 @@ def reporting_last_voter(nodes: Sequence[SingleNode]) -> Iterator[None]:
 
 def report_interrupt(node: SingleNode) -> None:
     """Say so if unfinished tasks have ended with this node, which Ctrl-C has stopped."""
-    counters = node.last_status().get("counters", {})
-    left = counters.get("pending", 0) + counters.get("assigned", 0)
+    left = node.count_unfinished()
     if left and node.voter and node.spec.data_dir is None:
         others = _other_voters(node, [node])
         if not (others and _answers(others, node.spec.tls)):
@@ -79,7 +78,7 @@ def _find_holder(nodes: Sequence[SingleNode]) -> SingleNode | None:
         views = {x: x.status() for x in nodes if x.voter and x.known_state in ("running", "frozen")}
         if views:
             best = max(views, key=lambda x: (views[x]["term"], views[x]["role"] == "leader"))
-            return best if best.has_unfinished_tasks() else None
+            return best if best.count_unfinished() else None
     return None
 
 

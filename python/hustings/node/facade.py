@@ -416,7 +416,7 @@ class Node(TaskMethods, FixedSettings):
 
     def _keep_for_jobs(self) -> None:
         """A node that was started by itself runs its jobs on when nothing refers to it any more."""
-        if self._is_started_alone and self.state == "running" and self._callbacks.has_jobs:
+        if self._is_started_alone and self.state == "running" and self._single.has_jobs:
             self._single.keep()
 
     def on_deposed(self, fn: C) -> C:

@@ -362,7 +362,7 @@ class NodeGroup(Sequence["Node"], TaskMethods, FaultMethods["Node"], FixedSettin
             if names <= {node.name for node in group}:
                 group._is_superseded = True
                 running = (x for x in group._access.running() if x not in self._nodes)
-                if jobs := ", ".join(x.name for x in running if x._callbacks.has_jobs):
+                if jobs := ", ".join(x.name for x in running if x._single.has_jobs):
                     warn(
                         f"the earlier nodes {jobs} still run as a cluster of their own, so their "
                         "on_elected runs too; stop() a group before you start it anew"

@@ -142,7 +142,7 @@ class SingleNode(LocalNode):
     def _cofounders(self) -> list[SingleNode]:
         """Return the other nodes of this process that have entered with the same founders."""
         founders = self._entered_with
-        others = [x for x in _nodes if x is not self and x.state in ("running", *DOWN)]
+        others = [x for x in running_nodes() if x is not self]
         return [x for x in others if founders and x._has_entered and x._entered_with == founders]
 
     def require_ended(self) -> None:
@@ -271,13 +271,13 @@ class SingleNode(LocalNode):
             if self.answers():
                 with _lock:
                     voters = [x for x in (self, *self._peers()) if x.voter and x.answers()]
-                return any(x.spec.data_dir is None and x.has_unfinished_tasks() for x in voters)
+                return any(x.spec.data_dir is None and x.count_unfinished() for x in voters)
         return False
 
-    def has_unfinished_tasks(self) -> bool:
-        """Return True if it knows of any."""
+    def count_unfinished(self) -> int:
+        """Return how many unfinished tasks it knows of."""
         counters = self.last_status().get("counters", {})
-        return bool(counters.get("pending") or counters.get("assigned"))
+        return int(counters.get("pending", 0) + counters.get("assigned", 0))
 
     def leave(self, *, is_orderly: bool = True) -> str:
         """From now on it counts as stopped, and fails no more. Return its state before."""
@@ -480,10 +480,9 @@ class SingleNode(LocalNode):
     def _peers(self) -> list[SingleNode]:
         """Return the other nodes of its cluster in this process."""
         cluster, found = self.status()["cluster_id"], []
-        for other in _nodes:
+        for other in running_nodes():
             with contextlib.suppress(HustingsError):  # it has ended by itself
-                is_started = other is not self and other.state in ("running", *DOWN)
-                if is_started and other.status()["cluster_id"] == cluster:
+                if other is not self and other.status()["cluster_id"] == cluster:
                     found.append(other)
         return found
 
