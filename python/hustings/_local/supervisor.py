@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import weakref
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from .._base.numbers import number
 from .._base.random_failures import RandomFailures
@@ -72,13 +72,17 @@ class Supervisor(Generic[N]):
         self.keep_faults(node)
         self.recover_with(node)
 
+    def ask_status(self, node: LocalNode) -> dict[str, Any]:
+        """Return the status of a node; empty if it does not answer."""
+        try:
+            return self._access.status(node.address, STATUS_TIMEOUT_S)
+        except HustingsError:  # it is asked again
+            return {}
+
     def is_seated(self, node: LocalNode) -> bool:
         """Return True if the node votes and has the large values, so that another voter may die."""
-        try:
-            status = self._access.status(node.address, STATUS_TIMEOUT_S)
-        except HustingsError:  # it is asked again
-            return False
-        return bool(status["seated"] and status["leader_node"])
+        status = self.ask_status(node)
+        return bool(status and status["seated"] and status["leader_node"])
 
     def _awaits_seat(self, node: LocalNode) -> bool:
         is_empty_voter = node.voter and node.answers() and node.spec.data_dir is None

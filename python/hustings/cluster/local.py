@@ -14,8 +14,8 @@ from .._local.nodes import LocalNode, running_addresses
 from .._local.plan import MAX_NODES, LocalPlan, allocate
 from .._local.startup import POLL_S, start_nodes, stop_nodes
 from .._local.stored_voters import mark_removed, with_stored_voters
-from .._local.supervisor import STATUS_TIMEOUT_S, Supervisor
-from ..errors import ConfigError, HustingsError, StoppedError, WaitTimeoutError
+from .._local.supervisor import Supervisor
+from ..errors import ConfigError, StoppedError, WaitTimeoutError
 from ..history.members import Member
 from .deployment import Deployment
 
@@ -114,19 +114,13 @@ class LocalDeployment(Deployment):
                 return
             if node.state != "running":
                 raise StoppedError(f"node {node.name} was {node.state} before it joined")
-            problem = self._problem(node)
+            problem = self.supervisor.ask_status(node).get("problem")
             if problem:
                 raise ConfigError(f"add_node({node.name!r}): {problem}")
             if time.monotonic() >= end:
                 what = "a voter" if found is not None and found.alive else "a member"
                 raise WaitTimeoutError(f"node {node.name} is not {what} after {timeout} s")
             time.sleep(POLL_S)
-
-    def _problem(self, node: LocalNode) -> str:
-        try:
-            return str(self.client.status(node.address, STATUS_TIMEOUT_S)["problem"] or "")
-        except HustingsError:
-            return ""
 
     def _note_fault(self, node: LocalNode, what: str) -> None:
         witnesses = running_addresses([x for x in self._nodes if x.voter])
