@@ -476,11 +476,10 @@ def _copy_outcome(task: _core.Future[Any], future: ExecutorFuture[Any]) -> None:
 
 def _result_or_cancel(future: ExecutorFuture[R], deadline: Deadline) -> R:
     try:
-        try:
-            return future.result(deadline.left())
-        except Exception:
-            future.cancel()
-            raise
+        return future.result(deadline.left())
+    except Exception:
+        future.cancel()
+        raise
     finally:
         # Else an exception and the future that holds it would refer to each other.
         del future

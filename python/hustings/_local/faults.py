@@ -194,20 +194,13 @@ class LinkFaults:
                 self._tell(name, changed, quiet=bool(note), note=row)
             self._wanted = {pair: f for pair, f in wanted.items() if not f.quiet}
 
-    def _tell(
-        self,
-        name: str,
-        faults: dict[tuple[str, str], LinkFault],
-        *,
-        quiet: bool = False,
-        note: str = "",
-    ) -> None:
+    def _tell(self, name: str, faults: dict[tuple[str, str], LinkFault], **options: Any) -> None:
         """Send the node ``name`` the faults that concern it. A node that is down gets them on
         restart."""
         ids = self._ids()
         if name not in ids or not self._is_up(name):
             return
-        self._inject(ids[name][1], self._links(name, faults), quiet=quiet, note=note)
+        self._inject(ids[name][1], self._links(name, faults), **options)
 
     def _links(self, name: str, faults: dict[tuple[str, str], LinkFault]) -> list[Any]:
         ids = self._ids()

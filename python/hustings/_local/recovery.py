@@ -87,15 +87,12 @@ class Recovery:
         # A dead voter with a data directory may return with a later log than all others have.
         lost = [node.name for node in voters if node not in running and not node.spec.data_dir]
         addresses = [str(node.core.client_address) for node in running]
-        client = _core.Client(addresses, timeout=_CONNECT_S, watch=False)
-        try:
+        with contextlib.closing(_core.Client(addresses, timeout=_CONNECT_S, watch=False)) as client:
             survey = client.survey(lost)
             names = {node["name"] for node in survey["nodes"]}
             is_own = names <= {node.name for node in states}
             if survey["diagnosis"] == "force" and is_own:
                 client.survey(lost, force=True)
-        finally:
-            client.close()
         # The answer of a node that has been replaced meanwhile must not name its successor.
         if restarts == self._restarts and states == get_states():
             ids = {node["address"]: node["id"] for node in survey["nodes"]}
