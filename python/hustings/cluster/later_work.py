@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 import re
 import time
-import uuid
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
 from .. import _core
 from .._client.selection import MAX_LISTED, cancel_ids
+from ..options import task_id_bytes
 
 DUE_S = 60.0
 """Work that is due within this time is waited for. It is counted once, so that a workflow that
@@ -62,13 +62,14 @@ class LaterWork:
         # A task that has run meanwhile may have woken one of them.
         if now < end and self._client.status(None, _TIMEOUT_S)["counters"] != counters:
             return 0
-        if not cancel_ids(self._client, [id_of(x) for x in rows], False, _TIMEOUT_S):
+        ids = [task_id_bytes(row["task_id"]) for row in rows]
+        if not cancel_ids(self._client, ids, False, _TIMEOUT_S):
             return 0
         self.dropped += submitted
         return len(rows) - len(submitted)
 
     def _find_due_time(self, row: Row) -> float:
-        told = self._client.explain(id_of(row), _TIMEOUT_S)
+        told = self._client.explain(task_id_bytes(row["task_id"]), _TIMEOUT_S)
         left_s = told["facts"].get("left_s", math.inf) if told["kind"] in _WAITING else 0.0
         return time.monotonic() + float(left_s)
 
@@ -87,8 +88,3 @@ def name_functions(rows: Iterable[Row]) -> str:
     """Return the most common functions of these tasks, such as ``2 of time.sleep``."""
     kinds = Counter(str(row["function"]) for row in rows).most_common(3)
     return ", ".join(f"{count} of {name}" for name, count in kinds)
-
-
-def id_of(row: Row) -> bytes:
-    """Return the id of a listed task, as the native client takes it."""
-    return uuid.UUID(row["task_id"]).bytes

@@ -7,6 +7,7 @@ import time
 
 from .. import _core
 from .._client.selection import MAX_LISTED
+from ..options import task_id_bytes
 from . import later_work
 
 _TIMEOUT_S = 30.0
@@ -55,7 +56,7 @@ class StuckWork:
     def _find_reason(self) -> str:
         reason = ""
         for row in self._client.tasks("pending", MAX_LISTED, _TIMEOUT_S):
-            told = self._client.explain(later_work.id_of(row), _TIMEOUT_S)
+            told = self._client.explain(task_id_bytes(row["task_id"]), _TIMEOUT_S)
             is_retry = told["kind"] == "delayed" and told["facts"].get("attempt")
             if told["kind"] in _CANNOT_START:
                 reason = reason or f"none has run for {later_work.DUE_S:g} s: {told['sentence']}"
