@@ -212,18 +212,18 @@ class AutoResults(Results[R]):
                     return pause_for(full, self._deadline)
         return 0.0
 
-    def _fresh(self) -> list[Future[Any]]:
-        """Return the chunks that were submitted since the last call."""
+    def _next_chunks(self) -> list[Future[Any]] | None:
+        """Return the chunks to wait for: the next in order, or else those that were submitted since
+        the last call. ``None`` after the last result."""
         with self._feeder.lock:
             fresh = {future: first for first, future in self._feeder.fresh}
             self._feeder.fresh.clear()
         self._firsts |= fresh
-        return list(fresh)
-
-    def _is_over(self) -> bool:
-        if self._source_error is not None and not self._feeder.unread:
+        if self._feeder.unread:
+            return [self._feeder.unread[self._count]] if self._ordered else list(fresh)
+        if self._source_error is not None:
             raise self._source_error
-        return not self._feeder.unread
+        return None
 
     def _take(self, future: Future[Any]) -> Iterator[R]:
         self._feeder.settle(future)
@@ -246,10 +246,9 @@ class AutoResults(Results[R]):
                 while True:
                     while pause := self._top_up():
                         time.sleep(pause)
-                    fresh = self._fresh()
-                    if self._is_over():
+                    if (chunks := self._next_chunks()) is None:
                         return
-                    for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
+                    for one in chunks:
                         finished.add(one)
                     try:
                         future = finished.next(self._deadline.left())
@@ -269,10 +268,9 @@ class AutoResults(Results[R]):
                 while True:
                     while pause := self._top_up():
                         await asyncio.sleep(pause)
-                    fresh = self._fresh()
-                    if self._is_over():
+                    if (chunks := self._next_chunks()) is None:
                         return
-                    for one in [self._feeder.unread[self._count]] if self._ordered else fresh:
+                    for one in chunks:
                         arrivals.add(one)
                     future = await arrivals.next(self._deadline)
                     for result in await asyncio.to_thread(self._take, future):
