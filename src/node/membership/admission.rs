@@ -3,7 +3,7 @@
 use super::Handles;
 use super::envelope;
 use super::founding::{FounderTransport, FoundingState};
-use super::lifecycle::{Reason, Restart};
+use super::lifecycle::Reason;
 use crate::net::dialling::{self, Dialler};
 use crate::net::peer_message_bytes;
 use crate::net::{describe, wire};
@@ -222,7 +222,7 @@ impl AdmissionCalls {
                 return status;
             }
             let reason = Reason::Recovered { recovery, outline, address: address.to_owned() };
-            let _ = self.node.lifecycle.restart.set(Restart::Rejoin(reason));
+            self.node.lifecycle.rejoin(reason);
             Status::unavailable("the cluster was recovered")
         })
     }

@@ -4,7 +4,7 @@ use super::Handles;
 use super::admission::{AdmissionCalls, Refused};
 use super::contacts::Contacts;
 use super::envelope;
-use super::lifecycle::{Lifecycle, Reason, Restart};
+use super::lifecycle::{Lifecycle, Reason};
 use crate::driver::Request;
 use crate::membership::founding::{Founded, Founder, ROUND, SLOW_ROUND};
 use crate::net::address::relayed_node;
@@ -138,9 +138,7 @@ impl Joiner {
                      --name {0}",
                     seat.name
                 );
-                let error = Error::config("name", problem);
-                self.node.view.set_refusal(error.clone());
-                let _ = self.node.lifecycle.fatal.set(error);
+                self.give_up(Error::config("name", problem));
                 return false;
             }
             self.node.view.set_voting(true);
@@ -180,9 +178,7 @@ impl Joiner {
                          continue its cluster, leave out --join",
                         storage.path()
                     );
-                    let error = Error::config("join", problem);
-                    view.set_refusal(error.clone());
-                    return drop(self.node.lifecycle.fatal.set(error));
+                    return self.give_up(Error::config("join", problem));
                 }
                 _ => {}
             }
@@ -251,13 +247,8 @@ impl Joiner {
         };
         match founder.found().await {
             Ok(Founded::Join) => return true,
-            Ok(Founded::StartOver) => {
-                drop(self.node.lifecycle.restart.set(Restart::Rejoin(Reason::ClusterGone)))
-            }
-            Err(error) => {
-                self.node.view.set_refusal(error.clone());
-                let _ = self.node.lifecycle.fatal.set(error);
-            }
+            Ok(Founded::StartOver) => self.node.lifecycle.rejoin(Reason::ClusterGone),
+            Err(error) => self.give_up(error),
         }
         false
     }
@@ -362,12 +353,7 @@ impl Joiner {
                     Asked::Replaced => {
                         refusals.since.get_or_insert(self.node.clock.now());
                         if refusals.are_final(self, &contacts) {
-                            let _ = self
-                                .node
-                                .lifecycle
-                                .restart
-                                .set(Restart::Rejoin(Reason::ClusterGone));
-                            return;
+                            return self.node.lifecycle.rejoin(Reason::ClusterGone);
                         }
                     }
                     Asked::Refused(error) => {
@@ -536,6 +522,12 @@ impl Joiner {
         if self.node.leader.other().is_none() && self.node.view.refusal().is_none() {
             self.node.view.set_refusal(error);
         }
+    }
+
+    /// Stops this node, which can never be ready.
+    fn give_up(&self, error: Error) {
+        self.node.view.set_refusal(error.clone());
+        let _ = self.node.lifecycle.fatal.set(error);
     }
 
     /// This node learns that it was removed. It takes no part in elections any more and does not join again. It may

@@ -26,6 +26,12 @@ pub(crate) struct Lifecycle {
     pub(crate) restart: SetOnce<Restart>,
 }
 
+impl Lifecycle {
+    pub(super) fn rejoin(&self, reason: Reason) {
+        let _ = self.restart.set(Restart::Rejoin(reason));
+    }
+}
+
 /// How a node goes on after a restart within its process.
 #[derive(Clone, Debug)]
 pub(crate) enum Restart {

@@ -3,7 +3,7 @@
 
 use super::Handles;
 use super::admission::AdmissionCalls;
-use super::lifecycle::{Reason, Restart};
+use super::lifecycle::Reason;
 use crate::platform::lock;
 use crate::raft::Consensus;
 use hustings_core::ids::ClusterId;
@@ -60,9 +60,7 @@ impl Seats {
             leads_alone: consensus.voters().len() == 1 && leader.leads(),
         };
         if listed.must_yield(&consensus.state().lock()) {
-            let _ =
-                lifecycle.restart.set(Restart::Rejoin(Reason::ListedElsewhere { name, address }));
-            return;
+            return lifecycle.rejoin(Reason::ListedElsewhere { name, address });
         }
         // `hustings status` asks the witnesses too, and so shows both clusters.
         self.admission.founding.lock().add_witness(address.clone());
