@@ -6,7 +6,6 @@ use crate::net::faults::Passage;
 use futures::{Stream, StreamExt};
 use hustings_core::MonotonicTime;
 use std::collections::VecDeque;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;

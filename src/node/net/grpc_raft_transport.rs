@@ -23,7 +23,6 @@ use hustings_core::election::stalls::LinkTest;
 use hustings_core::ids::{ClusterId, NodeId, Term};
 use hustings_core::round_trips::LONGEST_EXCHANGE;
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io::ErrorKind;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, OnceLock};

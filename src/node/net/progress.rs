@@ -11,7 +11,6 @@
 
 use crate::platform::lock;
 use futures::task::AtomicWaker;
-use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::AtomicBool;

@@ -8,7 +8,6 @@ use crate::platform::forks::ClosedOnFork;
 use crate::platform::sockets::LocalStream;
 use crate::tls::verify::{End, explain};
 use crate::tls::{Identity, Role};
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
