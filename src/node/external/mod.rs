@@ -78,26 +78,24 @@ impl ExternalStore {
             let found = store.briefly(store.objects.size(name.clone())).await;
             found.and(store.briefly(store.objects.delete(name)).await)
         };
-        match tried.await {
-            Ok(()) => {}
+        let problem = match tried.await {
+            Ok(()) => return Ok(store),
             Err(error @ (StoreError::Failed(_) | StoreError::Missing(_))) if has_run => {
-                drop(store.fail(error))
+                store.fail(error);
+                return Ok(store);
             }
-            Err(error) if says_full(&error.to_string()) => return Err(unusable(url, error)),
+            Err(error) if says_full(&error.to_string()) => error.to_string(),
             Err(error) if lacks_credentials(url) => {
-                return Err(unusable(
-                    url,
-                    format!("{error}; unless the machine has a role, {}", s3::HOW_TO_LOG_IN),
-                ));
+                format!("{error}; unless the machine has a role, {}", s3::HOW_TO_LOG_IN)
             }
             Err(StoreError::Failed(error)) if url.starts_with("s3:") && !s3::has_remedy(&error) => {
                 let advice =
                     "check AWS_ENDPOINT_URL (https://HOST:PORT) and the other variables AWS_*";
-                return Err(unusable(url, format!("{error}; {advice}")));
+                format!("{error}; {advice}")
             }
-            Err(error) => return Err(unusable(url, error)),
-        }
-        Ok(store)
+            Err(error) => error.to_string(),
+        };
+        Err(unusable(url, problem))
     }
 
     /// Opens the store that a cluster names. A script asks no cloud service for credentials, since it has not chosen
@@ -307,12 +305,9 @@ pub async fn erase(
         // It goes last, so that another process can finish the work.
         store.briefly(store.objects.delete(marker(cluster))).await
     };
-    let erased: std::result::Result<(), StoreError> = match limit {
-        None => erased.await,
-        Some(limit) => tokio::time::timeout(limit, erased).await.unwrap_or_else(|_| {
-            Err(StoreError::Failed(format!("the deletion did not end within {limit:?}")))
-        }),
-    };
+    let limit = limit.unwrap_or(Duration::MAX);
+    let late = |_| Err(StoreError::Failed(format!("the deletion did not end within {limit:?}")));
+    let erased = tokio::time::timeout(limit, erased).await.unwrap_or_else(late);
     erased.map_err(|error| unusable(&url, error))
 }
 
