@@ -104,10 +104,9 @@ impl ElectionTally {
 
     fn on_leader(&mut self, row: &Stamped) {
         let leader = row.record.subject;
-        if self.leader.is_some_and(|before| before != leader) {
+        if self.leader.replace(leader).is_some_and(|before| before != leader) {
             self.leader_changes += 1;
         }
-        self.leader = Some(leader);
         if let Some(since) = self.suspected_us.take() {
             self.durations.observe(row.at_us.saturating_sub(since) as f64 / 1e6);
         }
@@ -138,10 +137,9 @@ impl NonVoterMetrics {
             self.leaderless_s += since_s;
         }
         let Some(leader) = leader else { return };
-        if self.leader.is_some_and(|before| before != leader) {
+        if self.leader.replace(leader).is_some_and(|before| before != leader) {
             self.leader_changes += 1;
         }
-        self.leader = Some(leader);
     }
 }
 

@@ -135,11 +135,9 @@ impl TaskTally {
                 again(*reason).into_iter().for_each(|reason| self.attempts[reason] += 1);
             }
             Change::Finished { finished, .. } => {
-                let ended = ended(&finished.outcome);
-                match state.retention().get(finished.task) {
-                    Some(done) => self.of(&done.function).completed[ended] += 1,
-                    None => self.of(OTHERS).completed[ended] += 1,
-                }
+                let done = state.retention().get(finished.task);
+                let function: &str = done.map_or(OTHERS, |done| &done.function);
+                self.of(function).completed[ended(&finished.outcome)] += 1;
             }
             Change::Joined { .. } => self.duplicates[0] += 1,
             Change::Repeated { .. } => self.duplicates[1] += 1,

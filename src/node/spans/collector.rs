@@ -128,22 +128,18 @@ impl Collector {
     }
 
     fn on_change(&mut self, log_ms: u64, state: &ClusterState, change: &Change) {
+        let accepted_ms =
+            |task: TaskId| state.live().get(&task).map_or(log_ms, |live| live.story.submitted_ms);
         match change {
             Change::Submitted { spec } if is_traced(spec) => {
-                let live = state.live().get(&spec.id);
-                let accepted_ms = live.map_or(log_ms, |live| live.story.submitted_ms);
-                let queue = self.queue.clone();
-                if let Some(open) = self.follow(spec, accepted_ms) {
+                if let Some(open) = self.follow(spec, accepted_ms(spec.id)) {
                     let span = open.span(SpanKind::Submit, FencingToken(0), (open.made_ms, log_ms));
-                    queue.push(span);
+                    self.queue.push(span);
                 }
             }
             Change::Assigned { spec, to, from, token, attempt, cause } if is_traced(spec) => {
                 if self.next_inherited.is_some() && !self.open.contains_key(&spec.id) {
-                    self.follow(
-                        spec,
-                        state.live().get(&spec.id).map_or(log_ms, |live| live.story.submitted_ms),
-                    );
+                    self.follow(spec, accepted_ms(spec.id));
                 }
                 let holder = Holder { node: *to, token: *token, attempt: *attempt };
                 self.on_assigned(log_ms, state, spec.id, holder, (*cause, *from));
