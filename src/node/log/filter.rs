@@ -9,17 +9,6 @@ use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// The highest level of detail to log, by its name.
-const NAMES: [(&str, LevelFilter); 8] = [
-    ("off", LevelFilter::OFF),
-    ("error", LevelFilter::ERROR),
-    ("warning", LevelFilter::WARN),
-    ("warn", LevelFilter::WARN),
-    ("info", LevelFilter::INFO),
-    ("debug", LevelFilter::DEBUG),
-    ("trace", LevelFilter::TRACE),
-    ("all", LevelFilter::TRACE),
-];
 /// Maximum number of rules in one text.
 pub(crate) const MAX_RULES: usize = 64;
 /// The root of all loggers of this product.
@@ -85,16 +74,24 @@ pub(crate) fn logger_of(target: &str) -> String {
     }
 }
 
+/// The highest level of detail to log, by its name.
 fn verbosity(word: &str) -> Result<LevelFilter> {
-    let lower = word.to_lowercase();
-    NAMES.iter().find(|(name, _)| *name == lower).map(|(_, verbosity)| *verbosity).ok_or_else(|| {
-        let shown: String = word.escape_default().take(40).collect();
-        let problem = format!(
-            "\"{shown}\" is no level; give off, error, warning, info, debug or trace, alone or as \
-             logger=level, separated by commas"
-        );
-        Error::config("HUSTINGS_LOG", problem)
-    })
+    match word.to_lowercase().as_str() {
+        "off" => Ok(LevelFilter::OFF),
+        "error" => Ok(LevelFilter::ERROR),
+        "warning" | "warn" => Ok(LevelFilter::WARN),
+        "info" => Ok(LevelFilter::INFO),
+        "debug" => Ok(LevelFilter::DEBUG),
+        "trace" | "all" => Ok(LevelFilter::TRACE),
+        _ => {
+            let shown: String = word.escape_default().take(40).collect();
+            let problem = format!(
+                "\"{shown}\" is no level; give off, error, warning, info, debug or trace, alone or as \
+                 logger=level, separated by commas"
+            );
+            Err(Error::config("HUSTINGS_LOG", problem))
+        }
+    }
 }
 
 #[cfg(test)]

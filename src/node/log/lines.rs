@@ -264,19 +264,12 @@ impl Logbook {
     /// Blocks until there are lines; `None` once the logbook is closed and empty.
     pub fn read(&self) -> Option<Page> {
         loop {
-            let may_repeat = self.sum_up();
+            let patience = if self.sum_up() { REPEATS } else { Duration::MAX };
             let mut queue = lock(&self.queue);
             queue.waiting = true;
             let silent = |queue: &mut Queue| queue.page == Page::default() && self.is_open();
-            let mut queue = match may_repeat {
-                true => {
-                    let waited = self.filled.wait_timeout_while(queue, REPEATS, silent);
-                    waited.unwrap_or_else(PoisonError::into_inner).0
-                }
-                false => {
-                    self.filled.wait_while(queue, silent).unwrap_or_else(PoisonError::into_inner)
-                }
-            };
+            let waited = self.filled.wait_timeout_while(queue, patience, silent);
+            let mut queue = waited.unwrap_or_else(PoisonError::into_inner).0;
             queue.waiting = false;
             (queue.bytes, queue.tasks) = (0, (0, 0));
             let page = std::mem::take(&mut queue.page);
