@@ -42,7 +42,9 @@ pub(crate) struct About {
 struct Page {
     feed: Arc<Feed>,
     texts: Texts,
-    trouble: SharedTrouble,
+    /// The last answer about the trouble of all tasks, and when it came. All viewers share it, since it costs the
+    /// leader more than other questions.
+    trouble: Mutex<Option<(u64, Told)>>,
 }
 
 /// A page for one node. With TLS, it connects to the cluster with the certificate in `tls`.
@@ -51,7 +53,7 @@ pub(super) fn start(address: String, tls: Option<PathBuf>, about: About) -> Rout
     // Answers also where nobody leads, since then somebody has to start nodes.
     let about = json!({ "start": start, "tls": tls.is_some(), "texts": texts >= Texts::All });
     let feed = Feed::start(address, tls, texts);
-    let page = Arc::new(Page { feed, texts, trouble: SharedTrouble::default() });
+    let page = Arc::new(Page { feed, texts, trouble: Mutex::default() });
     routes(get(question).with_state(page.clone()))
         .route("/about", get(async move || answer::whole(JSON, about.to_string())))
         .route("/events", get(stream).with_state(page))
@@ -65,7 +67,7 @@ pub(super) fn routes(question: MethodRouter) -> Router {
 
 async fn question(State(page): State<Arc<Page>>, uri: Uri) -> Answer {
     let told = match (&uri.path()[1..], uri.query().unwrap_or("")) {
-        ("trouble", "") => page.trouble.ask(&page.feed, page.texts).await,
+        ("trouble", "") => shared_trouble(&page).await,
         (what, query) => ask(&page.feed, what, query, page.texts).await,
     };
     match told {
@@ -127,26 +129,17 @@ async fn find(feed: &Arc<Feed>, what: &str, query: &str, texts: Texts) -> Result
     }
 }
 
-/// The last answer about the trouble of all tasks, and when it came. All viewers share it, since it costs the leader
-/// more than other questions.
-#[derive(Default)]
-struct SharedTrouble {
-    last: Mutex<Option<(u64, Told)>>,
-}
-
-impl SharedTrouble {
-    async fn ask(&self, feed: &Arc<Feed>, texts: Texts) -> Told {
-        // Others that ask meanwhile wait here for the same answer.
-        let mut last = self.last.lock().await;
-        if let Some((at_us, told)) = &*last
-            && Clock::wall_us().abs_diff(*at_us) < SHARED_US
-        {
-            return told.clone();
-        }
-        let told = ask(feed, "trouble", "", texts).await;
-        *last = Some((Clock::wall_us(), told.clone()));
-        told
+async fn shared_trouble(page: &Page) -> Told {
+    // Others that ask meanwhile wait here for the same answer.
+    let mut last = page.trouble.lock().await;
+    if let Some((at_us, told)) = &*last
+        && Clock::wall_us().abs_diff(*at_us) < SHARED_US
+    {
+        return told.clone();
     }
+    let told = ask(&page.feed, "trouble", "", page.texts).await;
+    *last = Some((Clock::wall_us(), told.clone()));
+    told
 }
 
 /// The value of a query parameter. It is not unescaped, since ids and names need no escapes.

@@ -22,6 +22,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 /// Maximum number of failed tasks that are looked at, the latest ones.
 const LOOKED_AT: u32 = 2_000;
@@ -426,12 +428,8 @@ pub(crate) fn hide_keys(status: &mut StatusResponse, texts: Texts) {
 
 /// The id in the usual form of a UUID.
 pub(crate) fn task_id(text: &str) -> Option<TaskId> {
-    let groups: Vec<usize> = text.split('-').map(str::len).collect();
-    let hex = |c: char| c == '-' || c.is_ascii_hexdigit();
-    if groups != [8, 4, 4, 4, 12] || !text.chars().all(hex) {
-        return None;
-    }
-    u128::from_str_radix(&text.replace('-', ""), 16).ok().map(TaskId)
+    let id = Uuid::try_parse(text).ok().filter(|_| text.len() == Hyphenated::LENGTH)?;
+    Some(TaskId(id.as_u128()))
 }
 
 // --- waiting tasks -------------------------------------------------------------------------------
