@@ -99,19 +99,8 @@ def _up_here(arguments: argparse.Namespace) -> int:
 def _up_elsewhere(arguments: argparse.Namespace) -> int:
     """Start a cluster on other machines that outlives this command."""
     name = DEFAULT_NAME if arguments.name is None else arguments.name
-    common: dict[str, Any] = {
-        "name": name,
-        "keep": True,
-        "voters": arguments.voters,
-        "slots": arguments.slots,
-        "tasks": arguments.tasks,
-        "env": arguments.env,
-        "setup": arguments.setup,
-        "folder": arguments.folder,
-        "config": Config(profile=arguments.profile),
-        "external_store": arguments.external_store,
-        "timeout": arguments.timeout,
-    }
+    common = {x: getattr(arguments, x) for x in (*_BOTH, "tasks", "external_store", "timeout")}
+    common |= {"name": name, "keep": True, "config": Config(profile=arguments.profile)}
     try:
         cluster = _slurm(arguments, common) if arguments.slurm else _ssh(arguments, common)
     except WaitTimeoutError as error:
