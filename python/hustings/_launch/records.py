@@ -101,11 +101,8 @@ class Record:
             file = (self.folder / "lock").open("ab")
             try:
                 files.lock(file.fileno(), wait=False)
-            except BlockingIOError:
-                file.close()
-                return False
-            except OSError:  # some shared file systems have no locks
-                if not self._note_owner():
+            except OSError as error:  # some shared file systems have no locks
+                if isinstance(error, BlockingIOError) or not self._note_owner():
                     file.close()
                     return False
             self._lock = file

@@ -48,11 +48,9 @@ class Login:
                     self._session = session = Session(self._host, self._options)
                     session.open(timeout)
             except HostError as error:
-                if self._is_closed:
-                    self.disconnect()
-                    raise
-                self.problem, self.is_refused = str(error), isinstance(error, RefusedError)
-                self._backoff.fail(_MAX_BACKOFF_S)
+                if not self._is_closed:
+                    self.problem, self.is_refused = str(error), isinstance(error, RefusedError)
+                    self._backoff.fail(_MAX_BACKOFF_S)
                 self.disconnect()
                 raise
             self.problem = ""
