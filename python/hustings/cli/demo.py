@@ -204,6 +204,10 @@ class Work:
         return Counter(future.state for future, _ in self._open.values())
 
 
+def _say(line: str) -> None:
+    print(f"  {line}", file=sys.stderr, flush=True)
+
+
 def run(arguments: argparse.Namespace) -> int:
     """Runs the demo; returns its exit code: 0 if the totals agree and nothing accepted was lost,
     else 1."""
@@ -213,11 +217,7 @@ def run(arguments: argparse.Namespace) -> int:
         target.mkdir(parents=True, exist_ok=True)
     if not target.is_dir() or not os.access(target, os.W_OK):
         raise Usage(f"--out {arguments.out!r} is not a folder that can be written to")
-
-    def say(line: str) -> None:
-        print(f"  {line}", file=sys.stderr, flush=True)
-
-    say(f"{len(files)} files below {root}")
+    _say(f"{len(files)} files below {root}")
     result = Result(files=len(files))
     config = Config(
         # By default the one for busy machines, which this one is about to be.
@@ -228,10 +228,10 @@ def run(arguments: argparse.Namespace) -> int:
     with Cluster.local(
         NODES, name="demo", isolated=True, voters=NODES, idle=LOADS, config=config
     ) as cluster:
-        events, works = _work(cluster, files, arguments.kill_entry, result, say)
-    _explain_successor(result.scores, events, say)
-    _check(result, works, files, say)
-    _save(result, events, target, say)
+        events, works = _work(cluster, files, arguments.kill_entry, result)
+    _explain_successor(result.scores, events, _say)
+    _check(result, works, files)
+    _save(result, events, target)
     as_json = {**vars(result), "good": result.good}
     print(json.dumps(as_json) if arguments.json else _report(result), flush=True)
     if not OPTIMISED:
@@ -240,25 +240,24 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _work(
-    cluster: Cluster, files: list[str], kill_entry: bool, result: Result, say: Any
+    cluster: Cluster, files: list[str], kill_entry: bool, result: Result
 ) -> tuple[EventLog, Work]:
     leader = cluster.wait_leader()
     result.scores = _scores(cluster)
-    say(f"{NODES} nodes elected {leader!r}; synthetic scores: {_ranked(result.scores)}")
+    _say(f"{NODES} nodes elected {leader!r}; synthetic scores: {_ranked(result.scores)}")
     entry, speaker = _entry_of(cluster, leader) if kill_entry else (None, cluster)
     began = time.monotonic()
     work = Work(speaker, files)
-    story = Incidents(cluster, leader, entry, say)
+    story = Incidents(cluster, leader, entry)
     work.deal()
     from tqdm import tqdm  # runners import this module too
 
     bar = tqdm(total=len(files), desc="files")
-    shown, looked = 0, 0.0
+    looked = 0.0
     try:
         while work.unfinished or not story.finished:
             work.collect(_LOOK_S)
-            bar.update(min(work.done, len(files)) - shown)
-            shown = min(work.done, len(files))
+            bar.update(min(work.done, len(files)) - bar.n)
             now = time.monotonic()
             if now - looked >= _LOOK_S:
                 looked = now
@@ -266,7 +265,7 @@ def _work(
             if now - began > STORY_LIMIT_S and not story.finished:
                 story.finished = True
                 story.settle()
-                say(f"not everything was seen within {STORY_LIMIT_S:.0f} s; finishing the work")
+                _say(f"not everything was seen within {STORY_LIMIT_S:.0f} s; finishing the work")
             if now - began > STORY_LIMIT_S + FINISH_LIMIT_S:
                 break
             while not story.finished and work.unfinished < LOW_WATER and work.submitted < MAX_TASKS:
@@ -335,9 +334,9 @@ def _explain_successor(
         say(f"the best survivor, {best}, lost its poll; the answers: {lost[0]['detail']}")
 
 
-def _check(result: Result, work: Work, files: list[str], say: Any) -> None:
+def _check(result: Result, work: Work, files: list[str]) -> None:
     """Compares every outcome with a plain single-process pass over the same files."""
-    say("checking against a plain single-process pass")
+    _say("checking against a plain single-process pass")
     began = time.monotonic()
     digest = hashlib.sha256()
     complete = True
@@ -355,10 +354,10 @@ def _check(result: Result, work: Work, files: list[str], say: Any) -> None:
     result.plain_s = time.monotonic() - began
     result.totals_equal = complete and result.different == 0
     for error in work.failures[:3]:
-        say(f"a task failed: {type(error).__name__}: {str(error)[:200]}")
+        _say(f"a task failed: {type(error).__name__}: {str(error)[:200]}")
 
 
-def _save(result: Result, events: EventLog, target: Path, say: Any) -> None:
+def _save(result: Result, events: EventLog, target: Path) -> None:
     table = target / "hustings-demo.csv"
     events.save(table)
     result.table = str(table)
@@ -371,7 +370,7 @@ def _save(result: Result, events: EventLog, target: Path, say: Any) -> None:
         figure.savefig(picture, dpi=130)
         result.picture = str(picture)
     except HustingsError as error:
-        say(f"no picture: {error}")
+        _say(f"no picture: {error}")
 
 
 def _report(r: Result) -> str:
@@ -416,13 +415,10 @@ MAX_FREEZES = 5
 class Incidents:
     """The faults of the demo: made one after the other while the cluster works, without waiting."""
 
-    def __init__(
-        self, cluster: Cluster, leader: Leader, entry: str | None, say: Callable[[str], None]
-    ) -> None:
+    def __init__(self, cluster: Cluster, leader: Leader, entry: str | None) -> None:
         self._cluster = cluster
         self._leader = leader
         self._entry = entry
-        self._say = say
         self._step = self._kill_leader
         self._victim: LocalNode | None = None
         self._freezes = 0
@@ -448,15 +444,15 @@ class Incidents:
     def _kill_leader(self) -> None:
         self._leader = self._cluster.leader or self._leader
         killed = self._cluster.kill(self._leader)
-        self._say(f"half-way: SIGKILL to the leader {killed.name} (pid {killed.pid})")
+        _say(f"half-way: SIGKILL to the leader {killed.name} (pid {killed.pid})")
         self._step = self._freeze_worker
 
     def _freeze_worker(self) -> None:
         now = self._cluster.snapshot()
         if now.leader is None or now.leader.id == self._leader.id:
             return
-        if self._freezes == 0 and self._victim is None:
-            self._say(f"{now.leader.name} leads in term {now.leader.term}")
+        if self._victim is None:
+            _say(f"{now.leader.name} leads in term {now.leader.term}")
         victim = self._busiest(now.leader.id)
         if victim is None:
             return
@@ -465,7 +461,7 @@ class Incidents:
         self.frozen = victim.name
         self._freezes += 1
         self._since = time.monotonic()
-        self._say(f"SIGSTOP to {victim.name}, in the middle of its work")
+        _say(f"SIGSTOP to {victim.name}, in the middle of its work")
         self._step = self._resume_worker
 
     def _held(self) -> Counter[str]:
@@ -490,14 +486,14 @@ class Incidents:
         if time.monotonic() - self._since < LEASE_S or self._victim.id in self._held():
             return
         self._cluster.resume(self._victim)
-        self._say(f"its work went to others: SIGCONT to {self._victim.name}")
+        _say(f"its work went to others: SIGCONT to {self._victim.name}")
         self._since = time.monotonic()
         self._step = self._await_late_completion
 
     def _await_late_completion(self) -> None:
         late = self._cluster.metrics().get("late_completions", 0) - self._late_before
         if late > 0:
-            self._say(f"{late} late completions of {self.frozen} arrived and were refused")
+            _say(f"{late} late completions of {self.frozen} arrived and were refused")
             self._step = self._kill_entry
         elif time.monotonic() - self._since > 3 * LEASE_S:
             again = self._freezes < MAX_FREEZES
@@ -507,7 +503,7 @@ class Incidents:
         if self._entry is not None:
             self._cluster.kill(self._entry)
             self.entry_killed = self._entry
-            self._say(f"SIGKILL to {self._entry}, the node the client first spoke to")
+            _say(f"SIGKILL to {self._entry}, the node the client first spoke to")
         self._step = self._await_steal
 
     def _await_steal(self) -> None:
