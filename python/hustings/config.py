@@ -235,30 +235,32 @@ class Config(_Section):
         """Resolves every knob; raises ``ConfigError``."""
         if self.faults is not None and not isinstance(self.faults, RandomFailures):
             raise ConfigError(f"faults={self.faults!r}: give a RandomFailures(...)")
-        from_file, from_environment = _overrides_from_file(), _overrides_from_environment()
+        path = os.environ.get(_PREFIX + "CONFIG")
+        from_file = read_toml(Path(path)) if path else {}
+        from_environment = _overrides_from_environment()
         overrides = from_file | from_environment
         given = _given(self)
-        profile = self.profile or overrides.pop("profile", None)
-        overrides.pop("profile", None)
+        inherited = overrides.pop("profile", None)
+        profile = str(self.profile or inherited or "lan")
         for source in (x for x in (overrides, given) if x.get("external_store")):
             source["external_store"] = _store_url(str(source["external_store"]))
         try:
-            resolved = _core.resolve_config(str(profile or "lan"), {**overrides, **given})
+            resolved = _core.resolve_config(profile, {**overrides, **given})
         except ConfigError as error:
             name = str(error).partition(":")[0]
             if name in given or name not in overrides:
                 raise
             if name in from_environment:
                 raise ConfigError(f"environment variable {_variable(name)}: {error}") from None
-            raise ConfigError(f"{os.environ[_PREFIX + 'CONFIG']}: {error}") from None
+            raise ConfigError(f"{path}: {error}") from None
         own = vars(self)  # the class is frozen
-        own.update(profile=str(profile or "lan"), _resolved=dict(resolved))
+        own.update(profile=profile, _resolved=dict(resolved))
         own.update({name: str(resolved[name]) for name in _TEXTS})
         own["assign_reach"] = float(resolved["assign_reach"])
         own.update({name: bool(resolved[name]) for name in _SWITCHES})
         own["distances"] = distances_from_text(str(resolved["distances"]))
         own.update({name: _section(cls, name, resolved) for name, cls in _SECTIONS.items()})
-        defaults = _core.resolve_config(str(self.profile), {})
+        defaults = _core.resolve_config(profile, {})
         changed = {name for name, value in resolved.items() if value != defaults[name]}
         ineffective.warn(changed, *ineffective.switched_off(resolved))
         # The environment and the file are for the whole process, so they need not fit each use.
@@ -455,11 +457,6 @@ def _from_text(variable: str, name: str, text: str) -> float | str:
         return float(text)
     except ValueError:
         raise ConfigError(f"environment variable {variable}={text!r}: give a number") from None
-
-
-def _overrides_from_file() -> dict[str, float | bool | str]:
-    path = os.environ.get(_PREFIX + "CONFIG")
-    return read_toml(Path(path)) if path else {}
 
 
 def read_toml(path: Path) -> dict[str, float | bool | str]:
