@@ -169,10 +169,8 @@ def _node_process(folder: Path) -> int | None:
 
 def describe(node: str, port: int | None, last_port: int | None) -> dict[str, Any]:
     """Return the platform, and an address for the node unless it runs."""
-    if runs(node):
-        return {"platform": this_platform(), "address": None}
     ports = [port] if port else [*filter(None, [last_port]), *random.sample(_PORTS, 100)]
-    return {"platform": this_platform(), "address": _free_address(ports)}
+    return {"platform": this_platform(), "address": None if runs(node) else _free_address(ports)}
 
 
 def find(key: list[str]) -> str | None:

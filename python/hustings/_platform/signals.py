@@ -124,8 +124,7 @@ class SignalWaiter:
         before, self._was_asked = self._was_asked, True
         if self._next is not None:
             self._next()
-            return
-        if before:
+        elif before:
             os._exit(CUT_SHORT)
 
 

@@ -45,8 +45,10 @@ def find_need(cluster: Cluster, status: Mapping[str, Any], tls: str | None) -> N
     except HustingsError:  # the nodes cannot be asked for their logs
         return Need(lack)
     if survey["diagnosis"] == "force":
+        logs = _names(node for node in survey["nodes"] if node["last_log"])
         text = (
-            f"{_lack_of_logs(survey)}. This continues from the log of {_survivor(survey)['name']}; "
+            f"all voters run, but too few still have their logs ({logs}) to elect a leader. "
+            f"This continues from the log of {_survivor(survey)['name']}; "
             "accepted work that it lacks is lost:"
         )
         return Need(text, _force_command(cluster, survey, tls))
@@ -92,11 +94,6 @@ def _without_log(survey: Mapping[str, Any], status: Mapping[str, Any]) -> bool:
     """Return True if a node runs in the place of a voter whose log is gone."""
     voters = {member["name"]: member["id"] for member in status["members"] if member["voter"]}
     return not voters or any(voters.get(x["name"], x["id"]) != x["id"] for x in survey["nodes"])
-
-
-def _lack_of_logs(survey: Mapping[str, Any]) -> str:
-    logs = _names(node for node in survey["nodes"] if node["last_log"])
-    return f"all voters run, but too few still have their logs ({logs}) to elect a leader"
 
 
 def _survivor(survey: Mapping[str, Any]) -> dict[str, Any]:

@@ -574,5 +574,4 @@ def cache(cluster: Cluster, arguments: Namespace) -> int:
         sizes.setdefault(entry.function, []).append(entry.size)
     rows = [{"function": x, "results": len(y), "bytes": sum(y)} for x, y in sorted(sizes.items())]
     lines = [escape("{function}: {results} results, {bytes} bytes".format(**row)) for row in rows]
-    print(json.dumps(rows) if arguments.json else "\n".join(lines) or "no cached results")
-    return 0
+    return terminal.answer(arguments, rows, "\n".join(lines) or "no cached results")
