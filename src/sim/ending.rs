@@ -1,7 +1,6 @@
 //! The end of a run: after all faults are repaired, the cluster must serve again, and every accepted task must finish.
 
-use crate::clients::Crowd;
-use crate::workload::{self, Ledger};
+use crate::workload;
 use crate::world::World;
 use hustings_node::driver::Request;
 use std::sync::Arc;
@@ -17,11 +16,7 @@ const DRAINING: Duration = Duration::from_mins(3);
 
 /// G16: if a majority of voters is up and connected, there is soon a leader, writes are acknowledged, and all nodes
 /// catch up.
-pub(super) async fn serve_again(
-    world: &Arc<World>,
-    ledger: &Arc<Ledger>,
-    suspicion_max: Duration,
-) -> Option<Duration> {
+pub(super) async fn serve_again(world: &Arc<World>, suspicion_max: Duration) -> Option<Duration> {
     let limit = (suspicion_max * HEALING_SUSPICIONS)
         .max(world.slowest_exchange() * crate::slowness::EXCHANGES);
     let began = world.elapsed();
@@ -30,8 +25,8 @@ pub(super) async fn serve_again(
         world.clock.sleep(LOOK_EVERY).await;
         let living = world.living();
         let Some(leader) = world.leaders().next() else { continue };
-        if written.is_none() && workload::write_once(world.clone(), ledger.clone(), leader).await {
-            written = Some(ledger.known());
+        if written.is_none() && workload::write_once(world.clone(), leader).await {
+            written = Some(world.ledger.known());
         }
         let caught_up =
             |index| living.iter().all(|(_, voter)| voter.consensus.applied().1 >= index);
@@ -54,8 +49,8 @@ pub(super) async fn serve_again(
 }
 
 /// After clients stop submitting, every accepted task gets its outcome (G7), and every future settles (G24).
-pub(super) async fn drain(world: &World, crowd: &Crowd) -> Option<Duration> {
-    crowd.close();
+pub(super) async fn drain(world: &World) -> Option<Duration> {
+    world.crowd.close();
     let began = world.elapsed();
     let (mut promise, mut left) = ("G7", String::new());
     while world.elapsed() < began + DRAINING {
@@ -67,11 +62,12 @@ pub(super) async fn drain(world: &World, crowd: &Crowd) -> Option<Duration> {
             (name, state.live().len() + state.schedules().len())
         });
         let live: Vec<_> = live.filter(|(_, live)| *live > 0).collect();
-        if open == 0 && live.is_empty() && crowd.unfinished() == 0 {
+        let awaited = world.crowd.unfinished();
+        if open == 0 && live.is_empty() && awaited == 0 {
             return Some(world.elapsed() - began);
         }
-        promise = if live.is_empty() && crowd.unfinished() > 0 { "G24" } else { "G7" };
-        left = format!("{open} accepted, {} awaited, live {live:?}", crowd.unfinished());
+        promise = if live.is_empty() && awaited > 0 { "G24" } else { "G7" };
+        left = format!("{open} accepted, {awaited} awaited, live {live:?}");
     }
     left += &stuck(world).await;
     world.broken(promise, format!("not drained {DRAINING:?} after all faults ended: {left}"));

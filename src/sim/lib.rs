@@ -53,7 +53,7 @@ pub mod world;
 
 use bugs::Bug;
 use chronicle::{Cause, LeadershipPeriod};
-use clients::{Client, Crowd};
+use clients::Client;
 use diary::{Diary, TaskRow};
 use failures::{FailureKind, Failures};
 use hustings_core::config::Config;
@@ -77,7 +77,6 @@ use std::time::Duration;
 use total_queue::Verdict;
 use value_audit::ValueFigures;
 use work::Work;
-use workload::Ledger;
 use world::{NetworkModel, Row, Seen, World};
 
 /// Voters of one simulation. Textbooks use more than a live cluster may have.
@@ -330,10 +329,8 @@ async fn run_spec(mut spec: Spec, observed: &OnceLock<Arc<World>>) -> Result<Run
     spec.config.score.seed = spec.seed;
     spec.config.election.max_voters = MAX_VOTERS;
     let world = observed.get_or_init(|| Arc::new(World::new(&spec))).clone();
-    let ledger = Arc::new(Ledger::default());
-    let played = spec.interrupt.clone().run(play(spec, &world, &ledger)).await;
-    match played {
-        Ok(run) => Ok(close(&world, &ledger, run).await),
+    match spec.interrupt.clone().run(play(spec, &world)).await {
+        Ok(run) => Ok(close(&world, run).await),
         Err(error) => {
             end_nodes(&world).await;
             Err(error)
@@ -345,7 +342,7 @@ async fn run_spec(mut spec: Spec, observed: &OnceLock<Arc<World>>) -> Result<Run
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts the nodes and their clients, lets the time pass, and repairs everything if that is asked for.
-async fn play(mut spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Result<Run> {
+async fn play(mut spec: Spec, world: &Arc<World>) -> Result<Run> {
     let names: Vec<Arc<str>> = (1..=spec.nodes).map(|n| Arc::from(format!("n{n}"))).collect();
     let nodes = Nodes::new(world.clone(), &names, &mut spec);
     let config = nodes.config.clone();
@@ -365,32 +362,31 @@ async fn play(mut spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Resul
     )??;
     let workers: Vec<Arc<str>> = (1..=spec.workers).map(|n| Arc::from(format!("w{n}"))).collect();
     workers.iter().for_each(|name| nodes.start_worker(name));
-    let crowd = Arc::new(Crowd::default());
     for number in 0..spec.work.as_ref().map_or(0, |work| work.clients) {
         let work = spec.work.clone().unwrap_or_default();
         let chance = SeededRng::seeded(spec.seed ^ (number as u64 + 1).rotate_left(32));
-        let client = Client::new(world.clone(), crowd.clone(), work, number, chance);
+        let client = Client::new(world.clone(), work, number, chance);
         spawn(client.run());
     }
     if spec.work.is_some() {
         spawn(audit::run(world.clone()));
     }
     if spec.work.as_ref().is_some_and(|work| work.schedules) {
-        spawn(timetable::keep(world.clone(), crowd.clone()));
+        spawn(timetable::keep(world.clone()));
     }
     if spec.leaderships {
         spawn(leaderships::watch(world.clone(), spec.job_step));
     }
     if spec.is_in_memory() {
-        spawn(recovery::operate(nodes.clone(), ledger.clone()));
+        spawn(recovery::operate(nodes.clone()));
     }
     let director = Director { nodes };
-    spawn(workload::write(world.clone(), ledger.clone(), spec.writes));
-    spawn(workload::read(world.clone(), ledger.clone(), spec.reads));
+    spawn(workload::write(world.clone(), spec.writes));
+    spawn(workload::read(world.clone(), spec.reads));
     spawn(workload::dispatch(world.clone(), config.election.clone()));
     playing.push(spawn(director.clone().play(spec.script)));
     if spec.slowness.is_some() {
-        playing.push(spawn(slowness::expect_commits(world.clone(), ledger.clone())));
+        playing.push(spawn(slowness::expect_commits(world.clone())));
     }
     for name in names.iter().chain(&workers) {
         if let Some(failures) = spec.failures.clone() {
@@ -412,9 +408,9 @@ async fn play(mut spec: Spec, world: &Arc<World>, ledger: &Arc<Ledger>) -> Resul
     let led = world.chronicle().last_term_led();
     if spec.heal && is_whole && !(spec.stop_at_violation && world.observed(Observer::is_broken)) {
         director.repair_all().await;
-        healed = ending::serve_again(world, ledger, config.election.suspicion_max).await;
+        healed = ending::serve_again(world, config.election.suspicion_max).await;
         if spec.work.is_some() && healed.is_some() {
-            drained = ending::drain(world, &crowd).await;
+            drained = ending::drain(world).await;
             value_audit::settle(world).await;
         }
     }
@@ -450,7 +446,7 @@ async fn end_nodes(world: &World) {
     world.clear();
 }
 
-async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
+async fn close(world: &World, run: Run) -> Run {
     let (duration, unfinished) = (world.elapsed(), world.chronicle().unfinished(world));
     let verdict = world.diary(|diary| diary.judge(run.drained.is_some()));
     for finding in &verdict.findings {
@@ -463,7 +459,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
     let facts = world.observed(Observer::facts);
     let reigns = world.chronicle().take_reigns();
     let (Seen { rows, dropped, trace, messages, task_bytes, .. }, violations) = world.take_seen();
-    let writes = (ledger.asked(), ledger.acknowledged());
+    let writes = (world.ledger.asked(), world.ledger.acknowledged());
     let mut names = BTreeMap::new();
     let mut faults = BTreeMap::new();
     for row in &rows {
@@ -485,7 +481,7 @@ async fn close(world: &World, ledger: &Ledger, run: Run) -> Run {
         messages,
         task_bytes,
         writes,
-        acknowledged: ledger.take_told(),
+        acknowledged: world.ledger.take_told(),
         names,
         faults,
         duration,

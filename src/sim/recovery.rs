@@ -6,7 +6,6 @@
 
 use crate::bugs::Bug;
 use crate::nodes::Nodes;
-use crate::workload::Ledger;
 use crate::world::{SimVoter, World};
 use hustings_core::election::membership::VoterInfo;
 use hustings_core::election::recovery::{Diagnosis, Standing, diagnose};
@@ -31,7 +30,7 @@ pub(crate) struct Cut {
     pub voters: BTreeSet<NodeId>,
 }
 
-pub(super) async fn operate(nodes: Nodes, ledger: Arc<Ledger>) {
+pub(super) async fn operate(nodes: Nodes) {
     let (world, mut before) = (nodes.world.clone(), Diagnosis::Led);
     loop {
         world.clock.sleep(LOOK_EVERY).await;
@@ -46,13 +45,13 @@ pub(super) async fn operate(nodes: Nodes, ledger: Arc<Ledger>) {
                 let logs = standings.iter().filter(|standing| !standing.voters.is_empty());
                 let oldest = logs.min_by_key(|standing| standing.last_log).map(|it| it.node);
                 let wrong = oldest.filter(|_| world.bug == Some(Bug::OlderLogContinued));
-                force(&nodes, &ledger, wrong.unwrap_or(survivor), &running).await;
+                force(&nodes, wrong.unwrap_or(survivor), &running).await;
             }
             Diagnosis::Empty if running.len() == world.voters().len() => {
                 let stopped = stop_all(&nodes).await;
                 let founders = nodes.new_founders();
                 let voters = founders.iter().map(|(id, _)| *id).collect();
-                rewind(&world, &ledger, &Cut { voters, ..Cut::default() });
+                world.rewind(&Cut { voters, ..Cut::default() });
                 nodes.found_again(founders).await;
                 restart(&nodes, stopped).await;
             }
@@ -67,7 +66,7 @@ fn standing(world: &World, (name, voter): &(Arc<str>, SimVoter)) -> Standing {
     Standing { info, ..voter.consensus.standing() }
 }
 
-async fn force(nodes: &Nodes, ledger: &Ledger, survivor: NodeId, running: &[(Arc<str>, SimVoter)]) {
+async fn force(nodes: &Nodes, survivor: NodeId, running: &[(Arc<str>, SimVoter)]) {
     let world = &nodes.world;
     let Some((name, voter)) = running.iter().find(|(_, voter)| voter.id == survivor) else {
         return;
@@ -81,7 +80,7 @@ async fn force(nodes: &Nodes, ledger: &Ledger, survivor: NodeId, running: &[(Arc
         world.broken("G5", problem);
     }
     let (common, voters) = (voter.consensus.applied().1, BTreeSet::from([survivor]));
-    rewind(world, ledger, &Cut { common, last: last.1, voters });
+    world.rewind(&Cut { common, last: last.1, voters });
     if let Err(error) = nodes.continue_alone(name, voter).await {
         world.broken("G16", format!("{name} cannot continue alone: {error}"));
     }
@@ -106,9 +105,4 @@ async fn restart(nodes: &Nodes, names: Vec<Arc<str>>) {
         // A node that cannot start is detected later, because it never catches up.
         let _ = nodes.restart(&name).await;
     }
-}
-
-fn rewind(world: &World, ledger: &Ledger, cut: &Cut) {
-    ledger.rewind(cut.common);
-    world.rewind(cut);
 }

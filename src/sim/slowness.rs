@@ -2,7 +2,6 @@
 //! [`EXCHANGES`] times the slowest exchange, and in at most [`TERMS`] terms.
 
 use crate::nodes::Nodes;
-use crate::workload::Ledger;
 use crate::world::{NetworkModel, World};
 use hustings_node::platform::random::random_range;
 use std::sync::Arc;
@@ -46,7 +45,7 @@ pub(super) async fn throttle(nodes: Nodes, name: Arc<str>, pause: Duration) {
 }
 
 /// Needs steady writes, and a majority that lives.
-pub(super) async fn expect_commits(world: Arc<World>, ledger: Arc<Ledger>) {
+pub(super) async fn expect_commits(world: Arc<World>) {
     let limit = world.slowest_exchange() * EXCHANGES;
     let (mut commits, mut since, mut first_term) = (0, world.elapsed(), 0);
     loop {
@@ -57,7 +56,7 @@ pub(super) async fn expect_commits(world: Arc<World>, ledger: Arc<Ledger>) {
         if waited > limit || terms > TERMS {
             return world.broken("G30", format!("no commit for {waited:.1?} and {terms} terms"));
         }
-        if std::mem::replace(&mut commits, ledger.acknowledged()) != commits {
+        if std::mem::replace(&mut commits, world.ledger.acknowledged()) != commits {
             (since, first_term) = (world.elapsed(), term);
         }
     }

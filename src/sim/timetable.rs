@@ -1,6 +1,5 @@
 //! The schedules of every simulated cluster with tasks. An operator declares them and removes them at the end.
 
-use crate::clients::Crowd;
 use crate::invariants::{Fact, TaskFact};
 use crate::places::Place;
 use crate::total_queue::Kind;
@@ -67,7 +66,7 @@ pub(crate) fn note_run(world: &World, spec: &TaskSpec) {
 }
 
 /// Sees to it that the leader has all schedules, and none once the clients have stopped.
-pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
+pub(crate) async fn keep(world: Arc<World>) {
     let (mut last, mut looks) = ((NodeId(0), 0), 0);
     loop {
         world.clock.sleep(LOOK).await;
@@ -76,7 +75,7 @@ pub(crate) async fn keep(world: Arc<World>, crowd: Arc<Crowd>) {
             looks = 0;
             continue;
         };
-        let is_over = crowd.is_closing() && looks >= STEADY;
+        let is_over = world.crowd.is_closing() && looks >= STEADY;
         let patience = world.clock.stretch(PATIENCE);
         let told = tokio::time::timeout(patience, look(&leader, is_over)).await;
         let Ok(Some((term, log_ms))) = told else {

@@ -87,7 +87,7 @@ impl Ledger {
 }
 
 /// Writes `rate` times a second, each time through every node that considers itself a ready leader.
-pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
+pub(super) async fn write(world: Arc<World>, rate: f64) {
     if rate <= 0.0 {
         return;
     }
@@ -95,7 +95,7 @@ pub(super) async fn write(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
     loop {
         world.clock.sleep(every).await;
         for voter in world.leaders().filter(|voter| !voter.instance.is_frozen()) {
-            spawn(write_once(world.clone(), ledger.clone(), voter));
+            spawn(write_once(world.clone(), voter));
         }
     }
 }
@@ -105,20 +105,20 @@ fn patience(world: &World) -> Duration {
 }
 
 /// Sends one write. Returns true if it was acknowledged.
-pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, voter: SimVoter) -> bool {
-    let number = ledger.asked.fetch_add(1, SeqCst) + 1;
+pub(super) async fn write_once(world: Arc<World>, voter: SimVoter) -> bool {
+    let number = world.ledger.asked.fetch_add(1, SeqCst) + 1;
     let command = Command::Cancel { task: TaskId(number.into()) };
     let batch = Batch { at_ms: world.elapsed().as_millis() as u64, commands: vec![command] };
     let content = digest(&EncodedBatch::from(&batch));
     let term = voter.consensus.view().term;
     let proposal = voter.consensus.propose(term, batch).await;
     if world.bug == Some(Bug::AckBeforeCommit) {
-        return acknowledge_early(&world, &ledger, &voter, content, term).await;
+        return acknowledge_early(&world, &voter, content, term).await;
     }
     let patience = patience(&world);
     match tokio::time::timeout(patience, proposal).await {
         Ok(Ok(index)) if voter.instance.awake().await => {
-            ledger.acknowledge(&world, index, content, term);
+            world.ledger.acknowledge(&world, index, content, term);
             true
         }
         // Unknown: the write may still be in the log.
@@ -127,13 +127,7 @@ pub(super) async fn write_once(world: Arc<World>, ledger: Arc<Ledger>, voter: Si
 }
 
 /// Planted bug: acknowledges a write that only the leader has stored.
-async fn acknowledge_early(
-    world: &World,
-    ledger: &Ledger,
-    voter: &SimVoter,
-    content: u64,
-    term: u64,
-) -> bool {
+async fn acknowledge_early(world: &World, voter: &SimVoter, content: u64, term: u64) -> bool {
     for _ in 0..EARLY_LOOKS {
         let (_, last) = voter.consensus.view().last_log;
         for index in last.saturating_sub(EARLY_ENTRIES)..=last {
@@ -143,7 +137,7 @@ async fn acknowledge_early(
                 _ => false,
             };
             if entry.is_some_and(mine) && !voter.instance.has_ended() {
-                ledger.acknowledge(world, index, content, term);
+                world.ledger.acknowledge(world, index, content, term);
                 return true;
             }
         }
@@ -153,7 +147,7 @@ async fn acknowledge_early(
 }
 
 /// Reads `rate` times a second from a random node.
-pub(super) async fn read(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
+pub(super) async fn read(world: Arc<World>, rate: f64) {
     if rate <= 0.0 {
         return;
     }
@@ -164,13 +158,13 @@ pub(super) async fn read(world: Arc<World>, ledger: Arc<Ledger>, rate: f64) {
         let last = voters.len().saturating_sub(1) as u64;
         let drawn = voters.into_iter().nth(random_range(0..=last) as usize);
         if let Some((_, voter)) = drawn {
-            spawn(read_once(world.clone(), ledger.clone(), voter));
+            spawn(read_once(world.clone(), voter));
         }
     }
 }
 
-async fn read_once(world: Arc<World>, ledger: Arc<Ledger>, voter: SimVoter) {
-    let known = ledger.known();
+async fn read_once(world: Arc<World>, voter: SimVoter) {
+    let known = world.ledger.known();
     let node = voter.id;
     if world.bug == Some(Bug::StaleRead) {
         world.note(Fact::Read { node, known, seen: voter.consensus.applied().1 });

@@ -3,6 +3,7 @@
 use crate::Spec;
 use crate::bugs::Bug;
 use crate::chronicle::Chronicle;
+use crate::clients::Crowd;
 use crate::diary::Diary;
 use crate::disk::SimulatedDisk;
 use crate::external_store::Bucket;
@@ -15,6 +16,7 @@ use crate::slowness::Slowness;
 use crate::states::Sampler;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
+use crate::workload::Ledger;
 use hustings_core::election::stalls::Failure;
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::load::Position;
@@ -205,6 +207,8 @@ pub struct World {
     pub(crate) bucket: Mutex<Bucket>,
     /// The addresses of the nodes that have moved.
     pub(crate) moves: Mutex<BTreeMap<Arc<str>, String>>,
+    pub(crate) ledger: Ledger,
+    pub(crate) crowd: Crowd,
     ways: NetworkModel,
     voters: Mutex<BTreeMap<Arc<str>, SimVoter>>,
     places: Mutex<BTreeMap<Arc<str>, Place>>,
@@ -245,6 +249,8 @@ impl World {
             obstructed: Mutex::default(),
             skipped: Mutex::default(),
             bucket: Mutex::new(Bucket::new(spec)),
+            ledger: Ledger::default(),
+            crowd: Crowd::default(),
             ways: spec.ways.clone(),
             voters: Mutex::default(),
             places: Mutex::default(),
@@ -457,6 +463,7 @@ impl World {
 
     /// A recovery has cut the history off.
     pub(crate) fn rewind(&self, cut: &Cut) {
+        self.ledger.rewind(cut.common);
         self.read.store(cut.common, SeqCst);
         lock(&self.chronicle).on_new_cluster();
         let touched = lock(&self.observer).rewind(self.elapsed(), cut);

@@ -79,19 +79,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(
-        world: Arc<World>,
-        crowd: Arc<Crowd>,
-        work: Work,
-        number: usize,
-        mut chance: SeededRng,
-    ) -> Self {
+    pub(crate) fn new(world: Arc<World>, work: Work, number: usize, mut chance: SeededRng) -> Self {
         let id = SessionId(u128::from(chance.draw()) << 64 | u128::from(chance.draw()) | 1);
         let (mut session, shipped) = (Session::new(id), work::shipped());
         // A short reference is within every limit.
         let _ = session.functions().register(&shipped.name, shipped.source);
         let name = format!("c{}", number + 1).into();
-        let program = Program::new(world.clone(), crowd, work.clone(), name, chance.draw());
+        let program = Program::new(world.clone(), work.clone(), name, chance.draw());
         let (downloaded, transfers) = (BTreeSet::new(), unbounded_channel());
         let held = BTreeMap::new();
         Client { world, work, id, chance, session, program, downloaded, held, transfers }

@@ -1,7 +1,6 @@
 //! The random program of a simulated client, and what it observes. It submits and cancels tasks, and sometimes submits
 //! an old id again, with the same or other arguments.
 
-use super::Crowd;
 use crate::invariants::{Fact, TaskFact};
 use crate::loads::{exponential, unit};
 use crate::total_queue::Kind;
@@ -35,7 +34,6 @@ struct Open {
 
 pub(super) struct Program {
     world: Arc<World>,
-    crowd: Arc<Crowd>,
     work: Work,
     name: Arc<str>,
     chance: SeededRng,
@@ -54,18 +52,11 @@ pub(super) struct Program {
 }
 
 impl Program {
-    pub(super) fn new(
-        world: Arc<World>,
-        crowd: Arc<Crowd>,
-        work: Work,
-        name: Arc<str>,
-        seed: u64,
-    ) -> Self {
+    pub(super) fn new(world: Arc<World>, work: Work, name: Arc<str>, seed: u64) -> Self {
         let mut chance = SeededRng::seeded(seed);
         Program {
             next_task: world.elapsed() + pause(&work, &mut chance),
             world,
-            crowd,
             work,
             name,
             chance,
@@ -99,7 +90,7 @@ impl Program {
                 old = self.finished.get(self.chance.below(self.finished.len())).cloned();
             }
         }
-        if self.crowd.is_closing()
+        if self.world.crowd.is_closing()
             || old.as_ref().is_some_and(|old| self.open.contains_key(&old.id))
         {
             return None;
@@ -114,7 +105,7 @@ impl Program {
             None => self.new_task(),
         };
         self.wait_for_inputs(&spec);
-        self.crowd.unfinished.fetch_add(1, SeqCst);
+        self.world.crowd.unfinished.fetch_add(1, SeqCst);
         self.open.insert(spec.id, Open { spec: spec.clone(), future: None });
         let upload =
             work::uploads_of(&spec).map(|blob| Upload { blob, content: work::argument(blob.size) });
@@ -254,7 +245,7 @@ impl Program {
 
     fn remove(&mut self, task: TaskId) -> Option<Open> {
         let open = self.open.remove(&task)?;
-        self.crowd.unfinished.fetch_sub(1, SeqCst);
+        self.world.crowd.unfinished.fetch_sub(1, SeqCst);
         Some(open)
     }
 
