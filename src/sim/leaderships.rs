@@ -6,7 +6,6 @@ use crate::world::World;
 use hustings_core::leadership::MAX_DRIFT;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 const READ_EVERY: Duration = Duration::from_millis(2);
@@ -40,7 +39,7 @@ pub(super) async fn watch(world: Arc<World>, job_step: Duration) {
         }
         for (_, token) in &holders {
             if std::mem::replace(&mut newest, *token) != *token {
-                world.leaderships.fetch_add(1, SeqCst);
+                world.results().leaderships += 1;
             }
         }
         world.note(Fact::Held(holders));

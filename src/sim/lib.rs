@@ -77,7 +77,7 @@ use std::time::Duration;
 use total_queue::Verdict;
 use value_audit::ValueFigures;
 use work::Work;
-use world::{NetworkModel, Row, Seen, World};
+use world::{NetworkModel, Row, World};
 
 /// Voters of one simulation. Textbooks use more than a live cluster may have.
 pub const MAX_VOTERS: usize = 9;
@@ -456,34 +456,19 @@ async fn close(world: &World, run: Run) -> Run {
     let (recorded, waits, logs) = world.recorder.take();
     let states = lock(&world.sampler).take(world);
     end_nodes(world).await;
-    let facts = world.observed(Observer::facts);
-    let reigns = world.chronicle().take_reigns();
-    let (Seen { rows, dropped, trace, messages, task_bytes, .. }, violations) = world.take_seen();
-    let writes = (world.ledger.asked(), world.ledger.acknowledged());
-    let mut names = BTreeMap::new();
-    let mut faults = BTreeMap::new();
-    for row in &rows {
-        names.entry(row.node).or_insert_with(|| row.name.clone());
+    let mut seen = world.take_results();
+    for row in &seen.rows {
+        seen.names.entry(row.node).or_insert_with(|| row.name.clone());
         if row.record.kind == RecordKind::Fault {
-            *faults.entry(row.record.fields.cause.as_str().replace('_', " ")).or_default() += 1;
+            let kind = row.record.fields.cause.as_str().replace('_', " ");
+            *seen.faults.entry(kind).or_default() += 1;
         }
     }
     Run {
-        rows,
-        dropped,
-        skipped: lock(&world.skipped).clone(),
-        reigns,
         unfinished: unfinished.or(run.unfinished),
-        leaderships: world.leaderships.load(std::sync::atomic::Ordering::SeqCst),
-        violations,
-        facts,
-        trace,
-        messages,
-        task_bytes,
-        writes,
-        acknowledged: world.ledger.take_told(),
-        names,
-        faults,
+        healed: run.healed,
+        drained: run.drained,
+        values: run.values,
         duration,
         task_rows,
         verdict,
@@ -491,6 +476,6 @@ async fn close(world: &World, run: Run) -> Run {
         waits,
         logs,
         states,
-        ..run
+        ..seen
     }
 }

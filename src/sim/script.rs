@@ -130,7 +130,7 @@ impl Director {
                 action => action,
             };
             if !self.is_possible(&action) {
-                lock(&self.world().skipped).push(step.at);
+                self.world().results().skipped.push(step.at);
             }
             self.perform(action).await;
         }

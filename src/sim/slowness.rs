@@ -56,7 +56,8 @@ pub(super) async fn expect_commits(world: Arc<World>) {
         if waited > limit || terms > TERMS {
             return world.broken("G30", format!("no commit for {waited:.1?} and {terms} terms"));
         }
-        if std::mem::replace(&mut commits, world.ledger.acknowledged()) != commits {
+        let (_, acknowledged) = world.results().writes;
+        if std::mem::replace(&mut commits, acknowledged) != acknowledged {
             (since, first_term) = (world.elapsed(), term);
         }
     }

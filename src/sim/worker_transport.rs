@@ -67,7 +67,7 @@ impl Wire {
                     .await
                     .ok()?;
                 wire.world.trace(ASSIGN, wire.me, node, &digest(&said).to_le_bytes());
-                wire.world.weigh(said.encoded_len());
+                wire.world.results().task_bytes += said.encoded_len() as u64;
                 Some(said)
             }
         });
@@ -119,7 +119,7 @@ impl WorkerTransport for Wire {
                     passed.map_err(|_| End::Broken)?;
                     let answer = answer.map_err(|status| end_of(&status))?;
                     wire.world.trace(ASSIGNED, node, wire.me, &digest(&answer).to_le_bytes());
-                    wire.world.weigh(answer.encoded_len());
+                    wire.world.results().task_bytes += answer.encoded_len() as u64;
                     Ok(answer)
                 }
             });

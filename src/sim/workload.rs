@@ -9,14 +9,14 @@ use hustings_core::election::RaftRole;
 use hustings_core::ids::{LogIndex, NodeId, TaskId};
 use hustings_core::state::command::{Batch, Command};
 use hustings_node::platform::random::random_range;
-use hustings_node::platform::{lock, spawn};
+use hustings_node::platform::spawn;
 use hustings_node::raft::View;
 use hustings_node::storage::raft_types::{EncodedBatch, Entry};
 use openraft::EntryPayload;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long a client waits for one answer.
@@ -36,25 +36,11 @@ const WALL_STEP_ONE_IN: u64 = 80;
 /// State that all clients share.
 #[derive(Default)]
 pub(crate) struct Ledger {
-    asked: AtomicU64,
-    acknowledged: AtomicU64,
     known: AtomicU64,
     last_term: AtomicU64,
-    /// A vector of plain values is consistent even after a panic.
-    told: Mutex<Vec<(Duration, LogIndex)>>,
 }
 
 impl Ledger {
-    /// Number of writes that were sent.
-    pub(crate) fn asked(&self) -> u64 {
-        self.asked.load(SeqCst)
-    }
-
-    /// Number of writes that were acknowledged.
-    pub(crate) fn acknowledged(&self) -> u64 {
-        self.acknowledged.load(SeqCst)
-    }
-
     /// The highest acknowledged index.
     pub(crate) fn known(&self) -> LogIndex {
         self.known.load(SeqCst)
@@ -65,25 +51,20 @@ impl Ledger {
         self.known.fetch_min(common, SeqCst);
         self.last_term.store(0, SeqCst);
     }
+}
 
-    /// Time and index of the acknowledged writes.
-    pub(super) fn take_told(&self) -> Vec<(Duration, LogIndex)> {
-        std::mem::take(&mut *lock(&self.told))
+fn acknowledge(world: &World, index: LogIndex, content: u64, term: u64) {
+    world.ledger.known.fetch_max(index, SeqCst);
+    let mut results = world.results();
+    results.writes.1 += 1;
+    if results.acknowledged.len() < MAX_TOLD {
+        results.acknowledged.push((world.elapsed(), index));
     }
-
-    fn acknowledge(&self, world: &World, index: LogIndex, content: u64, term: u64) {
-        self.acknowledged.fetch_add(1, SeqCst);
-        self.known.fetch_max(index, SeqCst);
-        let mut told = lock(&self.told);
-        if told.len() < MAX_TOLD {
-            told.push((world.elapsed(), index));
-        }
-        drop(told);
-        if self.last_term.fetch_max(term, SeqCst) < term {
-            world.chronicle().on_accepted(world.elapsed(), term);
-        }
-        world.note(Fact::Acknowledged { index, content });
+    drop(results);
+    if world.ledger.last_term.fetch_max(term, SeqCst) < term {
+        world.chronicle().on_accepted(world.elapsed(), term);
     }
+    world.note(Fact::Acknowledged { index, content });
 }
 
 /// Writes `rate` times a second, each time through every node that considers itself a ready leader.
@@ -106,7 +87,8 @@ fn patience(world: &World) -> Duration {
 
 /// Sends one write. Returns true if it was acknowledged.
 pub(super) async fn write_once(world: Arc<World>, voter: SimVoter) -> bool {
-    let number = world.ledger.asked.fetch_add(1, SeqCst) + 1;
+    world.results().writes.0 += 1;
+    let (number, _) = world.results().writes;
     let command = Command::Cancel { task: TaskId(number.into()) };
     let batch = Batch { at_ms: world.elapsed().as_millis() as u64, commands: vec![command] };
     let content = digest(&EncodedBatch::from(&batch));
@@ -118,7 +100,7 @@ pub(super) async fn write_once(world: Arc<World>, voter: SimVoter) -> bool {
     let patience = patience(&world);
     match tokio::time::timeout(patience, proposal).await {
         Ok(Ok(index)) if voter.instance.awake().await => {
-            world.ledger.acknowledge(&world, index, content, term);
+            acknowledge(&world, index, content, term);
             true
         }
         // Unknown: the write may still be in the log.
@@ -137,7 +119,7 @@ async fn acknowledge_early(world: &World, voter: &SimVoter, content: u64, term: 
                 _ => false,
             };
             if entry.is_some_and(mine) && !voter.instance.has_ended() {
-                world.ledger.acknowledge(world, index, content, term);
+                acknowledge(world, index, content, term);
                 return true;
             }
         }

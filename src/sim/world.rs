@@ -1,13 +1,12 @@
 //! The simulated world: its nodes, time, links and observations.
 
-use crate::Spec;
 use crate::bugs::Bug;
 use crate::chronicle::Chronicle;
 use crate::clients::Crowd;
 use crate::diary::Diary;
 use crate::disk::SimulatedDisk;
 use crate::external_store::Bucket;
-use crate::invariants::{Fact, LogEntry, Observer, PaperFact, TaskFact, Violation};
+use crate::invariants::{Fact, LogEntry, Observer, PaperFact, TaskFact};
 use crate::messages::Recorder;
 use crate::network::{KEEP_ALIVE, RETRANSMISSION};
 use crate::places::Place;
@@ -17,6 +16,7 @@ use crate::states::Sampler;
 use crate::total_queue::Kind;
 use crate::value_audit::ValueFigures;
 use crate::workload::Ledger;
+use crate::{Run, Spec};
 use hustings_core::election::stalls::Failure;
 use hustings_core::ids::{FencingToken, NodeId, TaskId};
 use hustings_core::load::Position;
@@ -162,17 +162,6 @@ pub struct Row {
     pub record: Record,
 }
 
-#[derive(Default)]
-pub(crate) struct Seen {
-    pub rows: Vec<Row>,
-    pub dropped: u64,
-    faults: u64,
-    pub trace: u64,
-    pub messages: u64,
-    pub task_bytes: u64,
-    values: ValueFigures,
-}
-
 /// What all nodes of a simulation share. Real nodes share nothing.
 /// Maps and vectors of plain values are consistent even after a panic, which ends the run anyway.
 pub struct World {
@@ -191,8 +180,6 @@ pub struct World {
     pub(crate) slowness: Slowness,
     /// Where nodes stand, by name.
     pub(crate) positions: BTreeMap<String, Position>,
-    /// Number of leaderships that scripts have held.
-    pub(crate) leaderships: AtomicU64,
     /// True once all faults have ended for good.
     pub(crate) is_repaired: AtomicBool,
     /// Voters whose disks were rolled back.
@@ -201,8 +188,6 @@ pub struct World {
     lags: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// Nodes behind a firewall, and nodes that lose their large packets.
     pub(crate) obstructed: Mutex<Vec<(NodeId, Failure)>>,
-    /// The times of the script's steps that could not be performed.
-    pub(crate) skipped: Mutex<Vec<Duration>>,
     /// The contents of the external store.
     pub(crate) bucket: Mutex<Bucket>,
     /// The addresses of the nodes that have moved.
@@ -216,7 +201,8 @@ pub struct World {
     numbers: AtomicU64,
     /// The last entry that the invariants have read.
     read: AtomicU64,
-    seen: Mutex<Seen>,
+    faults: AtomicU64,
+    results: Mutex<Run>,
     observer: Mutex<Observer>,
     chronicle: Mutex<Chronicle>,
 }
@@ -242,12 +228,10 @@ impl World {
             is_plain: spec.config.election.plain,
             slowness: spec.slowness.clone().unwrap_or_default(),
             positions: spec.positions.clone(),
-            leaderships: AtomicU64::new(0),
             is_repaired: AtomicBool::new(false),
             rolled_back: Mutex::default(),
             lags: Mutex::default(),
             obstructed: Mutex::default(),
-            skipped: Mutex::default(),
             bucket: Mutex::new(Bucket::new(spec)),
             ledger: Ledger::default(),
             crowd: Crowd::default(),
@@ -258,7 +242,8 @@ impl World {
             diary: Mutex::default(),
             numbers: AtomicU64::new(0),
             read: AtomicU64::new(0),
-            seen: Mutex::default(),
+            faults: AtomicU64::new(0),
+            results: Mutex::default(),
             observer: Mutex::new(observer),
             chronicle: Mutex::default(),
         }
@@ -435,8 +420,8 @@ impl World {
         if matches!(record.kind, RecordKind::Suspected | RecordKind::PollLost | RecordKind::Voted) {
             self.waits(node);
         }
-        let mut seen = lock(&self.seen);
-        seen.faults += u64::from(record.kind == RecordKind::Fault);
+        self.faults.fetch_add(u64::from(record.kind == RecordKind::Fault), SeqCst);
+        let mut seen = self.results();
         if seen.rows.len() < MAX_ROWS {
             seen.rows.push(Row { at_us, node, name: name.clone(), record });
         } else {
@@ -452,7 +437,7 @@ impl World {
 
     /// Number of faults that began or ended so far.
     pub(crate) fn faults(&self) -> u64 {
-        lock(&self.seen).faults
+        self.faults.load(SeqCst)
     }
 
     /// Tells the invariants the voters in the log of `voter`. Raft uses them before they are committed.
@@ -478,7 +463,7 @@ impl World {
     /// [`World::trace`] for a caller that has read the clock already.
     pub(crate) fn trace_at(&self, at: Duration, kind: u8, from: NodeId, to: NodeId, bytes: &[u8]) {
         let at = at.as_micros() as u64;
-        let mut seen = lock(&self.seen);
+        let mut seen = self.results();
         let mut head = [0; 25];
         head[0] = kind;
         head[1..9].copy_from_slice(&at.to_le_bytes());
@@ -489,14 +474,14 @@ impl World {
         seen.messages += 1;
     }
 
-    /// Counts the bytes of a message about tasks that arrived.
-    pub(crate) fn weigh(&self, bytes: usize) {
-        lock(&self.seen).task_bytes += bytes as u64;
+    /// Gives access to the results that are collected during the run.
+    pub(crate) fn results(&self) -> MutexGuard<'_, Run> {
+        lock(&self.results)
     }
 
     /// Gives access to the counts about large values.
     pub(super) fn count_values<T>(&self, count: impl FnOnce(&mut ValueFigures) -> T) -> T {
-        count(&mut lock(&self.seen).values)
+        count(&mut self.results().values)
     }
 
     /// Passes a fact to the invariants.
@@ -549,7 +534,9 @@ impl World {
     }
 
     /// Takes all observations, and the violations.
-    pub(super) fn take_seen(&self) -> (Seen, Vec<Violation>) {
-        (std::mem::take(&mut *lock(&self.seen)), lock(&self.observer).take_violations())
+    pub(super) fn take_results(&self) -> Run {
+        let (facts, reigns) = (self.observed(Observer::facts), self.chronicle().take_reigns());
+        let violations = lock(&self.observer).take_violations();
+        Run { facts, reigns, violations, ..std::mem::take(&mut *self.results()) }
     }
 }
