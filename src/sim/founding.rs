@@ -49,10 +49,10 @@ impl FounderTransport for FounderWire<'_> {
         let words = self.voter.founding.lock().introduce(self.me.clone(), None);
         let wire = Wire::new(self.world.clone(), self.me.id, self.voter.instance.clone());
         let asking = async {
-            wire.pass(&voter.instance, self.me.id, them.id).await?;
+            wire.pass(&voter.instance, self.me.id, them.id, None).await?;
             voter.founding.on_called(&them, &words);
             let answer = voter.founding.lock().introduce(them.clone(), None);
-            wire.pass(&voter.instance, them.id, self.me.id).await?;
+            wire.pass(&voter.instance, them.id, self.me.id, None).await?;
             Ok::<_, Error>(answer)
         };
         // A real founder measures the exchange, with its late answers.

@@ -8,7 +8,6 @@
 use crate::bugs::{self, Bug};
 use crate::invariants::{Fact, PaperFact};
 use crate::messages::{Content, Fate, Slip, poll_word};
-use crate::places::Place;
 use crate::world::{Instance, World};
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
@@ -103,11 +102,6 @@ impl Wire {
         Wire { world, me, instance }
     }
 
-    /// The links of another node.
-    pub(super) fn reversed(&self, other: &Place) -> Wire {
-        Wire::new(self.world.clone(), other.member.id, other.instance.clone())
-    }
-
     /// Delivers one message between `from` and `towards`.
     pub(super) async fn carry(&self, to: &Instance, from: NodeId, towards: NodeId) -> Sent {
         let world = &self.world;
@@ -172,17 +166,8 @@ impl Wire {
     }
 
     /// Delivers a message on a stream: in order, possibly late. Fails if the stream ends.
+    /// Each attempt to send the message is recorded with its `content`, if it has one.
     pub(super) async fn pass(
-        &self,
-        to: &Instance,
-        from: NodeId,
-        towards: NodeId,
-    ) -> Result<(), Error> {
-        self.pass_recorded(to, from, towards, None).await
-    }
-
-    /// The same. Each attempt to send the message is recorded with its `content`.
-    pub(super) async fn pass_recorded(
         &self,
         to: &Instance,
         from: NodeId,
@@ -334,12 +319,12 @@ impl RaftTransport for Wire {
         async move {
             let (consensus, instance) = wire.receiver(&to)?;
             let broken = |error: Error| unreachable(&to, &error.to_string());
-            wire.pass_recorded(&instance, wire.me, to.node, Some(content)).await.map_err(broken)?;
+            wire.pass(&instance, wire.me, to.node, Some(content)).await.map_err(broken)?;
             wire.world.trace(SNAPSHOT, wire.me, to.node, &head.encode_to_vec());
             let vote = consensus.on_install_snapshot(head, pieces.map(Ok).boxed()).await;
             let vote = vote.map_err(|error| refused(&to, &error))?;
             let answer = Some(content.answer("received"));
-            wire.pass_recorded(&instance, to.node, wire.me, answer).await.map_err(broken)?;
+            wire.pass(&instance, to.node, wire.me, answer).await.map_err(broken)?;
             Ok(vote)
         }
         .boxed()
@@ -391,9 +376,9 @@ impl RaftTransport for Wire {
             }
             let (consensus, instance) = receiver?;
             let broken = |error: Error| unreachable(&to, &error.to_string());
-            wire.pass(&instance, wire.me, to.node).await.map_err(broken)?;
+            wire.pass(&instance, wire.me, to.node, None).await.map_err(broken)?;
             let delays = consensus.on_probe();
-            wire.pass(&instance, to.node, wire.me).await.map_err(broken)?;
+            wire.pass(&instance, to.node, wire.me, None).await.map_err(broken)?;
             let took = wire.world.elapsed() - begun + delays.disk;
             wire.world.note(Fact::Exchanged { node: wire.me, peer: to.node, is_vote: false, took });
             Ok(delays)
@@ -502,7 +487,7 @@ impl Wire {
                         wire.world.clock.sleep(KEEP_ALIVE).await;
                         return Err(Error::Consensus { problem: "no acknowledgement".to_owned() });
                     }
-                    wire.pass_recorded(&instance, wire.me, node, content).await?;
+                    wire.pass(&instance, wire.me, node, content).await?;
                     wire.world.trace(APPEND, wire.me, node, &request.encode_to_vec());
                     Ok(request)
                 }
@@ -542,7 +527,7 @@ impl Wire {
                 async move {
                     wire.world.waits(to.node);
                     let content = answer.as_ref().ok().map(|answer| append_answer(answer, term));
-                    let sent = wire.pass_recorded(&instance, to.node, wire.me, content).await;
+                    let sent = wire.pass(&instance, to.node, wire.me, content).await;
                     sent.map_err(|e| unreachable(&to, &e.to_string()))?;
                     let answer = answer.map_err(|e| refused(&to, &e))?;
                     let at = wire.world.elapsed();

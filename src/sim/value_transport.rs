@@ -34,10 +34,10 @@ impl Wire {
         let call = async move {
             let place = place.filter(|place| place.member.id == node)?;
             let instance = place.instance.clone();
-            wire.pass(&instance, wire.me, node).await.ok()?;
+            wire.pass(&instance, wire.me, node, None).await.ok()?;
             wire.world.trace(VALUE, wire.me, node, &[]);
             let answer = instance.clone().run(serve(place)).await?;
-            wire.pass(&instance, node, wire.me).await.ok().map(|()| answer)
+            wire.pass(&instance, node, wire.me, None).await.ok().map(|()| answer)
         };
         let answer = tokio::time::timeout(self.world.clock.stretch(PATIENCE), call);
         let broken = || Err(TransferError::Unavailable("no answer".to_owned()));

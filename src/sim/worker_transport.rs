@@ -63,9 +63,7 @@ impl Wire {
                 let (revoked, assigned) = (said.revoked.len(), said.assignments.len());
                 let both = ("revoke and assign", revoked.min(assigned));
                 let kinds = [both, ("revoke", revoked), ("assign", assigned)];
-                wire.pass_recorded(&instance, wire.me, node, content(&kinds, said.term))
-                    .await
-                    .ok()?;
+                wire.pass(&instance, wire.me, node, content(&kinds, said.term)).await.ok()?;
                 wire.world.trace(ASSIGN, wire.me, node, &digest(&said).to_le_bytes());
                 wire.world.results().task_bytes += said.encoded_len() as u64;
                 Some(said)
@@ -99,7 +97,8 @@ impl WorkerTransport for Wire {
             let hello = heard.next().await.ok_or(End::Broken)?;
             let (outbox, answers) = mpsc::unbounded_channel();
             let stream = wire.world.number();
-            let back = Arc::new(WayBack { wire: wire.clone(), thief: place.clone() });
+            let theirs = Wire::new(wire.world.clone(), place.member.id, place.instance.clone());
+            let back = Arc::new(WayBack { wire: theirs, leader: wire.me });
             let upstream = Upstream::new(&hello, stream, outbox, back);
             place.driver.tell(Input::UpstreamOpened(Box::new(upstream)));
             spawn(read(wire.clone(), place.clone(), stream, heard));
@@ -115,7 +114,7 @@ impl WorkerTransport for Wire {
                         ];
                         content(&kinds, answer.term)
                     });
-                    let passed = wire.pass_recorded(&instance, node, wire.me, recorded).await;
+                    let passed = wire.pass(&instance, node, wire.me, recorded).await;
                     passed.map_err(|_| End::Broken)?;
                     let answer = answer.map_err(|status| end_of(&status))?;
                     wire.world.trace(ASSIGNED, node, wire.me, &digest(&answer).to_le_bytes());
@@ -152,14 +151,15 @@ async fn read(wire: Wire, place: Place, stream: u64, mut heard: BoxStream<'stati
 
 /// Lets an idle node call the leader whose stream it has.
 struct WayBack {
+    /// The links of the idle node.
     wire: Wire,
-    thief: Place,
+    leader: NodeId,
 }
 
 impl LeaderTransport for WayBack {
     fn ask_for_work(&self, asked: WorkAsked) {
-        let back = self.wire.reversed(&self.thief);
-        let leader = self.wire.world.place_of(self.wire.me);
+        let back = self.wire.clone();
+        let leader = back.world.place_of(self.leader);
         spawn(async move {
             let Some(leader) = leader else { return };
             let slip = back.world.sends(Content::new("work request", 0), back.me, asked.leader);

@@ -114,12 +114,8 @@ impl Instance {
     }
 
     pub(crate) async fn over(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.has_ended() {
-                return;
-            }
-            changed.await;
+        while !self.has_ended() {
+            self.changed.notified().await;
         }
     }
 
