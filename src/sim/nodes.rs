@@ -183,7 +183,7 @@ impl Nodes {
         self.watch_log(name.clone(), voter.clone());
         let is_restarted = world.voter(name).is_some();
         world.insert_voter(name, voter.clone());
-        world.note(Fact::Started { node: id });
+        world.note(Fact::Disturbed);
         world.record(id, name, Record::new(RecordKind::NodeStarted));
         let place = self.work.as_ref().map(|work| {
             let (name, clock) = (name.clone(), voter.clock.clone());

@@ -210,11 +210,6 @@ fn draw((least, most): (Duration, Duration)) -> Duration {
 impl World {
     /// The world of a simulation, with its first voters.
     pub(crate) fn new(spec: &Spec) -> Self {
-        let mut observer =
-            Observer::new(&spec.config, (1..=spec.nodes as u64).map(NodeId).collect());
-        if spec.is_in_memory() {
-            observer.expect_recoveries(spec.has_true_clocks());
-        }
         World {
             clock: Clock::imagined(STRETCH),
             table: FaultTable::default(),
@@ -240,7 +235,7 @@ impl World {
             read: AtomicU64::new(0),
             faults: AtomicU64::new(0),
             results: Mutex::default(),
-            observer: Mutex::new(observer),
+            observer: Mutex::new(Observer::new(spec)),
             chronicle: Mutex::default(),
         }
     }

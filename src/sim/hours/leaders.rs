@@ -6,7 +6,7 @@ use crate::bugs::distort;
 use crate::driver::{id_of, machine_of};
 use crate::invariants::LogEntry;
 use hustings_core::MonotonicTime;
-use hustings_core::ids::Term;
+use hustings_core::ids::{NodeId, Term};
 use hustings_core::messages::{Change, Event};
 use hustings_core::state::command::Command;
 use hustings_core::testing::{Entry, Proposal};
@@ -182,37 +182,28 @@ impl HoursSim {
         }
         self.read_for_deploys(changes);
         self.read_rounds(changes);
-        let flaws = [self.sweeps.read(batch.at_ms, changes), self.services.read(changes)].concat();
         let state = self.cluster.state();
-        let of_state = [
-            self.sweeps.check_unread(state),
-            self.sweeps.check_held(state),
-            self.given_ids.read(changes, state),
-            super::joins::check(batch, changes, state),
-        ];
-        for (kind, problem) in flaws.into_iter().chain(of_state.into_iter().flatten()) {
-            self.find(kind, problem);
-        }
         let entry = LogEntry { index: *index, wall_ms: *wall_ms, batch, changes };
-        for (kind, problem) in self.schedules.read(&entry) {
-            self.find(kind, problem);
-        }
-        for problem in self.inputs.read(&entry) {
-            self.find(Broken::BeforeInputs, problem);
-        }
-        for problem in self.journals.read(&entry) {
-            self.find(Broken::AgainstJournal, problem);
-        }
-        let takes_all = |leader: &_| {
+        let takes_all = |leader: &NodeId| {
             let banned = self.cluster.node(*leader).engine.scheduler().banned_nodes();
-            self.cluster.state().members().contains_key(leader)
-                && banned.keys().all(|(_, node)| node != leader)
+            state.members().contains_key(leader) && banned.keys().all(|(_, node)| node != leader)
         };
-        for problem in self.retries.read(&entry, self.cluster.leader().filter(takes_all)) {
-            self.find(Broken::AgainstRule, problem);
-        }
-        for problem in self.limits.read(&entry).into_iter().chain(self.time_left.read(&entry)) {
-            self.find(Broken::OverLimit, problem);
+        let leader = self.cluster.leader().filter(takes_all);
+        let of_kind = |kind: Broken, all: Vec<String>| all.into_iter().map(move |it| (kind, it));
+        let mut flaws = self.sweeps.read(batch.at_ms, changes);
+        flaws.extend(self.services.read(changes));
+        flaws.extend(self.sweeps.check_unread(state));
+        flaws.extend(self.sweeps.check_held(state));
+        flaws.extend(self.given_ids.read(changes, state));
+        flaws.extend(super::joins::check(batch, changes, state));
+        flaws.extend(self.schedules.read(&entry));
+        flaws.extend(of_kind(Broken::BeforeInputs, self.inputs.read(&entry)));
+        flaws.extend(of_kind(Broken::AgainstJournal, self.journals.read(&entry)));
+        flaws.extend(of_kind(Broken::AgainstRule, self.retries.read(&entry, leader)));
+        flaws.extend(of_kind(Broken::OverLimit, self.limits.read(&entry)));
+        flaws.extend(of_kind(Broken::OverLimit, self.time_left.read(&entry)));
+        for (kind, problem) in flaws {
+            self.find(kind, problem);
         }
     }
 }

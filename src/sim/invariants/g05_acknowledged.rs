@@ -13,25 +13,21 @@ pub(crate) struct Acknowledged {
 
 impl Promise for Acknowledged {
     fn look(&mut self, _: Duration, fact: &Fact) -> Option<String> {
-        let (index, pair) = match *fact {
+        let index = match *fact {
             Fact::Acknowledged { index, content } => {
                 let told = *self.told.entry(index).or_insert(content);
                 if told != content {
                     return Some(format!("two writes were acknowledged at {index}"));
                 }
-                (index, (Some(content), self.applied.get(&index).copied()))
+                index
             }
             Fact::Applied { index, entry: (_, content), .. } => {
                 self.applied.insert(index, content);
-                (index, (self.told.get(&index).copied(), Some(content)))
+                index
             }
             _ => return None,
         };
-        match pair {
-            (Some(told), Some(applied)) if told != applied => {
-                Some(format!("the write acknowledged at {index} is lost: another entry is there"))
-            }
-            _ => None,
-        }
+        (self.told.get(&index)? != self.applied.get(&index)?)
+            .then(|| format!("the write acknowledged at {index} is lost: another entry is there"))
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Calm {
 impl Promise for Calm {
     fn look(&mut self, at: Duration, fact: &Fact) -> Option<String> {
         match *fact {
-            Fact::Disturbed | Fact::Started { .. } => self.excused = at,
+            Fact::Disturbed => self.excused = at,
             Fact::Led { term, .. } => {
                 self.highest = self.highest.max(term);
                 self.excused = at;

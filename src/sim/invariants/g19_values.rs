@@ -81,16 +81,11 @@ impl Promise for Values {
     }
 
     fn read(&mut self, entry: &LogEntry<'_>) -> Option<String> {
-        entry.changes.iter().find_map(|change| match change {
-            Change::Finished { finished, .. } => match &finished.outcome {
-                Outcome::Failure(failure)
-                    if failure.type_name == "TaskLostError" && !self.may_lack =>
-                {
-                    Some(format!("{} fails: {}", finished.task, failure.message))
-                }
-                _ => None,
-            },
-            _ => None,
+        entry.changes.iter().find_map(|change| {
+            let Change::Finished { finished, .. } = change else { return None };
+            let Outcome::Failure(failure) = &finished.outcome else { return None };
+            let is_wrong = failure.type_name == "TaskLostError" && !self.may_lack;
+            is_wrong.then(|| format!("{} fails: {}", finished.task, failure.message))
         })
     }
 }

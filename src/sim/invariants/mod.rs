@@ -29,6 +29,7 @@ pub(crate) use g19_values::ValueFact;
 pub(crate) use g21_paper::PaperFact;
 pub(crate) use task_facts::TaskFact;
 
+use crate::Spec;
 use crate::recovery::Cut;
 use hustings_core::config::Config;
 use hustings_core::ids::{LogIndex, NodeId, TaskId, Term};
@@ -95,8 +96,6 @@ pub enum Fact {
         /// The last index that the read includes.
         seen: LogIndex,
     },
-    /// `node` started, possibly without its old data.
-    Started { node: NodeId },
     /// An observation of an election in plain Raft.
     Paper(PaperFact),
     /// The nodes that hold a leadership at this moment, with their tokens.
@@ -105,7 +104,7 @@ pub enum Fact {
     Task(TaskFact),
     /// An observation of large values.
     Value(ValueFact),
-    /// A fault began or ended. Elections are excused until the cluster has settled.
+    /// A fault began or ended, or a voter started. Elections are excused until the cluster has settled.
     Disturbed,
     /// One leader has been there for a while, so nothing should be overdue. Both clocks are in milliseconds since 1970.
     Steady { log_ms: u64, wall_ms: u64 },
@@ -182,14 +181,20 @@ pub(crate) struct Observer {
     config: Config,
     /// `None` if the cluster is never recovered.
     replay: Option<Replay>,
+    /// Only with true clocks do tokens grow across a recovery.
     has_true_clocks: bool,
 }
 
 impl Observer {
-    /// `voters` is the first group.
-    pub(crate) fn new(config: &Config, voters: BTreeSet<NodeId>) -> Self {
-        let mut observer = Observer { config: config.clone(), ..Observer::default() };
-        observer.begin(voters, false);
+    /// Keeps what [`Observer::rewind`] needs if the cluster may be recovered.
+    pub(crate) fn new(spec: &Spec) -> Self {
+        let mut observer = Observer {
+            config: spec.config.clone(),
+            replay: spec.is_in_memory().then(Replay::default),
+            has_true_clocks: spec.has_true_clocks(),
+            ..Observer::default()
+        };
+        observer.begin((1..=spec.nodes as u64).map(NodeId).collect(), false);
         observer
     }
 
@@ -220,11 +225,6 @@ impl Observer {
         if config.election.plain {
             self.promises.push(("G21", Box::new(g21_paper::Paper::new(&config.election))));
         }
-    }
-
-    /// Keeps what [`Observer::rewind`] needs. Only with true clocks do tokens grow across a recovery.
-    pub(crate) fn expect_recoveries(&mut self, has_true_clocks: bool) {
-        (self.replay, self.has_true_clocks) = (Some(Replay::default()), has_true_clocks);
     }
 
     /// A recovery has cut the history off. From here on, the promises hold for what the continued log has. Returns the
