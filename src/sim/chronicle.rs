@@ -47,7 +47,7 @@ pub struct LeadershipPeriod {
 struct Loss {
     at: Duration,
     best: Option<NodeId>,
-    planned: bool,
+    cause: Cause,
 }
 
 /// Collects the periods of leadership during a run.
@@ -66,7 +66,7 @@ impl Chronicle {
             RecordKind::BecameLeader => self.on_leader(world, node, record.term),
             RecordKind::HandoverStarted => {
                 let at = world.elapsed();
-                self.loss = Some(Loss { at, best: Some(record.subject), planned: true });
+                self.loss = Some(Loss { at, best: Some(record.subject), cause: Cause::Handover });
             }
             RecordKind::SteppedDown
                 if self.reigns.last().is_some_and(|r| r.term == record.term) =>
@@ -102,8 +102,7 @@ impl Chronicle {
         match (self.reigns.last(), self.loss) {
             (None, _) => Some((Cause::Founding, Duration::ZERO)),
             (Some(reign), _) if still_leads(world, reign) => None,
-            (_, Some(Loss { at, planned: true, .. })) => Some((Cause::Handover, at)),
-            (_, Some(Loss { at, planned: false, .. })) => Some((Cause::Failover, at)),
+            (_, Some(loss)) => Some((loss.cause, loss.at)),
             (_, None) => Some((Cause::Needless, self.stepped_down.unwrap_or(world.elapsed()))),
         }
     }
@@ -118,8 +117,7 @@ impl Chronicle {
         self.stepped_down = None;
         let cause = match (before, loss) {
             (None, _) => Cause::Founding,
-            (Some(_), Some(Loss { planned: true, .. })) => Cause::Handover,
-            (Some(_), Some(Loss { planned: false, .. })) => Cause::Failover,
+            (Some(_), Some(loss)) => loss.cause,
             (Some(_), None) => Cause::Needless,
         };
         let terms = term - before.map_or(0, |reign| reign.term);
@@ -139,10 +137,10 @@ impl Chronicle {
     fn on_fault(&mut self, world: &World) {
         let Some(reign) = self.reigns.last() else { return };
         if still_leads(world, reign) {
-            self.loss = self.loss.filter(|loss| loss.planned);
-        } else if self.loss.is_none_or(|loss| loss.planned) {
+            self.loss = self.loss.filter(|loss| loss.cause == Cause::Handover);
+        } else if self.loss.is_none_or(|loss| loss.cause == Cause::Handover) {
             let best = best_survivor(world, reign.leader);
-            self.loss = Some(Loss { at: world.elapsed(), best, planned: false });
+            self.loss = Some(Loss { at: world.elapsed(), best, cause: Cause::Failover });
         }
     }
 }

@@ -266,10 +266,7 @@ pub fn word(outcome: &Outcome) -> String {
             format!("value:{token}")
         }
         Outcome::Value(value) => {
-            let mut word = String::with_capacity(32);
-            word.push_str("value:");
-            word.push_str(str::from_utf8(&value.body).unwrap_or("not text"));
-            word
+            format!("value:{}", str::from_utf8(&value.body).unwrap_or("not text"))
         }
         Outcome::Failure(failure) if failure.traceback.starts_with(BECAUSE) => {
             format!("input failed:{}", failure.message)

@@ -274,9 +274,8 @@ impl SchedulerSim<'_> {
 
     fn on_outcomes(&mut self, outcomes: &[Arc<Finished>]) {
         for finished in outcomes {
-            let word = crate::work::word(&finished.outcome);
             if self.spec.detail {
-                let at = self.cluster.elapsed();
+                let (at, word) = (self.cluster.elapsed(), crate::work::word(&finished.outcome));
                 self.diary.outcome(at, finished.task, &self.name_for(finished.task), true, &word);
             }
             if !matches!(finished.outcome, Outcome::Value(_)) {

@@ -23,10 +23,8 @@ pub(super) struct Tally {
 impl Tally {
     /// Starts the measurement. Everything before it was preparation.
     pub(super) fn begin(&mut self, calls: Calls) {
-        let (waiting, mut before) = (self.waiting, calls);
-        let calls = std::mem::take(&mut self.calls);
-        before.add(&calls);
-        *self = Tally { waiting, calls, before, ..Tally::default() };
+        (self.before, self.figures) = (calls, Figures::default());
+        self.wide_waits.clear();
     }
 }
 
@@ -38,13 +36,6 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn add(&mut self, other: &Calls) {
-        self.asked += other.asked;
-        for (why, count) in &other.refused {
-            *self.refused.entry(why).or_default() += count;
-        }
-    }
-
     fn without(mut self, other: &Calls) -> Calls {
         self.asked -= other.asked.min(self.asked);
         for (why, count) in &mut self.refused {
@@ -137,9 +128,7 @@ pub struct Figures {
 pub(super) fn of(sim: &SchedulerSim<'_>, spells: &[Duration]) -> Figures {
     let (spec, client, tally) = (sim.spec, &sim.client, &sim.tally);
     let (last, stays) = client.stays(None);
-    let mut calls = sim.calls();
-    calls.add(&tally.calls);
-    let Calls { asked, refused } = calls.without(&tally.before);
+    let Calls { asked, refused } = sim.calls().without(&tally.before);
     let makespan = last.filter(|_| client.is_done()).map(|last| last.since(client.began()));
     let last_start = spec.workloads().map(|workload| workload.start).max().unwrap_or_default();
     let shares = sim.usage.shares(client.began().after(last_start));

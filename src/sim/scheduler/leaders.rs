@@ -17,10 +17,15 @@ impl SchedulerSim<'_> {
         }
     }
 
-    /// Results of the requests for work since this leader started.
+    /// Results of the requests for work to all leaders so far.
     pub(super) fn calls(&self) -> Calls {
         let steals = self.cluster.machine(self.leader).engine.scheduler().steals();
-        Calls { asked: steals.asked(), refused: steals.refused().collect() }
+        let mut calls = self.tally.calls.clone();
+        calls.asked += steals.asked();
+        for (why, count) in steals.refused() {
+            *calls.refused.entry(why).or_default() += count;
+        }
+        calls
     }
 
     pub(super) fn on_proposed(&mut self) {
@@ -76,8 +81,7 @@ impl SchedulerSim<'_> {
 
     /// The leader dies, but its machine continues. Uncommitted entries are lost, and the streams end.
     pub(super) fn depose(&mut self) {
-        let calls = self.calls();
-        self.tally.calls.add(&calls);
+        self.tally.calls = self.calls();
         self.cluster.step_down(id_of(self.leader));
         self.cluster.fail_proposals(id_of(self.leader));
         self.react(self.leader);
