@@ -19,7 +19,6 @@ use hustings_core::error::{Error, Result};
 use hustings_core::ids::{NodeId, TaskId};
 use hustings_core::load::Position;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use hustings_core::client::Backoff;
 use hustings_core::error::{Error, Result};
 use hustings_core::ids::{SessionId, TaskId};
 use rand::rngs::{StdRng, SysRng};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 
 /// Seeded by the operating system.
@@ -23,7 +23,7 @@ impl Identity {
 
     /// A session id, never 0.
     pub(crate) fn session_id(&mut self) -> SessionId {
-        SessionId(self.bits() | 1)
+        SessionId(self.random.random::<u128>() | 1)
     }
 
     /// A UUIDv7 whose 12 sub-millisecond bits keep the ids of one client in order (RFC 9562, section 6.2, method 3).
@@ -31,17 +31,13 @@ impl Identity {
         let now = Clock::wall_us();
         let millis = u128::from(now / 1_000) & 0xffff_ffff_ffff;
         let fraction = u128::from((now % 1_000) * 4_096 / 1_000);
-        let random = self.bits() & ((1 << 62) - 1);
+        let random = self.random.random::<u128>() & ((1 << 62) - 1);
         TaskId(millis << 80 | 0x7 << 76 | fraction << 64 | 0b10 << 62 | random)
-    }
-
-    fn bits(&mut self) -> u128 {
-        u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64())
     }
 
     /// The next pause of `backoff`, with jitter.
     pub(crate) fn pause(&mut self, backoff: &mut Backoff) -> Duration {
-        backoff.jittered(self.random.next_u64())
+        backoff.jittered(self.random.random())
     }
 }
 

@@ -62,7 +62,7 @@ use crate::net::dialling::Dialler;
 use crate::platform::sockets::BlockingStream;
 use crate::platform::watch::{Sender, channel};
 use crate::platform::{lock, spawn};
-use crate::proto::{Record, StatusResponse};
+use crate::proto::StatusResponse;
 use crate::tls::Tls;
 use driver::State;
 use futures::future::BoxFuture;
@@ -475,24 +475,6 @@ impl Client {
     /// All addresses that this client knows.
     pub fn addresses(&self) -> Vec<String> {
         self.shared.peers.candidates()
-    }
-
-    /// Waits until the history of each member that answers has arrived, but not long.
-    pub async fn await_records(&self) {
-        if self.shared.options.watch {
-            watch::await_first(&self.shared).await;
-        }
-    }
-
-    /// Adds the row of a fault that this script has injected to its records, and to the histories of `witnesses`.
-    pub fn note_fault(&self, row: Record, witnesses: &[String]) {
-        watch::note_fault(&self.shared, row, witnesses);
-    }
-
-    /// At most `limit` records of all nodes, in the order of their arrival, from position `after` on; and the next
-    /// position.
-    pub fn records(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {
-        lock(&self.shared.records).after(after, limit)
     }
 
     /// Like [`Client::close`], but unfinished tasks count as cancelled because the cluster ends too.

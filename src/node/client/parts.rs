@@ -63,7 +63,6 @@ impl Drop for SharedPart {
 impl Client {
     /// Uploads a part to a majority of the voters.
     pub async fn share(&self, upload: Upload) -> Result<Arc<SharedPart>> {
-        self.check_open()?;
         self.put_blob(&upload, Purpose::Argument, CACHED).await?;
         *lock(&self.shared.parts.uses).entry(upload.blob).or_default() += 1;
         Ok(Arc::new(SharedPart {

@@ -2,12 +2,11 @@
 
 use super::Shared;
 use super::found::{Found, Respondent, leader_in, leads, names_leader, own_id, quorum_of};
-use super::refused::NOT_ADMITTED;
+use super::refused::why_not_admitted;
 use crate::clock::Clock;
 use crate::net::describe;
 use crate::net::dialling::{self, Dialler};
 use crate::net::leader_changes::LeaderChanges;
-use crate::net::socket::distrust_in;
 use crate::net::value_transport::Transfer;
 use crate::platform::lock;
 use crate::proto::client_service_client::ClientServiceClient;
@@ -114,17 +113,10 @@ impl Peers {
 
     /// Remembers a node that refuses this client.
     fn heed(&self, address: &str, status: &tonic::Status) {
-        let text = describe(status);
-        let why = match status.code() {
-            tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => {
-                Some(text.strip_prefix(NOT_ADMITTED).unwrap_or(&text))
-            }
-            _ => distrust_in(&text),
-        };
-        let Some(why) = why else { return };
+        let Some(why) = why_not_admitted(status) else { return };
         let mut refusals = lock(&self.refusals);
         if refusals.len() < 2 * MAX_MEMBERS || refusals.contains_key(address) {
-            refusals.insert(address.to_owned(), why.to_owned());
+            refusals.insert(address.to_owned(), why);
         }
         drop(refusals);
         self.refused.notify_one();
@@ -413,12 +405,10 @@ impl Peers {
             match next {
                 Some((address, Ok(status))) => {
                     let respondent = Respondent { address, status };
-                    match pick(&respondent) {
-                        Some(picked) => {
-                            return (Some(picked), found, silent.join("; "));
-                        }
-                        None => found.push(respondent),
+                    if let Some(picked) = pick(&respondent) {
+                        return (Some(picked), found, silent.join("; "));
                     }
+                    found.push(respondent);
                 }
                 Some((address, Err(problem))) => silent.push(format!("{address}: {problem}")),
                 None => break,

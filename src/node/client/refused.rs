@@ -80,6 +80,17 @@ pub(super) fn no_quorum(detail: &str) -> Error {
     Error::NoQuorum { detail: detail.trim_end_matches("; ").into() }
 }
 
+/// The reason, if the node refuses this client or this client does not trust the node.
+pub(super) fn why_not_admitted(status: &tonic::Status) -> Option<String> {
+    let text = describe(status);
+    match status.code() {
+        tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => {
+            Some(text.strip_prefix(NOT_ADMITTED).unwrap_or(&text).to_owned())
+        }
+        _ => distrust_in(&text).map(str::to_owned),
+    }
+}
+
 pub(super) fn from_status(what: &str, address: &str, status: &tonic::Status) -> Error {
     use tonic::Code;
     let problem = describe(status);
@@ -88,11 +99,7 @@ pub(super) fn from_status(what: &str, address: &str, status: &tonic::Status) -> 
             Error::config(what, problem)
         }
         Code::DeadlineExceeded => Error::WaitTimeout { what: what.into(), waited: STATUS_TIMEOUT },
-        Code::PermissionDenied | Code::Unauthenticated => {
-            let problem = problem.strip_prefix(NOT_ADMITTED).unwrap_or(&problem);
-            Error::Auth { problem: format!("{address}: {problem}") }
-        }
-        _ => match distrust_in(&problem) {
+        _ => match why_not_admitted(status) {
             Some(why) => Error::Auth { problem: format!("{address}: {why}") },
             None => no_quorum(&format!("{address}: {:?}: {problem}", status.code())),
         },

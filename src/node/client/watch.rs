@@ -4,8 +4,8 @@
 //! Most clients never read the history. Until one does, it follows only the voters and a few other members, and in a
 //! larger cluster leaves out the loads. So its cost does not grow with the members.
 
-use super::Shared;
 use super::peers::STATUS_TIMEOUT;
+use super::{Client, Shared};
 use crate::log::names;
 use crate::log::retention::{Outline, Retention, Row};
 use crate::platform::{lock, spawn};
@@ -115,54 +115,67 @@ impl Records {
     }
 }
 
-/// Waits until each member has sent its history, or does not answer. Without this, a script that looks at once would
-/// miss some nodes.
-pub(super) async fn await_first(shared: &Shared) {
-    if !*shared.is_history_wanted.value() {
-        if leaves_out_loads(shared) {
-            shared.histories_read.modify(|read| {
-                read.clear();
-                true
+impl Client {
+    /// Waits until each member has sent its history, or does not answer, but not long. Without this, a script that
+    /// looks at once would miss some nodes.
+    pub async fn await_records(&self) {
+        let shared = &self.shared;
+        if !shared.options.watch {
+            return;
+        }
+        if !*shared.is_history_wanted.value() {
+            if leaves_out_loads(shared) {
+                shared.histories_read.modify(|read| {
+                    read.clear();
+                    true
+                });
+            }
+            shared.is_history_wanted.modify(|is_wanted| !std::mem::replace(is_wanted, true));
+        }
+        let mut read = shared.histories_read.receiver();
+        let candidates = shared.peers.candidates();
+        let all_read = async {
+            loop {
+                let is_complete = candidates.iter().all(|address| read.value().contains(address));
+                if is_complete || !read.wait().await {
+                    return;
+                }
+            }
+        };
+        let stalled = async {
+            loop {
+                let before = lock(&shared.records).earlier_messages;
+                tokio::time::sleep(FIRST_RECORDS).await;
+                if lock(&shared.records).earlier_messages == before {
+                    return;
+                }
+            }
+        };
+        tokio::select! { biased;
+            () = all_read => {}
+            _ = tokio::time::timeout(ALL_RECORDS, stalled) => {}
+        }
+    }
+
+    /// Keeps the row of a fault that this script has injected, and sends it to `witnesses`, for other clients.
+    pub fn note_fault(&self, row: Record, witnesses: &[String]) {
+        let shared = &self.shared;
+        for mut grpc in witnesses.iter().filter_map(|address| shared.peers.grpc(address).ok()) {
+            let request = InjectFaultsRequest { records: vec![row.clone()], ..Default::default() };
+            spawn(async move {
+                // An election that the fault causes goes first.
+                tokio::time::sleep(PERIOD).await;
+                let _ = tokio::time::timeout(STATUS_TIMEOUT, grpc.inject_faults(request)).await;
             });
         }
-        shared.is_history_wanted.modify(|is_wanted| !std::mem::replace(is_wanted, true));
+        lock(&shared.records).add(row);
     }
-    let mut read = shared.histories_read.receiver();
-    let candidates = shared.peers.candidates();
-    let all_read = async {
-        loop {
-            let is_complete = candidates.iter().all(|address| read.value().contains(address));
-            if is_complete || !read.wait().await {
-                return;
-            }
-        }
-    };
-    let stalled = async {
-        loop {
-            let before = lock(&shared.records).earlier_messages;
-            tokio::time::sleep(FIRST_RECORDS).await;
-            if lock(&shared.records).earlier_messages == before {
-                return;
-            }
-        }
-    };
-    tokio::select! { biased;
-        () = all_read => {}
-        _ = tokio::time::timeout(ALL_RECORDS, stalled) => {}
-    }
-}
 
-/// Keeps the row of a fault that this script has injected, and sends it to `witnesses`, for other clients.
-pub(super) fn note_fault(shared: &Shared, row: Record, witnesses: &[String]) {
-    for mut grpc in witnesses.iter().filter_map(|address| shared.peers.grpc(address).ok()) {
-        let request = InjectFaultsRequest { records: vec![row.clone()], ..Default::default() };
-        spawn(async move {
-            // An election that the fault causes goes first.
-            tokio::time::sleep(PERIOD).await;
-            let _ = tokio::time::timeout(STATUS_TIMEOUT, grpc.inject_faults(request)).await;
-        });
+    /// At most `limit` records of all nodes, in the order of their arrival, from position `after` on; and the next
+    /// position.
+    pub fn records(&self, after: u64, limit: usize) -> (u64, Vec<Record>) {
+        lock(&self.shared.records).after(after, limit)
     }
-    lock(&shared.records).add(row);
 }
 
 fn leaves_out_loads(shared: &Shared) -> bool {
