@@ -1,7 +1,7 @@
 //! Serves `client.proto`: answers if this node leads, otherwise forwards the call to the leader.
 
 use super::client_streams::ClientStreams;
-use super::forward::{self, Forwarder, Route};
+use super::forward::{self, Forwarder, Way};
 use super::status::{self, StatusService};
 use super::{Answers, Reply, until_broken};
 use super::{backup, failed, journal, pausing, schedules, stream_service, unavailable};
@@ -16,8 +16,8 @@ use crate::platform::spawn;
 use crate::proto as pb;
 use crate::proto::client_service_client::ClientServiceClient;
 use crate::proto::client_service_server::ClientService;
-use crate::raft::Consensus;
 use crate::raft::planned::REQUEST_TIMEOUT;
+use crate::raft::{Consensus, Replica};
 use crate::runner::Pool;
 use crate::runner::streams::Streams;
 use crate::shutdown::Shutdown;
@@ -51,7 +51,7 @@ macro_rules! on_leader {
         on_leader!($service.$method($request), forwarder.route)
     };
     ($service:ident.$method:ident($request:ident), $($route:ident).+) => {{
-        if let Route::Leader(way) = $service.$($route).+($request.metadata()).await? {
+        if let Some(way) = $service.$($route).+($request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.$method(request).await };
             return $service.forwarder.ask(way, $request.into_inner(), call).await;
         }
@@ -101,7 +101,7 @@ impl Client {
     }
 
     /// Routes the call of an admin. With TLS only voters forward it: the key of a worker must not be enough for it.
-    async fn route_admin(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+    async fn route_admin(&self, metadata: &MetadataMap) -> Result<Option<Way>, Status> {
         if let Caller::Known(them) = access::caller() {
             let voters = self.node.view.voters();
             if !voters.contains_key(&self.node.me.id) {
@@ -124,6 +124,11 @@ impl Client {
         let Some(consensus) = &self.node.consensus else { return Ok(()) };
         consensus.confirm().await.map_err(unavailable)
     }
+
+    async fn confirmed_state(&self) -> Result<Replica, Status> {
+        self.confirm().await?;
+        Ok(self.leading()?.state())
+    }
 }
 
 #[tonic::async_trait]
@@ -136,7 +141,7 @@ impl ClientService for Client {
     ) -> Reply<Answers<pb::SubmitResponse>> {
         self.streams.refuse_when_stopping()?;
         let permit = self.streams.take_session_permit()?;
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+        if let Some(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.submit(request).await };
             let requests = until_broken(request.into_inner());
             return self.forwarder.stream(way, requests, permit, call).await;
@@ -159,7 +164,7 @@ impl ClientService for Client {
         request: Request<Streaming<pb::OutcomesRequest>>,
     ) -> Reply<Answers<pb::OutcomesResponse>> {
         let permit = self.streams.take_permit()?;
-        if let Route::Leader(way) = self.forwarder.route(request.metadata()).await? {
+        if let Some(way) = self.forwarder.route(request.metadata()).await? {
             let call = |mut leader: Leader, request| async move { leader.outcomes(request).await };
             let requests = until_broken(request.into_inner());
             return self.forwarder.stream(way, requests, permit, call).await;
@@ -220,8 +225,7 @@ impl ClientService for Client {
 
     async fn requeue(&self, request: Request<pb::RequeueRequest>) -> Reply<pb::RequeueResponse> {
         let (from, request) = on_leader!(self.requeue(request));
-        let state = self.leading()?.state();
-        self.confirm().await?;
+        let state = self.confirmed_state().await?;
         let response = super::requeue::requeue(&state, &self.node.driver, request).await?;
         self.answer(from, response).await
     }
@@ -242,8 +246,7 @@ impl ClientService for Client {
             }
             after => Order::ById(after.map(|task| (task, request.after_finished))),
         };
-        self.confirm().await?;
-        let state = self.leading()?.state();
+        let state = self.confirmed_state().await?;
         let listed = match request.latest {
             true => listing::latest(&state, &self.node.driver, limit).await,
             false => {
@@ -260,8 +263,7 @@ impl ClientService for Client {
         request: Request<pb::ListFailedRequest>,
     ) -> Reply<pb::ListFailedResponse> {
         let (from, request) = on_leader!(self.list_failed(request));
-        self.confirm().await?;
-        let state = self.leading()?.state();
+        let state = self.confirmed_state().await?;
         let listed =
             failed::list(&state, &self.node.driver, &self.node.config.limits, request).await?;
         self.answer(from, listed).await
@@ -270,8 +272,7 @@ impl ClientService for Client {
     async fn retry(&self, request: Request<pb::RetryRequest>) -> Reply<pb::RetryResponse> {
         self.streams.refuse_when_stopping()?;
         let (from, request) = on_leader!(self.retry(request));
-        self.confirm().await?;
-        let state = self.leading()?.state();
+        let state = self.confirmed_state().await?;
         let retried = failed::retry(&state, &self.node.driver, request).await?;
         self.answer(from, retried).await
     }
@@ -376,8 +377,7 @@ impl ClientService for Client {
         request: Request<pb::PauseFunctionRequest>,
     ) -> Reply<pb::PauseFunctionResponse> {
         let (from, request) = on_leader!(self.pause_function(request), route_admin);
-        self.confirm().await?;
-        pausing::change(&self.leading()?.state(), &self.node.driver, request).await?;
+        pausing::change(&self.confirmed_state().await?, &self.node.driver, request).await?;
         self.answer(from, pb::PauseFunctionResponse {}).await
     }
 
@@ -471,8 +471,7 @@ impl ClientService for Client {
         request: Request<pb::HoldCallsRequest>,
     ) -> Reply<pb::HoldCallsResponse> {
         let (from, request) = on_leader!(self.hold_calls(request));
-        self.confirm().await?;
-        let state = self.leading()?.state();
+        let state = self.confirmed_state().await?;
         let functions = super::cache::hold(&state, &self.node.driver, &request).await?;
         self.answer(from, pb::HoldCallsResponse { functions }).await
     }
@@ -482,8 +481,7 @@ impl ClientService for Client {
         request: Request<pb::ClearCacheRequest>,
     ) -> Reply<pb::ClearCacheResponse> {
         let (from, request) = on_leader!(self.clear_cache(request));
-        self.confirm().await?;
-        let (state, name) = (self.leading()?.state(), request.function_name);
+        let (state, name) = (self.confirmed_state().await?, request.function_name);
         let entries = super::cache::clear(&state, &self.node.driver, name).await?;
         self.answer(from, pb::ClearCacheResponse { entries }).await
     }

@@ -154,7 +154,7 @@ fn failed_out(clock: LogClock, failed: &FailedTask, whole: bool) -> pb::FailedTa
         submitted_ms: clock.on_the_wall(done.story.submitted_ms),
         finished_ms: clock.on_the_wall(done.finished_ms),
         has_arguments: failed.has_arguments,
-        retried_as: failed.retried_as.map_or_else(Bytes::new, |id| wire::id_bytes(id.to_bytes())),
+        retried_as: failed.retried_as.write(),
         error: finished.outcome.error().unwrap_or_default(),
         is_handled: false,
         client: failed.spec.client_name().into_owned(),
@@ -187,7 +187,7 @@ pub(crate) async fn retry(
         )
     };
     let refused = |id: TaskId, why: &str| pb::Retried {
-        task_id: wire::id_bytes(id.to_bytes()),
+        task_id: id.write(),
         refused: why.to_owned(),
         ..Default::default()
     };
@@ -237,8 +237,7 @@ pub(crate) async fn retry(
 }
 
 fn retried_as(id: TaskId, task: TaskId, remarks: pb::Retried) -> pb::Retried {
-    let (task_id, new_id) = (wire::id_bytes(id.to_bytes()), wire::id_bytes(task.to_bytes()));
-    pb::Retried { task_id, new_id, ..remarks }
+    pb::Retried { task_id: id.write(), new_id: task.write(), ..remarks }
 }
 
 /// Submits tasks like a client. Returns for each the id of the accepted task, or the reason for the refusal.

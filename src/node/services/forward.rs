@@ -31,13 +31,6 @@ const CONNECT: Duration = Duration::from_millis(500);
 /// HTTP/2 window of one call on the shared connection, in bytes.
 const WINDOW: u32 = 2 << 20;
 
-/// The node that serves a call.
-pub(crate) enum Route {
-    /// This node, which leads.
-    Here,
-    Leader(Way),
-}
-
 /// A connection to the leader.
 #[derive(Clone)]
 pub(crate) struct Way {
@@ -59,27 +52,30 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Decides which node serves a call. Waits for a leader if there is none.
-    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
-        let Some(leader) = self.other_leader(metadata).await? else { return Ok(Route::Here) };
-        let channel = self.node.dialler.lazily(&self.endpoint(&leader)?);
-        Ok(Route::Leader(Way { node: leader.node, term: leader.term, channel }))
+    /// The way to the leader; `None` if this node leads and serves the call. Waits for a leader if there is none.
+    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Option<Way>, Status> {
+        let Some(leader) = self.other_leader(metadata).await? else { return Ok(None) };
+        let channel = self.node.dialler.lazily(&self.endpoint(&leader.address)?);
+        Ok(Some(Way { node: leader.node, term: leader.term, channel }))
     }
 
     /// Like [`Forwarder::route`], for short and frequent calls. They share one connection to each leader.
-    pub(crate) async fn route_frequent(&self, metadata: &MetadataMap) -> Result<Route, Status> {
-        let Some(leader) = self.other_leader(metadata).await? else { return Ok(Route::Here) };
+    pub(crate) async fn route_frequent(
+        &self,
+        metadata: &MetadataMap,
+    ) -> Result<Option<Way>, Status> {
+        let Some(leader) = self.other_leader(metadata).await? else { return Ok(None) };
         let mut kept = lock(&self.kept);
         if let Some((address, way)) = &*kept
             && (address, way.node, way.term) == (&leader.address, leader.node, leader.term)
         {
-            return Ok(Route::Leader(way.clone()));
+            return Ok(Some(way.clone()));
         }
         let channel =
-            self.node.dialler.between_nodes(tune(self.endpoint(&leader)?, WINDOW)).lazily();
+            self.node.dialler.between_nodes(tune(self.endpoint(&leader.address)?, WINDOW)).lazily();
         let way = Way { node: leader.node, term: leader.term, channel };
         *kept = Some((leader.address, way.clone()));
-        Ok(Route::Leader(way))
+        Ok(Some(way))
     }
 
     /// `None`: this node leads.
@@ -102,10 +98,9 @@ impl Forwarder {
         Ok((leader.node != self.node.me.id).then_some(leader))
     }
 
-    fn endpoint(&self, leader: &LeaderHint) -> Result<Endpoint, Status> {
-        let endpoint =
-            dialling::endpoint(&leader.address).map_err(|e| Status::internal(e.to_string()))?;
-        Ok(endpoint.connect_timeout(CONNECT + self.node.dialler.paths.way(&leader.address)))
+    fn endpoint(&self, address: &str) -> Result<Endpoint, Status> {
+        let endpoint = dialling::endpoint(address).map_err(|e| Status::internal(e.to_string()))?;
+        Ok(endpoint.connect_timeout(CONNECT + self.node.dialler.paths.way(address)))
     }
 
     /// Connects to the member with this client address. `None` if it is this node or no known member.
@@ -115,10 +110,8 @@ impl Forwarder {
         }
         let member =
             self.node.member_at(address).await.filter(|member| member.id != self.node.me.id)?;
-        let endpoint = dialling::endpoint(&member.address).ok()?;
-        let within = CONNECT + self.node.dialler.paths.way(&member.address);
-        let dialler = self.node.dialler.to_member(Some(&member.name));
-        let channel = dialler.lazily(&endpoint.connect_timeout(within));
+        let endpoint = self.endpoint(&member.address).ok()?;
+        let channel = self.node.dialler.to_member(Some(&member.name)).lazily(&endpoint);
         Some(Way { node: member.id, term: 0, channel })
     }
 

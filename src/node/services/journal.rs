@@ -17,7 +17,7 @@ use hustings_core::state::command::{Codec, Payload};
 use hustings_core::state::journal::{Journal, MAX_SIGNALS, MAX_STEPS};
 use hustings_core::state::journal_command::{Blame, Entry, EntryState, JournalChange, Key, Signal};
 use hustings_core::state::needs::check_word;
-use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY, id_bytes};
+use hustings_core::task::{MAX_TIME_MS, PICKLE_REMEDY};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -198,11 +198,10 @@ fn entry_out(
 ) -> pb::StepResult {
     let child = journal.and_then(|journal| journal.child(entry.key));
     let is_cleaning_up = child.is_some_and(|task| state.journals().is_cleaning_up(task));
-    let child = child.map(|task| id_bytes(task.to_bytes())).unwrap_or_default();
     let entry = entry.to_proto();
     pb::StepResult {
         until_ms: entry.until_ms.map(|ms| ms.saturating_sub(log_ms)),
-        child,
+        child: child.write(),
         is_cleaning_up,
         ..entry
     }
