@@ -490,8 +490,8 @@ class Node:
         """This node's own view; same shape as ``Client.status``. Does not block."""
     def tasks(self, state: str | None = None, limit: int | None = None) -> list[dict[str, Any]]:
         """Tasks as this node knows them; same shape as ``Client.tasks``. Does not block."""
-    def records(self, after_seq: int = 0) -> list[dict[str, Any]]:
-        """This node's records after ``after_seq``. Does not block."""
+    def records(self) -> list[dict[str, Any]]:
+        """This node's records. Does not block."""
     def notify_failure(self, descriptor: int) -> None:
         """Writes a zero byte to ``descriptor``, the writing end of a pipe, when the node ends by
         itself. The descriptor is duplicated. Does not block.

@@ -7,7 +7,6 @@ use hustings_core::error::Error;
 use pyo3::prelude::*;
 use pyo3_async_runtimes::TaskLocals;
 use pyo3_async_runtimes::generic::{self, ContextExt, Runtime};
-use std::future::Future;
 use std::pin::Pin;
 use tokio::task::{JoinError, JoinHandle};
 

@@ -301,7 +301,7 @@ impl Client {
     /// Uploads a part of `share_later` now, unless the cluster has it.
     fn put_part(&self, part: &Part) -> PyResult<()> {
         let part = part.part.clone();
-        self.own()?.client.ask(|client| async move { client.put_part(&part).await })
+        ask!(self.put_part(&part))
     }
 
     /// A future for a task that any client submitted earlier.
@@ -348,8 +348,7 @@ impl Client {
     ) -> PyResult<()> {
         let change = match (what, task_id) {
             (_, Some(id)) => {
-                let task_id = id_bytes(parse_id(id)?.to_bytes());
-                ScheduleChange::Run(RunSchedule { name, task_id })
+                ScheduleChange::Run(RunSchedule { name, task_id: parse_id(id)?.write() })
             }
             ("remove", None) => ScheduleChange::Remove(name),
             ("pause", None) => ScheduleChange::Pause(name),
@@ -477,11 +476,8 @@ impl Client {
         let (task, texts) =
             (parse_id(task_id)?, if pickles { Texts::Pickles } else { Texts::Values });
         if self.home.backend.is_inline() {
-            let request = DescribeRequest {
-                task_id: id_bytes(task.to_bytes()),
-                entries: steps,
-                ..Default::default()
-            };
+            let request =
+                DescribeRequest { task_id: task.write(), entries: steps, ..Default::default() };
             let found = describe(&self.home.backend.describe(request, timeout.0)?, None, texts);
             return Ok(found
                 .ok_or_else(|| raise(Error::TaskNotFound { task: task.to_string() }))?
@@ -790,10 +786,7 @@ impl Client {
     fn download_deferred(&self, py: Python<'_>, patience: Timeout) -> PyResult<()> {
         let home = self.own()?.clone();
         let Ok(process) = process(py) else { return Ok(()) };
-        process.block_on(py, async move {
-            home.client.download_deferred(patience.0).await;
-            Ok(())
-        })
+        process.block(py, async move { home.client.download_deferred(patience.0).await })
     }
 
     /// Closes the client. Unfinished tasks fail as stopped. With `cancel`, they count as cancelled, since the cluster

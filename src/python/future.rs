@@ -9,12 +9,13 @@ use super::pauses::{Awaited, begin_shared_wait, is_in_task};
 use super::records::{Dict, explanation_dict};
 use super::resolver::{self, Job};
 use super::runtime::{parse_timeout, process, wait_sliced};
+use hustings_core::Convert;
 use hustings_core::client::Future as _;
 use hustings_core::error::Error;
 use hustings_core::messages::Progress;
 use hustings_core::proto::DescribeRequest;
 use hustings_core::state::output;
-use hustings_core::task::{Marks, Outcome, id_bytes};
+use hustings_core::task::{Marks, Outcome};
 use hustings_node::client::messages::ExplainResponse;
 use hustings_node::client::words::{node_text, task_text};
 use hustings_node::client::{Handle, Phase, Settled};
@@ -123,10 +124,7 @@ impl Future {
         if !has_failed || self.home.backend.is_inline() {
             return Ok(());
         }
-        let request = DescribeRequest {
-            task_id: id_bytes(self.handle.task().to_bytes()),
-            ..Default::default()
-        };
+        let request = DescribeRequest { task_id: self.handle.task().write(), ..Default::default() };
         let told = self
             .home
             .client
@@ -807,15 +805,11 @@ impl Future {
     }
 
     fn __repr__(&self) -> String {
-        let state = self.handle.phase().into_str();
-        match self.handle.settled() {
-            Some(Settled::Outcome { attempts, node, .. }) if node.0 != 0 => {
-                let node = name_of(*node);
-                let tries = if *attempts == 1 { "attempt" } else { "attempts" };
-                format!("<Future {} {state} on {node}, {attempts} {tries}>", self.handle.task())
-            }
-            _ => format!("<Future {} {state}>", self.handle.task()),
-        }
+        let (task, state) = (self.handle.task(), self.handle.phase().into_str());
+        let Some(node) = self.node_name() else { return format!("<Future {task} {state}>") };
+        let attempts = self.attempt();
+        let tries = if attempts == 1 { "attempt" } else { "attempts" };
+        format!("<Future {task} {state} on {node}, {attempts} {tries}>")
     }
 }
 

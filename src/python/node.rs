@@ -410,11 +410,10 @@ impl Node {
         Ok(listed.tasks.iter().map(json::task).map(Json).collect())
     }
 
-    /// This node's records after `after_seq`.
-    #[pyo3(signature = (after_seq=0))]
-    fn records<'py>(&self, py: Python<'py>, after_seq: u64) -> PyResult<Vec<Dict<'py>>> {
+    /// This node's records.
+    fn records<'py>(&self, py: Python<'py>) -> PyResult<Vec<Dict<'py>>> {
         let node = self.running()?;
-        let mut rows = node.records_after(after_seq);
+        let mut rows = node.records_after(0);
         while let Some(last) = rows.last()
             && let more = node.records_after(last.seq)
             && !more.is_empty()

@@ -4,11 +4,11 @@ use hustings_core::ids::NodeId;
 use hustings_core::scheduler::custom::{
     CustomPlacement, CustomSteal, TaskView, WorkerLoad, WorkerView,
 };
+use hustings_node::platform::lock;
 use hustings_sim::interrupt::Interrupt;
 use pyo3::prelude::*;
-use pyo3::types::PyList;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 /// The first exception of a run. It ends the run.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl Policies {
     }
 
     fn worker<'py>(&self, py: Python<'py>, view: &WorkerView<'_>) -> PyResult<Bound<'py, PyAny>> {
-        let made = || self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let made = || lock(&self.made);
         if let Some((_, same)) = made().get(&view.member.id).filter(|(load, _)| *load == view.load)
         {
             return Ok(same.bind(py).clone());
@@ -74,9 +74,8 @@ impl Policies {
         &self,
         py: Python<'py>,
         views: &[WorkerView<'_>],
-    ) -> PyResult<Bound<'py, PyList>> {
-        let workers = views.iter().map(|view| self.worker(py, view));
-        PyList::new(py, workers.collect::<PyResult<Vec<_>>>()?)
+    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
+        views.iter().map(|view| self.worker(py, view)).collect()
     }
 }
 

@@ -15,7 +15,6 @@ use hustings_node::platform::{lock, runtime_threads, spawn_on};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
-use std::future::Future;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
 use std::pin::Pin;

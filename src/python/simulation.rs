@@ -212,13 +212,9 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
     let loads = spec.get_item("loads")?.try_iter()?;
     let loads = loads.map(|load| loads_from(load?.cast::<PyMapping>()?));
     let script = spec.get_item("script")?.try_iter()?.map(|step| step_from(&step?));
-    let failures = spec.get_item("failures")?;
-    let failures = match failures.is_none() {
-        true => None,
-        false => {
-            Some(failures_from(failures.cast::<PyMapping>()?, spec.get_item("seed")?.extract()?)?)
-        }
-    };
+    let seed: u64 = spec.get_item("seed")?.extract()?;
+    let failures: Option<Bound<'_, PyMapping>> = spec.get_item("failures")?.extract()?;
+    let failures = failures.map(|failures| failures_from(&failures, seed)).transpose()?;
     let recorded: Vec<(f64, f64)> = spec.get_item("recorded_s")?.extract()?;
     let recorded = recorded
         .into_iter()
@@ -232,7 +228,7 @@ fn spec_from(spec: &Bound<'_, PyMapping>) -> PyResult<Spec> {
         slowness: None,
         job_step: std::time::Duration::ZERO,
         nodes: spec.get_item("nodes")?.extract()?,
-        seed: spec.get_item("seed")?.extract()?,
+        seed,
         duration: seconds(spec, "seconds")?,
         config: config_from(Some(&spec.get_item("config")?))?,
         loads: loads.collect::<PyResult<_>>()?,
