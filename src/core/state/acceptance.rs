@@ -6,7 +6,6 @@ use super::active::{
     ActiveTask, FailedOn, fingerprint, fingerprint_as, has_fingerprint, spec_bytes,
 };
 use super::command::{AssignCause, DedupKey, FunctionRef, OnDuplicate, Outcome, TaskSpec};
-use super::history::{Step, StepKind};
 use super::journal::Replay;
 use super::journal_command::Key;
 use crate::ids::{FencingToken, FunctionHash, NodeId, SessionId, TaskId};
@@ -356,10 +355,7 @@ impl ClusterState {
                 detail: format!("key {:?} is held by task {holder}", dedup_key.key),
             }),
             OnDuplicate::Replace => {
-                let (node, attempt) =
-                    (live.holder.map(|h| h.node).unwrap_or_default(), live.attempt);
-                let (at_ms, kind) = (self.clock_ms, StepKind::Replaced);
-                live.story.note(Step { at_ms, node, attempt, kind });
+                live.note_replacement(self.clock_ms);
                 self.finish(holder, Outcome::Cancelled, out);
                 Met::Nothing
             }

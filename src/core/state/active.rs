@@ -256,6 +256,12 @@ impl ActiveTask {
         self.holder.map(|holder| (self.spec.id, holder.node)).or(self.replaced.as_deref().copied())
     }
 
+    /// Notes in its history that another task takes its place.
+    pub(super) fn note_replacement(&mut self, at_ms: u64) {
+        let (node, attempt) = (self.holder.map(|it| it.node).unwrap_or_default(), self.attempt);
+        self.story.note(Step { at_ms, node, attempt, kind: StepKind::Replaced });
+    }
+
     /// Number of live attempts.
     pub fn attempts(&self) -> u32 {
         self.holder.iter().chain(&self.copy).count() as u32

@@ -5,7 +5,6 @@
 
 use super::ClusterState;
 use super::command::{Outcome, TaskSpec};
-use super::history::{Step, StepKind};
 use super::journal::cleanup_id;
 use super::needs::check_word;
 use crate::convert::Convert;
@@ -260,9 +259,7 @@ impl ClusterState {
         let mut replaced = None;
         if let Some(task) = busy.filter(|_| schedule.overlap == Overlap::Replace) {
             if let Some(live) = self.live.get_mut(&task) {
-                let (at_ms, attempt, kind) = (self.clock_ms, live.attempt, StepKind::Replaced);
-                let node = live.holder.map(|holder| holder.node).unwrap_or_default();
-                live.story.note(Step { at_ms, node, attempt, kind });
+                live.note_replacement(self.clock_ms);
                 replaced = live.when_replaced();
             }
             self.finish(task, Outcome::Cancelled, out);
