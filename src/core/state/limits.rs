@@ -164,16 +164,11 @@ impl LimitedKeys {
     /// A key of a snapshot. Its tasks came before.
     pub(super) fn take_key(&mut self, told: pb::LimitedKey) -> Result<(), String> {
         let limit: Arc<Limit> = read!(limit, told.limit, None);
-        let known = self
-            .by_key
-            .remove(&limit.key)
-            .map_or_else(|| LimitedKey::new(&limit), Arc::unwrap_or_clone);
-        let pb::LimitedKey { next_us, changes, .. } = told;
+        let Some(known) = key_of(&mut self.by_key, &limit) else { return Ok(()) };
         if known.tasks == 0 {
-            self.idle.insert((next_us, limit.key.clone()), ());
+            self.idle.insert((told.next_us, limit.key.clone()), ());
         }
-        self.by_key
-            .insert(limit.key.clone(), Arc::new(LimitedKey { limit, next_us, changes, ..known }));
+        (known.limit, known.next_us, known.changes) = (limit, told.next_us, told.changes);
         Ok(())
     }
 

@@ -51,14 +51,12 @@ pub(super) fn append(earlier: &[u8], attempt: u32, output: &[u8]) -> Bytes {
 pub fn split(output: &[u8]) -> Vec<(u32, &[u8])> {
     let mut parts = Vec::new();
     let (mut attempt, mut begin, mut at) = (1, 0, 0);
-    while at < output.len() {
-        let end =
-            output[at..].iter().position(|b| *b == b'\n').map_or(output.len(), |n| at + n + 1);
-        if let Some(named) = named(&output[at..end]) {
+    for line in output.split_inclusive(|byte| *byte == b'\n') {
+        if let Some(named) = named(line) {
             parts.push((attempt, &output[begin..at]));
-            (attempt, begin) = (named, end);
+            (attempt, begin) = (named, at + line.len());
         }
-        at = end;
+        at += line.len();
     }
     parts.push((attempt, &output[begin..]));
     // Before the first marked line there may be no output.

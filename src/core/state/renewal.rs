@@ -54,7 +54,7 @@ impl ClusterState {
 
     /// True if the same call ran under `id` and left no value that is still kept.
     fn is_over(&self, id: TaskId, spec: &TaskSpec) -> bool {
-        let id = self.retention().alias(id).map_or(id, |alias| alias.of);
+        let id = self.joined_task(id);
         if self.live().contains_key(&id) {
             return false;
         }

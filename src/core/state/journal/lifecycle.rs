@@ -159,7 +159,7 @@ impl ClusterState {
         let Some(journal) = journal.filter(|journal| journal.failed_ms.is_some()) else { return };
         let keeps_copies = self.follows(ReplayRule::Deploys);
         let (failed, blobs) = (journal.owner, &mut self.blobs);
-        let children: Vec<TaskId> = journal.children.values().map(|child| child.task).collect();
+        let children: Vec<TaskId> = journal.child_tasks().collect();
         let has_failed =
             |task: &TaskId| self.journals.end_of(*task).is_some_and(|end| end != End::Succeeded);
         let unsuccessful = children.iter().copied().filter(has_failed).collect();

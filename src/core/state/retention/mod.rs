@@ -560,12 +560,11 @@ impl Retention {
         }
     }
 
-    fn forget_ids(&mut self, now_ms: u64, rules: &Rules, keeps_undated: bool, mut budget: usize) {
-        while budget > 0 {
-            budget -= 1;
+    fn forget_ids(&mut self, now_ms: u64, rules: &Rules, keeps_undated: bool, budget: usize) {
+        for _ in 0..budget {
             let crowded = self.remembered() as u64 > rules.remembered_ids;
             let past = |at_ms: u64| at_ms.saturating_add(rules.id_memory_ms) < now_ms;
-            let first = self.dated.first_key_value().map(|(task, _)| *task);
+            let first = self.dated.first_key().copied();
             let made_ms = first.and_then(|task| task.time_ms());
             let dated = self.dated.len() >= self.undated.len();
             let made_ms = made_ms.filter(|at| past(*at) || (crowded && dated));
