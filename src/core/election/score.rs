@@ -10,12 +10,12 @@ use std::time::Duration;
 /// Uptime at which its part of the score reaches 1 - 1/e. A long uptime shows only that a node is stable.
 const UPTIME_SCALE_S: f64 = 300.0;
 
-/// The score for this `load`: in [0, 1], or the classic formula if the weights ask for it.
+/// The score for this `load`: in [0, 1], or the classic formula with this `draw` if the weights ask for it.
 ///
 /// A measurement that is NaN counts as 0, which means nothing available.
-pub fn score(load: &Load, weights: &ScoreWeights) -> f64 {
+pub fn score(load: &Load, weights: &ScoreWeights, draw: f64) -> f64 {
     if weights.classic {
-        return classic_score(load, weights, 0.0);
+        return classic_score(load, weights, draw);
     }
     let (c, m, u) = (weight(weights.cpu), weight(weights.memory), weight(weights.uptime));
     let sum = c + m + u;
@@ -36,31 +36,41 @@ fn classic_score(load: &Load, weights: &ScoreWeights, draw: f64) -> f64 {
         + weight(weights.jitter) * if draw.is_finite() { draw } else { 0.0 }
 }
 
-/// Computes the score from each sample and smooths it.
+/// Computes the score from each sample and smooths it, by an exponentially weighted moving average for samples at
+/// irregular times.
 #[derive(Clone, Debug)]
 pub struct Scorer {
     weights: ScoreWeights,
-    smoothed: Ewma,
+    tau: Duration,
+    smoothed: Option<(MonotonicTime, f64)>,
 }
 
 impl Scorer {
-    /// `tau` is the time constant of the smoothing.
+    /// `tau` is the time constant of the smoothing; with zero the average follows every sample.
     pub fn new(weights: &ScoreWeights, tau: Duration) -> Self {
-        Scorer { weights: weights.clone(), smoothed: Ewma::new(tau) }
+        Scorer { weights: weights.clone(), tau, smoothed: None }
     }
 
     /// Returns the smoothed score. Only the classic formula uses `jitter`, which is in [-1, 1].
     pub fn update(&mut self, now: MonotonicTime, load: &Load, jitter: f64) -> f64 {
-        let sampled = match self.weights.classic {
-            true => classic_score(load, &self.weights, jitter),
-            false => score(load, &self.weights),
-        };
-        self.smooth(now, sampled)
+        self.smooth(now, score(load, &self.weights, jitter))
     }
 
-    /// Adds a score that was computed elsewhere, and returns the smoothed one.
-    pub fn smooth(&mut self, now: MonotonicTime, sampled: f64) -> f64 {
-        self.smoothed.update(now, sampled)
+    /// Adds a score that was computed elsewhere, and returns the smoothed one. NaN and infinite samples are ignored.
+    pub fn smooth(&mut self, now: MonotonicTime, sample: f64) -> f64 {
+        let Some((at, value)) = self.smoothed else {
+            let first = if sample.is_finite() { sample } else { 0.0 };
+            self.smoothed = Some((now, first));
+            return first;
+        };
+        if !sample.is_finite() {
+            return value;
+        }
+        let tau = self.tau.as_secs_f64();
+        let keep = if tau > 0.0 { (-now.since(at).as_secs_f64() / tau).exp() } else { 0.0 };
+        let next = keep * value + (1.0 - keep) * sample;
+        self.smoothed = Some((now, next));
+        next
     }
 }
 
@@ -105,44 +115,13 @@ fn weight(x: f64) -> f64 {
     if x.is_nan() { 0.0 } else { x.clamp(0.0, 1e6) }
 }
 
-/// An exponentially weighted moving average for samples at irregular times.
-#[derive(Clone, Debug)]
-pub(crate) struct Ewma {
-    tau: Duration,
-    value: Option<(MonotonicTime, f64)>,
-}
-
-impl Ewma {
-    /// `tau` is the time constant; with zero the average follows every sample.
-    pub(crate) fn new(tau: Duration) -> Self {
-        Ewma { tau, value: None }
-    }
-
-    /// Adds a sample and returns the average. NaN and infinite samples are ignored.
-    pub(crate) fn update(&mut self, now: MonotonicTime, sample: f64) -> f64 {
-        let Some((at, value)) = self.value else {
-            let first = if sample.is_finite() { sample } else { 0.0 };
-            self.value = Some((now, first));
-            return first;
-        };
-        if !sample.is_finite() {
-            return value;
-        }
-        let tau = self.tau.as_secs_f64();
-        let keep = if tau > 0.0 { (-now.since(at).as_secs_f64() / tau).exp() } else { 0.0 };
-        let next = keep * value + (1.0 - keep) * sample;
-        self.value = Some((now, next));
-        next
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Config;
 
     fn check(load: Load, expected: f64) {
-        let got = score(&load, &Config::default().score);
+        let got = score(&load, &Config::default().score, 0.0);
         assert!((got - expected).abs() < 1e-9, "{load:?}: {got}, expected {expected}");
     }
 
@@ -168,11 +147,11 @@ mod tests {
                 tasks_cpu: 0.0,
             };
             let mut weights = Config::default().score;
-            let got = score(&load, &weights);
+            let got = score(&load, &weights, 0.0);
             assert!((0.0..=1.0).contains(&got), "{bad}: {got}");
             assert!(classic_score(&load, &weights, bad).is_finite());
             weights.cpu = bad;
-            assert!((0.0..=1.0).contains(&score(&load, &weights)));
+            assert!((0.0..=1.0).contains(&score(&load, &weights, 0.0)));
         }
     }
 
@@ -182,7 +161,7 @@ mod tests {
             Load { cpu_percent: 20.0, available_mb: 8000.0, uptime_s: 600.0, ..Load::default() };
         let weights = Config::profile("classic").unwrap().score;
         assert!((classic_score(&load, &weights, 0.5) - (40.0 + 2.4 + 2.0 + 0.5)).abs() < 1e-9);
-        assert!((score(&load, &weights) - 44.4).abs() < 1e-9);
+        assert!((score(&load, &weights, 0.0) - 44.4).abs() < 1e-9);
         let own = ScoreWeights { cpu: 0.1, memory: 2.0, uptime: 3.0, jitter: 10.0, ..weights };
         assert!((classic_score(&load, &own, -0.5) - (8.0 + 16.0 + 30.0 - 5.0)).abs() < 1e-9);
     }
@@ -200,13 +179,13 @@ mod tests {
 
     #[test]
     fn the_average_forgets_with_its_time_constant() {
-        let mut ewma = Ewma::new(Duration::from_secs(8));
-        assert_eq!(ewma.update(MonotonicTime(0), 1.0), 1.0);
-        let after_tau = ewma.update(MonotonicTime(8_000_000), 0.0);
+        let mut ewma = Scorer::new(&ScoreWeights::default(), Duration::from_secs(8));
+        assert_eq!(ewma.smooth(MonotonicTime(0), 1.0), 1.0);
+        let after_tau = ewma.smooth(MonotonicTime(8_000_000), 0.0);
         assert!((after_tau - (-1.0f64).exp()).abs() < 1e-9);
-        assert_eq!(ewma.update(MonotonicTime(9_000_000), f64::NAN), after_tau);
-        let mut raw = Ewma::new(Duration::ZERO);
-        raw.update(MonotonicTime(0), 0.2);
-        assert_eq!(raw.update(MonotonicTime(1), 0.9), 0.9);
+        assert_eq!(ewma.smooth(MonotonicTime(9_000_000), f64::NAN), after_tau);
+        let mut raw = Scorer::new(&ScoreWeights::default(), Duration::ZERO);
+        raw.smooth(MonotonicTime(0), 0.2);
+        assert_eq!(raw.smooth(MonotonicTime(1), 0.9), 0.9);
     }
 }
