@@ -67,9 +67,9 @@ use ranking::{MAX_RANKED, RankEntry, Ranking};
 use score::TieBreak;
 use score_sanitizer::ScoreSanitizer;
 use scored::Scored;
-use slowness::SlowParts;
+use slowness::{Part, Slowness};
 use stalls::{Failure, Stalls};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use suspicion::{Cause, Detector};
@@ -129,7 +129,8 @@ pub struct Elector {
     /// How long the last vote took for which this node waited as a candidate.
     needed_vote: Duration,
     is_saving_vote: bool,
-    slow_parts: SlowParts,
+    /// The parts that were slow at some recent check.
+    slow_parts: BTreeMap<(NodeId, Part), Slowness>,
     /// The time of the last tick or change of Raft.
     observed: MonotonicTime,
     /// `None` until the first measurement.
@@ -182,7 +183,7 @@ impl Elector {
             disk: Duration::ZERO,
             needed_vote: Duration::ZERO,
             is_saving_vote: false,
-            slow_parts: SlowParts::default(),
+            slow_parts: BTreeMap::new(),
             observed: MonotonicTime::default(),
             own_score: None,
             own_formula: Formula::of(&config.score),

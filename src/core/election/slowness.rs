@@ -4,7 +4,6 @@
 use super::Elector;
 use super::pace::OwnDelays;
 use crate::ids::NodeId;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Checks after which a part counts as slow, or as quick again. A short peak of load is not worth a warning.
@@ -56,12 +55,8 @@ impl Delay {
     }
 }
 
-/// The parts that were slow at some recent check.
-#[derive(Clone, Debug, Default)]
-pub(super) struct SlowParts(BTreeMap<(NodeId, Part), Slowness>);
-
 #[derive(Clone, Copy, Debug, Default)]
-struct Slowness {
+pub(super) struct Slowness {
     /// From 0 to [`CHECKS`]. Each slow check adds one, and each other check subtracts one.
     count: u32,
     is_slow: bool,
@@ -85,7 +80,7 @@ impl Elector {
                 measured.iter().find(|it| (it.node, it.part) == (node, Part::Processor));
             processor.is_some_and(|it| it.time >= Part::Processor.threshold())
         };
-        let (before, mut changed) = (std::mem::take(&mut self.slow_parts.0), Vec::new());
+        let (before, mut changed) = (std::mem::take(&mut self.slow_parts), Vec::new());
         for delay in &measured {
             let Delay { node, part, time, .. } = *delay;
             let Slowness { count, is_slow: was_slow } =
@@ -97,7 +92,7 @@ impl Elector {
             let count = if exceeds { (count + 1).min(CHECKS) } else { count.saturating_sub(1) };
             let is_slow = count == CHECKS || (was_slow && count > 0);
             let slowness = Slowness { count, is_slow };
-            self.slow_parts.0.extend((count > 0).then_some(((node, part), slowness)));
+            self.slow_parts.extend((count > 0).then_some(((node, part), slowness)));
             changed.extend((is_slow != was_slow).then_some(Delay { is_slow, ..*delay }));
         }
         changed
@@ -114,7 +109,7 @@ impl Elector {
             for (part, time) in
                 [(Part::Disk, disk), (Part::Processor, processor)].into_iter().chain(link)
             {
-                let is_slow = self.slow_parts.0.get(&(node, part)).is_some_and(|it| it.is_slow);
+                let is_slow = self.slow_parts.get(&(node, part)).is_some_and(|it| it.is_slow);
                 all.push(Delay { node, part, time, is_slow });
             }
         }
