@@ -194,8 +194,7 @@ impl Transfer {
 
     /// Returns a handover that has failed by now, once. Its target is not asked again for a while.
     pub(crate) fn take_overdue(&mut self, now: MonotonicTime) -> Option<Failed> {
-        let Pending { to, .. } = self.pending.filter(|pending| now >= pending.due)?;
-        self.pending = None;
+        let Pending { to, .. } = self.pending.take_if(|pending| now >= pending.due)?;
         self.muted.retain(|_, until| now < *until);
         if self.muted.len() < MAX_MUTED {
             self.muted.insert(to, now.after(MUTED_FOR));

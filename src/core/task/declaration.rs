@@ -3,7 +3,7 @@
 use super::rows::Inheritance;
 use super::table::ROWS;
 use super::{Codec, DEFAULT_PRIORITY, FunctionRef, TaskSpec, id_bytes};
-use crate::ids::{FunctionHash, SessionId, TaskId};
+use crate::ids::{SessionId, TaskId};
 use crate::proto as pb;
 use crate::state::needs::Needs;
 use bytes::Bytes;
@@ -58,9 +58,8 @@ pub struct Declaration(pub Arc<TaskSpec>);
 
 impl Default for Declaration {
     fn default() -> Self {
-        let function = FunctionRef::new(String::new(), FunctionHash(0));
         let id = TaskId(u128::from_be_bytes(ANY_ID));
-        Declaration(Arc::new(TaskSpec::new(id, SessionId::default(), function)))
+        Declaration(Arc::new(TaskSpec::new(id, SessionId::default(), FunctionRef::default())))
     }
 }
 

@@ -26,7 +26,6 @@ use crate::record::Record;
 use crate::scheduler::extensions::schedules::ScheduleChange;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Member, Report};
-use bytes::Bytes;
 use network::Stream;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -188,11 +187,9 @@ impl TestCluster {
         report: Report,
     ) -> Option<Duration> {
         let began = self.node_mut(id).attempts.remove(&(task, token))?;
-        let (output, took) = (Bytes::new(), self.now.since(began));
-        self.step(
-            id,
-            Event::AttemptEnded(Ended { task, token, report, output, took, progress: None }),
-        );
+        let took = self.now.since(began);
+        let ended = Ended { took, ..Ended::without_start(task, token, report) };
+        self.step(id, Event::AttemptEnded(ended));
         Some(took)
     }
 
