@@ -9,7 +9,7 @@ use super::disk::Disk;
 use super::engine::{Change, Engine, Recovered};
 use super::health::Health;
 use super::identity::IDENTITY;
-use super::{Identity, Stores, check_joint, failed, format5, marks, snapshot_store};
+use super::{Identity, Stores, check_joint, clear, failed, format5, marks, refuse, snapshot_store};
 use crate::clock::Clock;
 use crate::storage::raft_types::{EncodedBatch, Entry, LogId, SnapshotMeta, Vote, Voter, position};
 use hustings_core::error::{Error, Result};
@@ -127,7 +127,7 @@ pub fn force_as(
     // this function can run again.
     let identity = Identity { cluster: Some(new.cluster), ..identity };
     identity.write(disk).map_err(|error| failed(disk, IDENTITY, &error))?;
-    format5::clear(disk, |name| format5::is_old(name) || name == marks::DIVERGED)?;
+    clear(disk, |name| format5::is_old(name) || name == marks::DIVERGED)?;
 
     // After a crash, an installed snapshot may cover more than the log has. The log then continues after the snapshot.
     let gap = covered.map(Change::Purge);
@@ -150,10 +150,6 @@ fn take(disk: &dyn Disk) -> Result<(Identity, u32, Box<dyn Debug + Send + Sync>)
     let lock = disk.lock()?;
     let (identity, format) = found()?;
     Ok((identity, format, lock))
-}
-
-fn refuse(disk: &dyn Disk, problem: &str) -> Error {
-    Error::Storage { path: disk.path(""), problem: problem.into() }
 }
 
 /// Reads a disk in the present format; also returns the open log.

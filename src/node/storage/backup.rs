@@ -9,7 +9,7 @@ use super::disk::{Disk, UNFINISHED};
 use super::engine::{Engine, Recovered};
 use super::identity::IDENTITY;
 use super::raft_types::{LogId, SnapshotMeta, StoredMembership, Voter};
-use super::{Identity, blobs, failed, snapshot_store};
+use super::{Identity, blobs, failed, file_names, refuse, snapshot_store};
 use crate::platform::files;
 use crate::platform::random::random_u64;
 use hustings_core::error::{Error, Result};
@@ -166,12 +166,11 @@ fn check(path: &Path) -> Result<Summary> {
 pub fn restore(path: &Path, disk: &dyn Disk, wall_ms: u64) -> Result<Summary> {
     let summary = check(path)?;
     disk.prepare()?;
-    let names = || disk.names().map_err(|error| failed(disk, "", &error));
-    let check_empty = || match names()?.first() {
+    let check_empty = || match file_names(disk)?.first() {
         None => Ok(()),
         Some(name) => {
             let problem = format!("it holds {name:?}; restore into an empty or a new folder");
-            Err(Error::Storage { path: disk.path(""), problem })
+            Err(refuse(disk, problem))
         }
     };
     // Before locking too, since that writes a file.
@@ -180,7 +179,7 @@ pub fn restore(path: &Path, disk: &dyn Disk, wall_ms: u64) -> Result<Summary> {
     check_empty()?;
     let written = write_directory(Reader::open(path)?, disk, Recovery { wall_ms, ..summary.head });
     if written.is_err() {
-        names()?.iter().for_each(|name| drop(disk.remove(name)));
+        file_names(disk)?.iter().for_each(|name| drop(disk.remove(name)));
     }
     written.map(|()| summary)
 }

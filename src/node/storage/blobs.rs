@@ -3,7 +3,7 @@
 
 use super::disk::{Disk, Open, Pace, UNFINISHED};
 use super::space::RESERVE_BYTES;
-use super::{Owner, Storage, failed};
+use super::{Owner, Storage, failed, file_names};
 use crate::content::collector::{CollectError, Collector, PIECE};
 use crate::platform::lock;
 use bytes::Bytes;
@@ -77,9 +77,8 @@ impl Storage {
     pub fn blobs(&self) -> Result<Vec<BlobRef>> {
         let owner = self.take_owner()?;
         let disk = owner.disk.as_ref();
-        let names = disk.names().map_err(|error| failed(disk, "", &error))?;
         let mut found = Vec::new();
-        for name in names.iter().filter(|name| !name.ends_with(UNFINISHED)) {
+        for name in file_names(disk)?.iter().filter(|name| !name.ends_with(UNFINISHED)) {
             if let Some(id) = id_of(name) {
                 let file = disk.open(name, Open::Existing);
                 let size = file.and_then(|file| file.len());

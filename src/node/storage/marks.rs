@@ -1,7 +1,7 @@
 //! Files that tell the next start what to do with a data directory.
 
 use super::disk::{Disk, UNFINISHED, read_all, replace};
-use super::{blobs, failed, is_ours};
+use super::{blobs, clear, failed, file_names, is_ours};
 use hustings_core::error::{Error, Result};
 
 /// The node gives up its id and its log. The mark lets a start complete that after a crash.
@@ -28,7 +28,7 @@ fn write(disk: &dyn Disk, name: &str, text: &str) -> Result<()> {
 
 /// Acts on the marks of a locked disk. Returns true if it was reset.
 pub(super) fn obey(disk: &dyn Disk) -> Result<bool> {
-    let names = disk.names().map_err(|error| failed(disk, "", &error))?;
+    let names = file_names(disk)?;
     if names.iter().any(|name| name == DIVERGED) {
         let report = read_all(disk, DIVERGED, MAX_REPORT).ok().flatten().unwrap_or_default();
         let (report, path) = (String::from_utf8_lossy(&report), disk.path(DIVERGED));
@@ -38,10 +38,7 @@ pub(super) fn obey(disk: &dyn Disk) -> Result<bool> {
     if !names.iter().any(|name| name == RESET) {
         return Ok(false);
     }
-    let is_kept = |name: &str| name == RESET || name.starts_with(blobs::BLOB) || !is_ours(name);
-    for name in names.iter().filter(|name| !is_kept(name)) {
-        disk.remove(name).map_err(|error| failed(disk, name, &error))?;
-    }
+    clear(disk, |name| is_ours(name) && name != RESET && !name.starts_with(blobs::BLOB))?;
     Ok(true)
 }
 

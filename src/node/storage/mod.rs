@@ -120,7 +120,7 @@ impl Storage {
         disk.prepare()?;
         check_names(disk.as_ref())?;
         let lock = disk.lock()?;
-        remove_unfinished(disk.as_ref())?;
+        clear(disk.as_ref(), |name| name.ends_with(UNFINISHED))?;
         let is_reset = marks::obey(disk.as_ref())?;
         let (mut identity, format) = match Identity::read(disk.as_ref())? {
             Some(found) => found,
@@ -143,7 +143,7 @@ impl Storage {
         identity.incarnation += 1;
         // From here on, a converted directory has the present format.
         identity.write(disk.as_ref()).map_err(|error| failed(disk.as_ref(), IDENTITY, &error))?;
-        format5::clear(disk.as_ref(), format5::is_old)?;
+        clear(disk.as_ref(), format5::is_old)?;
         let owner = Arc::new(Owner { disk: disk.clone(), store: identity.store, _lock: lock });
         let file_bytes = engine.opened_bytes;
         let journal = Journal::start(engine, owner.clone(), health.clone())?;
@@ -196,7 +196,7 @@ impl Storage {
                 || Identity::read(disk.as_ref()).is_ok_and(is_another)
             {
                 let problem = "the data directory was deleted or replaced while its node ran";
-                this.health.fail(Error::Storage { path: disk.path(""), problem: problem.into() });
+                this.health.fail(refuse(disk.as_ref(), problem));
             }
             let space = this.space().map(|space| space.measured(disk.as_ref()));
             *lock(&this.space) = space;
@@ -251,7 +251,7 @@ impl Storage {
             && self.health.failure().is_none()
         {
             // What is left here, the next start removes.
-            let _ = remove_unfinished(owner.disk.as_ref());
+            let _ = clear(owner.disk.as_ref(), |name| name.ends_with(UNFINISHED));
         }
     }
 
@@ -284,6 +284,14 @@ fn failed(disk: &dyn Disk, name: &str, error: &std::io::Error) -> Error {
     Error::Storage { path: disk.path(name), problem: error.to_string() }
 }
 
+fn refuse(disk: &dyn Disk, problem: impl Into<String>) -> Error {
+    Error::Storage { path: disk.path(""), problem: problem.into() }
+}
+
+fn file_names(disk: &dyn Disk) -> Result<Vec<String>> {
+    disk.names().map_err(|error| failed(disk, "", &error))
+}
+
 fn is_ours(name: &str) -> bool {
     name == IDENTITY
         || name == LOG
@@ -297,24 +305,20 @@ fn is_ours(name: &str) -> bool {
 
 /// Refuses a folder with other files in it, which was probably given by mistake. Nothing in it is changed.
 fn check_names(disk: &dyn Disk) -> Result<()> {
-    let names = disk.names().map_err(|error| failed(disk, "", &error))?;
+    let names = file_names(disk)?;
     if names.iter().any(|name| name == IDENTITY || name == marks::RESET) {
         return Ok(());
     }
-    match names.iter().find(|name| !is_ours(name)) {
-        None => Ok(()),
-        Some(stranger) => Err(Error::Storage {
-            path: disk.path(""),
-            problem: format!(
-                "it holds {stranger:?} and is no data directory; give an empty or a new folder as data_dir"
-            ),
-        }),
-    }
+    let Some(stranger) = names.iter().find(|name| !is_ours(name)) else { return Ok(()) };
+    let problem = format!(
+        "it holds {stranger:?} and is no data directory; give an empty or a new folder as data_dir"
+    );
+    Err(refuse(disk, problem))
 }
 
-fn remove_unfinished(disk: &dyn Disk) -> Result<()> {
-    let names = disk.names().map_err(|error| failed(disk, "", &error))?;
-    for name in names.iter().filter(|name| name.ends_with(UNFINISHED)) {
+/// Removes the files that `useless` selects.
+fn clear(disk: &dyn Disk, useless: impl Fn(&str) -> bool) -> Result<()> {
+    for name in file_names(disk)?.iter().filter(|name| useless(name)) {
         disk.remove(name).map_err(|error| failed(disk, name, &error))?;
     }
     Ok(())
@@ -322,7 +326,7 @@ fn remove_unfinished(disk: &dyn Disk) -> Result<()> {
 
 /// Creates the files of a new directory. The identity comes last: without it, nothing was ever confirmed.
 fn settle(disk: &dyn Disk) -> Result<Identity> {
-    let names = disk.names().map_err(|error| failed(disk, "", &error))?;
+    let names = file_names(disk)?;
     let used = names.iter().any(|name| name.starts_with(SNAPSHOT) || format5::is_old(name))
         || (names.iter().any(|name| name == LOG) && !Engine::is_blank(disk));
     if used {

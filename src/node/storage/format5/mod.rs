@@ -16,7 +16,7 @@ use super::engine::{self, Engine, Failure, LOG, Order, Recovered};
 use super::record::{Flaw, unseal};
 use super::seal::{SEAL, Seal};
 use super::snapshot_store::{self, SNAPSHOT, SnapshotFile};
-use super::{Identity, failed};
+use super::{Identity, clear, failed};
 use crate::storage::raft_messages::{FromProto, entry, log_id_in, vote_in};
 use crate::storage::raft_types::{Entry, SnapshotMeta, position};
 use hustings_core::error::{Error, Result};
@@ -42,15 +42,6 @@ const ENTRY_HEAD: usize = 8 + 8 + 4;
 /// True for files that only format 5 has.
 pub(crate) fn is_old(name: &str) -> bool {
     name == OLD_LOG || name == OLD_SEAL || name.starts_with(OLD_SNAPSHOT)
-}
-
-/// Removes the files that `useless` selects: the new ones before a conversion, the old ones after it.
-pub(crate) fn clear(disk: &dyn Disk, useless: impl Fn(&str) -> bool) -> Result<()> {
-    let names = disk.names().map_err(|error| failed(disk, "", &error))?;
-    for name in names.iter().filter(|name| useless(name)) {
-        disk.remove(name).map_err(|error| failed(disk, name, &error))?;
-    }
-    Ok(())
 }
 
 /// Writes the content of `identity`'s directory in format 6, beside the old files.
