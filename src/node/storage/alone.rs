@@ -45,7 +45,7 @@ pub fn examine(disk: &Arc<dyn Disk>) -> Result<Survivor> {
         return read(disk, &identity)?.0.into_voter(disk);
     }
     let (log, snapshot) = format5::read(disk, identity.store)?;
-    let meta = snapshot.map(|(meta, ..)| meta);
+    let meta = snapshot.map(|(meta, _)| meta);
     Stopped::of(disk, &identity, &log, meta.as_ref())?.into_voter(disk)
 }
 

@@ -17,8 +17,8 @@ use crate::storage::raft_types::{Entry, LogId, Vote, position};
 use hustings_core::error::{Error, Result};
 use hustings_core::proto as pb;
 use redb::{
-    BackendError, CompactionMode, Database, Durability, ReadableDatabase, ReadableTable,
-    StorageBackend, TableDefinition, WriteTransaction,
+    BackendError, CompactionMode, Database, Durability, ReadTransaction, ReadableDatabase,
+    ReadableTable, StorageBackend, TableDefinition, WriteTransaction,
 };
 use std::fmt::Debug;
 use std::io;
@@ -109,13 +109,7 @@ impl Engine {
         health: &Arc<Health>,
         spill: &Spill,
     ) -> Result<(Self, Recovered)> {
-        let path = disk.path(LOG);
-        // redb detects most damage, but some broken pages cause a panic instead of an error.
-        let opened =
-            catch_unwind(AssertUnwindSafe(|| Engine::open_checked(disk, store, health, spill)));
-        let opened =
-            opened.unwrap_or_else(|_| Err(Failure::corrupt("its pages", "they make no sense")));
-        opened.map_err(|failure| failure.explain(&path))
+        catch_damage(&disk.path(LOG), || Engine::open_checked(disk, store, health, spill))
     }
 
     /// True if no transaction was ever confirmed in the database. False if it cannot be read.
@@ -148,30 +142,20 @@ impl Engine {
             let problem = "it is the file of another data directory";
             return Err(Failure::corrupt("its owner", problem));
         }
-        let seal = Seal::open(disk, SEAL, store)?;
-        check_newest(&seal, state.transaction)?;
-        let mut recovered = Recovered {
-            vote: state.vote.map(vote_in),
-            committed: state.committed.map(log_id_in),
-            purged: state.purged.map(log_id_in),
-            entries: Vec::new(),
-        };
-        let (mut order, mut bytes) = (Order::behind(recovered.purged.as_ref()), 0);
-        for row in read.open_table(ENTRIES)?.range(order.next..)? {
-            let (index, row) = row?;
-            let entry = record::open_entry(order.at(index.value())?, row.value());
-            let entry = entry.map_err(|flaw| Failure::flaw(order.place(), flaw))?;
-            order.pass(&entry)?;
+        let (seal, confirmed) = Seal::open(disk, SEAL, store)?;
+        check_newest(confirmed, state.transaction)?;
+        let (purged, mut bytes) = (state.purged.map(log_id_in), 0);
+        let entries = read_entries(&read, purged, record::open_entry, |entry| {
             check_level(&entry).map_err(Failure::Disk)?;
             bytes += size_of_entry(&entry);
-            recovered.entries.push(spill_entry(entry, bytes, spill));
-        }
-        let leftovers = recovered.purged.as_ref().map(|purged| position(Some(purged)).1 + 1);
+            Ok(spill_entry(entry, bytes, spill))
+        })?;
+        let (vote, committed) = (state.vote.map(vote_in), state.committed.map(log_id_in));
+        let leftovers = purged.map(|purged| purged.index() + 1);
         drop(read);
-        Ok((
-            Engine { database, path: disk.path(LOG), seal, state, leftovers, opened_bytes },
-            recovered,
-        ))
+        let engine =
+            Engine { database, path: disk.path(LOG), seal, state, leftovers, opened_bytes };
+        Ok((engine, Recovered { entries, vote, committed, purged }))
     }
 
     /// Makes all of `changes` durable in their order, or none of them.
@@ -259,6 +243,14 @@ fn state(rows: &impl ReadableTable<(), &'static [u8]>) -> Result<pb::LogState, F
     record::open(row.value()).map_err(|flaw| Failure::flaw("its state", flaw))
 }
 
+/// Runs `read` on the database at `path`. redb detects most damage, but some broken pages cause a panic instead of an
+/// error.
+pub(super) fn catch_damage<T>(path: &str, read: impl FnOnce() -> Result<T, Failure>) -> Result<T> {
+    let read = catch_unwind(AssertUnwindSafe(read));
+    let read = read.unwrap_or_else(|_| Err(Failure::corrupt("its pages", "they make no sense")));
+    read.map_err(|failure| failure.explain(path))
+}
+
 /// Opens a database and lets redb check all of it.
 pub(super) fn open_database(backend: impl StorageBackend) -> Result<Database, Failure> {
     let mut builder = builder();
@@ -267,8 +259,8 @@ pub(super) fn open_database(backend: impl StorageBackend) -> Result<Database, Fa
 }
 
 /// Checks that the database contains all confirmed transactions. `number` is the newest one found.
-pub(super) fn check_newest(seal: &Seal, number: u64) -> Result<(), Failure> {
-    let Some(confirmed) = seal.confirmed().filter(|confirmed| *confirmed > number) else {
+pub(super) fn check_newest(confirmed: Option<u64>, number: u64) -> Result<(), Failure> {
+    let Some(confirmed) = confirmed.filter(|confirmed| *confirmed > number) else {
         return Ok(());
     };
     let problem = format!(
@@ -277,41 +269,32 @@ pub(super) fn check_newest(seal: &Seal, number: u64) -> Result<(), Failure> {
     Err(Failure::corrupt("its newest pages", problem))
 }
 
-/// Checks that entries have no gaps and that their terms never decrease.
-pub(super) struct Order {
-    term: u64,
-    pub(super) next: u64,
-}
-
-impl Order {
-    pub(super) fn behind(purged: Option<&LogId>) -> Self {
-        let (term, index) = position(purged);
-        Order { term, next: purged.map_or(0, |_| index + 1) }
-    }
-
-    /// Checks the index of the next row.
-    pub(super) fn at(&self, index: u64) -> Result<u64, Failure> {
-        if index == self.next {
-            return Ok(index);
+/// Reads the entries after `purged`, and checks that they have no gaps and that their terms never decrease. `open`
+/// decodes the row at an index, and `keep` gives each checked entry its final form.
+pub(super) fn read_entries(
+    read: &ReadTransaction,
+    purged: Option<LogId>,
+    open: impl Fn(u64, &[u8]) -> Result<Entry, Flaw>,
+    mut keep: impl FnMut(Entry) -> Result<Entry, Failure>,
+) -> Result<Vec<Entry>, Failure> {
+    let (mut term, mut entries) = (position(purged.as_ref()).0, Vec::new());
+    let first = purged.map_or(0, |purged| purged.index() + 1);
+    for (next, row) in (first..).zip(read.open_table(ENTRIES)?.range(first..)?) {
+        let corrupt = |problem: String| Failure::corrupt(format!("entry {next}"), problem);
+        let (index, row) = row?;
+        let index = index.value();
+        if index != next {
+            return Err(corrupt(format!("the next entry is {index}: those between are missing")));
         }
-        let problem = format!("the next entry is {index}: those between are missing");
-        Err(Failure::corrupt(self.place(), problem))
-    }
-
-    pub(super) fn place(&self) -> String {
-        format!("entry {}", self.next)
-    }
-
-    /// Checks the next entry.
-    pub(super) fn pass(&mut self, entry: &Entry) -> Result<(), Failure> {
-        let (entered, index) = position(Some(&entry.log_id));
-        if entered < self.term {
-            let problem = format!("its term is {entered}, after an entry of term {}", self.term);
-            return Err(Failure::corrupt(self.place(), problem));
+        let entry = open(index, row.value()).map_err(|flaw| corrupt(flaw.to_string()))?;
+        let entered = position(Some(&entry.log_id)).0;
+        if entered < term {
+            return Err(corrupt(format!("its term is {entered}, after an entry of term {term}")));
         }
-        (self.term, self.next) = (entered, index + 1);
-        Ok(())
+        term = entered;
+        entries.push(keep(entry)?);
     }
+    Ok(entries)
 }
 
 /// Removes a limited number of rows before `kept`. Returns true if there may be more.
@@ -355,7 +338,7 @@ impl Failure {
         Failure::corrupt(place, flaw.to_string())
     }
 
-    pub(super) fn explain(self, path: &str) -> Error {
+    fn explain(self, path: &str) -> Error {
         match self {
             Failure::Disk(problem) => Error::Storage { path: path.to_owned(), problem },
             Failure::Corrupt { place, problem } => {

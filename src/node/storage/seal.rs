@@ -16,12 +16,16 @@ const BYTES: usize = 16;
 pub(crate) struct Seal {
     file: Arc<dyn DiskFile>,
     store: u64,
-    confirmed: Option<u64>,
 }
 
 impl Seal {
-    /// Opens the file `name` of `store`. An invalid content is ignored.
-    pub(crate) fn open(disk: &dyn Disk, name: &str, store: u128) -> io::Result<Self> {
+    /// Opens the file `name` of `store`. Also returns the last transaction that is known to be confirmed. An invalid
+    /// content is ignored.
+    pub(crate) fn open(
+        disk: &dyn Disk,
+        name: &str,
+        store: u128,
+    ) -> io::Result<(Self, Option<u64>)> {
         let file = disk.open(name, Open::Either)?;
         let store = (store ^ (store >> 64)) as u64;
         let mut note = [0; BYTES];
@@ -31,17 +35,11 @@ impl Seal {
         }
         let number = u64::from_le_bytes(std::array::from_fn(|i| note[i]));
         let confirmed = (whole && note == encode(number, store)).then_some(number);
-        Ok(Seal { file, store, confirmed })
-    }
-
-    /// The last transaction that is known to be confirmed.
-    pub(crate) fn confirmed(&self) -> Option<u64> {
-        self.confirmed
+        Ok((Seal { file, store }, confirmed))
     }
 
     /// Stores that transaction `number` is durable.
-    pub(crate) fn confirm(&mut self, number: u64) -> io::Result<()> {
-        self.confirmed = Some(number);
+    pub(crate) fn confirm(&self, number: u64) -> io::Result<()> {
         self.file.write(0, &encode(number, self.store))
     }
 }

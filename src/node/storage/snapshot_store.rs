@@ -40,7 +40,7 @@ pub struct SnapshotFile {
 
 impl SnapshotFile {
     /// The first `size` bytes of `file`, if their checksum is correct.
-    pub(super) fn checked(file: Arc<dyn DiskFile>, size: u64, checksum: u64) -> io::Result<Self> {
+    fn checked(file: Arc<dyn DiskFile>, size: u64, checksum: u64) -> io::Result<Self> {
         let snapshot = SnapshotFile { file, size, checksum, unnamed: None };
         let (mut hasher, mut offset) = (Xxh3::new(), 0);
         while offset < size {
@@ -206,7 +206,8 @@ impl SnapshotStore {
         let unfinished = snapshot.unnamed.as_ref().and_then(|unnamed| unnamed.take());
         let Some(unfinished) = unfinished else { return Ok(snapshot) };
         let placed = place(owner.disk.as_ref(), owner.store, meta, &snapshot, &unfinished);
-        placed.inspect_err(|error| fail(&self.health, &owner.disk.path(&name_of(meta)), error))?;
+        let path = || owner.disk.path(&name_of(SNAPSHOT, meta));
+        placed.inspect_err(|error| fail(&self.health, &path(), error))?;
         Ok(SnapshotFile { unnamed: None, ..snapshot })
     }
 
@@ -241,9 +242,9 @@ impl SnapshotStore {
     }
 }
 
-pub(super) fn name_of(meta: &SnapshotMeta) -> String {
+pub(super) fn name_of(prefix: &str, meta: &SnapshotMeta) -> String {
     let (term, index) = position(meta.last_log_id.as_ref());
-    format!("{SNAPSHOT}{term}-{index}")
+    format!("{prefix}{term}-{index}")
 }
 
 /// Parses the (term, index) in the name of a complete snapshot.
@@ -283,21 +284,41 @@ fn place(
     end.extend_from_slice(MAGIC);
     snapshot.file.write(size, &end)?;
     snapshot.file.sync()?;
-    disk.rename(from, &name_of(meta))?;
+    disk.rename(from, &name_of(SNAPSHOT, meta))?;
     let newest = position(meta.last_log_id.as_ref());
     let names = disk.names()?;
     let older = names.iter().filter(|name| parse(name).is_some_and(|other| other < newest));
     older.into_iter().try_for_each(|name| disk.remove(name))
 }
 
+/// How a format of data directories names its snapshots and encodes their footers.
+pub(super) struct Layout {
+    pub prefix: &'static str,
+    pub is_snapshot: fn(&str) -> bool,
+    pub decode_footer: fn(&[u8]) -> Option<pb::SnapshotFooter>,
+}
+
+const PRESENT: Layout = Layout {
+    prefix: SNAPSHOT,
+    is_snapshot: |name| parse(name).is_some(),
+    decode_footer: |footer| pb::SnapshotFooter::decode(footer).ok(),
+};
+
+/// A snapshot: its metadata and its file.
+pub(super) type Found = (SnapshotMeta, SnapshotFile);
+
 /// The newest snapshot on `disk`, completely checked. If it is damaged, that is an error; older ones are never used
 /// instead.
-pub(super) fn newest(disk: &dyn Disk, store: u128) -> Result<Option<(SnapshotMeta, SnapshotFile)>> {
+pub(super) fn newest(disk: &dyn Disk, store: u128) -> Result<Option<Found>> {
+    newest_in(&PRESENT, disk, store)
+}
+
+pub(super) fn newest_in(layout: &Layout, disk: &dyn Disk, store: u128) -> Result<Option<Found>> {
     let names = disk.names().map_err(|error| unreadable(disk, "", &error))?;
-    let mut found: Option<(SnapshotMeta, SnapshotFile)> = None;
-    for name in names.iter().filter(|name| parse(name).is_some()) {
+    let mut found: Option<Found> = None;
+    for name in names.iter().filter(|name| (layout.is_snapshot)(name)) {
         let (meta, file) =
-            read(disk, name, store).map_err(|error| unreadable(disk, name, &error))?;
+            read(layout, disk, name, store).map_err(|error| unreadable(disk, name, &error))?;
         if found.as_ref().is_none_or(|(known, _)| known.last_log_id < meta.last_log_id) {
             found = Some((meta, file));
         }
@@ -318,7 +339,7 @@ pub(super) fn unreadable(disk: &dyn Disk, name: &str, error: &io::Error) -> Erro
 }
 
 /// The size of a snapshot's data, and the footer after it. Checks the footer's checksum.
-pub(super) fn read_footer(file: &dyn DiskFile) -> io::Result<(u64, Vec<u8>)> {
+fn read_footer(file: &dyn DiskFile) -> io::Result<(u64, Vec<u8>)> {
     let len = file.len()?;
     let Some(before_tail) = len.checked_sub(TAIL) else { return wrong("it is cut short") };
     let mut tail = [0; TAIL as usize];
@@ -339,13 +360,13 @@ pub(super) fn wrong<T>(problem: &str) -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
-fn read(disk: &dyn Disk, name: &str, store: u128) -> io::Result<(SnapshotMeta, SnapshotFile)> {
+fn read(layout: &Layout, disk: &dyn Disk, name: &str, store: u128) -> io::Result<Found> {
     let file = disk.open(name, Open::Existing)?;
     let (size, footer) = read_footer(file.as_ref())?;
-    let footer = pb::SnapshotFooter::decode(footer.as_slice()).ok();
+    let footer = (layout.decode_footer)(&footer);
     let read = footer.and_then(|f| Some((SnapshotMeta::from_proto(f.meta.clone()?).ok()?, f)));
     let Some((meta, footer)) = read else { return wrong("its footer cannot be read") };
-    if footer.store != store.to_be_bytes().as_slice() || name != name_of(&meta) {
+    if footer.store != store.to_be_bytes().as_slice() || name != name_of(layout.prefix, &meta) {
         return wrong("it belongs to another data directory or has another's name");
     }
     if footer.size != size {

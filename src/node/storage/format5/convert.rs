@@ -61,6 +61,12 @@ impl From<old::SnapshotMeta> for pb::SnapshotMeta {
     }
 }
 
+impl From<old::Footer> for pb::SnapshotFooter {
+    fn from(old::Footer { store, meta, size, checksum }: old::Footer) -> Self {
+        pb::SnapshotFooter { store: id(store), meta: Some(meta.into()), size, checksum }
+    }
+}
+
 impl From<old::Entry> for pb::LogEntry {
     fn from(entry: old::Entry) -> Self {
         use hustings_core::proto::Message;

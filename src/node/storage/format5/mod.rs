@@ -11,14 +11,14 @@
 mod convert;
 mod frozen;
 
-use super::disk::{Disk, Open, read_all};
-use super::engine::{self, Engine, Failure, LOG, Order, Recovered};
+use super::disk::{Disk, read_all};
+use super::engine::{self, Engine, Failure, LOG, Recovered};
 use super::record::{Flaw, unseal};
 use super::seal::{SEAL, Seal};
-use super::snapshot_store::{self, SNAPSHOT, SnapshotFile};
-use super::{Identity, clear, failed};
-use crate::storage::raft_messages::{FromProto, entry, log_id_in, vote_in};
-use crate::storage::raft_types::{Entry, SnapshotMeta, position};
+use super::snapshot_store::{self, Found, Layout, SNAPSHOT, SnapshotFile, name_of};
+use super::{Identity, clear};
+use crate::storage::raft_messages::{entry, log_id_in, vote_in};
+use crate::storage::raft_types::{Entry, position};
 use hustings_core::error::{Error, Result};
 use hustings_core::proto::{self as pb, Message};
 use hustings_core::state::ClusterState;
@@ -27,14 +27,17 @@ use redb::backends::InMemoryBackend;
 use redb::{ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use serde::de::DeserializeOwned;
 use std::io::{self, BufReader, Read, Write};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) const FORMAT: u32 = 5;
 
 const OLD_LOG: &str = "log.redb";
 const OLD_SEAL: &str = "seal";
 const OLD_SNAPSHOT: &str = "snapshot-";
-const ENTRIES: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("entries");
+const SNAPSHOTS: Layout = Layout {
+    prefix: OLD_SNAPSHOT,
+    is_snapshot: |name| name.starts_with(OLD_SNAPSHOT),
+    decode_footer: |footer| postcard::from_bytes::<frozen::Footer>(footer).ok().map(Into::into),
+};
 const FACTS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("facts");
 /// Size of index, term and length, which follow a row's checksum.
 const ENTRY_HEAD: usize = 8 + 8 + 4;
@@ -48,7 +51,8 @@ pub(crate) fn is_old(name: &str) -> bool {
 pub(crate) fn convert(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     clear(disk, |name| name == LOG || name == SEAL || name.starts_with(SNAPSHOT))?;
     let (log, snapshot) = read(disk, identity.store)?;
-    if let Some((meta, name, old)) = snapshot {
+    if let Some((meta, old)) = snapshot {
+        let name = name_of(OLD_SNAPSHOT, &meta);
         let written = read_state(&old).and_then(|state| {
             snapshot_store::write(disk, identity.store, &meta, |out| write_records(state, out))
         });
@@ -58,16 +62,10 @@ pub(crate) fn convert(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     Engine::create(disk, identity.store, &log)
 }
 
-/// A snapshot: its metadata, the name of its file, and the file.
-type Found = (SnapshotMeta, String, SnapshotFile);
-
 /// Reads the log of `store` and its newest snapshot.
 pub(crate) fn read(disk: &dyn Disk, store: u128) -> Result<(Recovered, Option<Found>)> {
-    // redb may panic on damaged pages; see `Engine::open`.
-    let log = catch_unwind(AssertUnwindSafe(|| read_log(disk, store)));
-    let log = log.unwrap_or_else(|_| Err(Failure::corrupt("its pages", "they make no sense")));
-    let log = log.map_err(|failure| failure.explain(&disk.path(OLD_LOG)))?;
-    Ok((log, newest(disk, store)?))
+    let log = engine::catch_damage(&disk.path(OLD_LOG), || read_log(disk, store))?;
+    Ok((log, snapshot_store::newest_in(&SNAPSHOTS, disk, store)?))
 }
 
 fn read_log(disk: &dyn Disk, store: u128) -> Result<Recovered, Failure> {
@@ -88,23 +86,14 @@ fn read_log(disk: &dyn Disk, store: u128) -> Result<Recovered, Failure> {
         return Err(Failure::corrupt("its owner", "it is the file of another data directory"));
     }
     let number = fact::<u64>(&facts, "number")?.unwrap_or_default();
-    engine::check_newest(&Seal::open(disk, OLD_SEAL, store)?, number)?;
+    let (_, confirmed) = Seal::open(disk, OLD_SEAL, store)?;
+    engine::check_newest(confirmed, number)?;
     let id = |id: frozen::LogId| log_id_in(pb::LogId::from(id));
-    let mut recovered = Recovered {
-        vote: fact::<frozen::Vote>(&facts, "vote")?.map(|vote| vote_in(pb::Vote::from(vote))),
-        committed: fact(&facts, "committed")?.map(id),
-        purged: fact(&facts, "purged")?.map(id),
-        entries: Vec::new(),
-    };
-    let mut order = Order::behind(recovered.purged.as_ref());
-    for row in read.open_table(ENTRIES)?.range(order.next..)? {
-        let (index, row) = row?;
-        let entry = open_entry(order.at(index.value())?, row.value());
-        let entry = entry.map_err(|flaw| Failure::flaw(order.place(), flaw))?;
-        order.pass(&entry)?;
-        recovered.entries.push(entry);
-    }
-    Ok(recovered)
+    let vote = fact::<frozen::Vote>(&facts, "vote")?.map(|vote| vote_in(pb::Vote::from(vote)));
+    let committed = fact(&facts, "committed")?.map(id);
+    let purged = fact(&facts, "purged")?.map(id);
+    let entries = engine::read_entries(&read, purged, open_entry, Ok)?;
+    Ok(Recovered { entries, vote, committed, purged })
 }
 
 fn fact<T: DeserializeOwned>(
@@ -131,44 +120,6 @@ fn open_entry(index: u64, row: &[u8]) -> Result<Entry, Flaw> {
     }
 }
 
-/// The newest snapshot, completely checked.
-fn newest(disk: &dyn Disk, store: u128) -> Result<Option<Found>> {
-    let names = disk.names().map_err(|error| failed(disk, "", &error))?;
-    let mut found: Option<Found> = None;
-    for name in names.into_iter().filter(|name| name.starts_with(OLD_SNAPSHOT)) {
-        let read = read_snapshot(disk, &name, store);
-        let (meta, file) = read.map_err(|error| snapshot_store::unreadable(disk, &name, &error))?;
-        if found.as_ref().is_none_or(|(known, ..)| known.last_log_id < meta.last_log_id) {
-            found = Some((meta, name, file));
-        }
-    }
-    Ok(found)
-}
-
-fn read_snapshot(
-    disk: &dyn Disk,
-    name: &str,
-    store: u128,
-) -> io::Result<(SnapshotMeta, SnapshotFile)> {
-    let file = disk.open(name, Open::Existing)?;
-    let (size, footer) = snapshot_store::read_footer(file.as_ref())?;
-    let footer = postcard::from_bytes::<frozen::Footer>(&footer).ok();
-    let read = footer.and_then(|frozen::Footer { store, meta, size, checksum }| {
-        Some((store, SnapshotMeta::from_proto(pb::SnapshotMeta::from(meta)).ok()?, size, checksum))
-    });
-    let Some((owner, meta, length, checksum)) = read else {
-        return snapshot_store::wrong("its footer cannot be read");
-    };
-    let (term, index) = position(meta.last_log_id.as_ref());
-    if owner != store || name != format!("{OLD_SNAPSHOT}{term}-{index}") {
-        return snapshot_store::wrong("it belongs to another data directory or has another's name");
-    }
-    if length != size {
-        return snapshot_store::wrong("its length is wrong");
-    }
-    Ok((meta, SnapshotFile::checked(file, size, checksum)?))
-}
-
 fn read_state(file: &SnapshotFile) -> io::Result<frozen::ClusterState> {
     let mut bytes = Vec::with_capacity(file.size() as usize);
     file.reader().read_to_end(&mut bytes)?;
@@ -186,7 +137,7 @@ fn check_state(disk: &dyn Disk, store: u128) -> Result<()> {
     let mut reader = BufReader::with_capacity(snapshot_store::PIECE, file.reader());
     let read = ClusterState::decode(&mut reader);
     read.map(|_| ()).map_err(|problem| Error::Storage {
-        path: disk.path(&snapshot_store::name_of(&meta)),
+        path: disk.path(&name_of(SNAPSHOT, &meta)),
         problem: format!("converted from format {FORMAT}, it cannot be read: {problem}"),
     })
 }
