@@ -43,12 +43,12 @@ pub(crate) enum Change {
     Append(Vec<Entry>),
     /// Removes all entries from this index on.
     Truncate(u64),
-    /// Removes all entries up to this one.
+    /// Removes all entries up to this one. If it is lost, only entries that a snapshot covers reappear.
     Purge(LogId),
     Vote(Vote),
-    /// The candidate of the stored vote has won.
+    /// The candidate of the stored vote has won. If this is lost, the vote is still that one.
     Elected(Vote),
-    /// Entries up to this one are known to be committed.
+    /// Entries up to this one are known to be committed. An outdated value is safe; it only makes a restart slower.
     Committed(LogId),
 }
 

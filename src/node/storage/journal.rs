@@ -104,17 +104,6 @@ impl Journal {
         Ok(())
     }
 
-    /// Saves a vote; it is durable when this returns.
-    pub(crate) async fn save_vote(&self, vote: Vote) -> io::Result<()> {
-        self.change(Change::Vote(vote)).await
-    }
-
-    /// Stores with the next transaction that the candidate of the durable vote has won. If a crash comes first, the
-    /// vote is still that one.
-    pub(crate) fn save_elected(&self, vote: Vote) -> io::Result<()> {
-        self.note(Change::Elected(vote))
-    }
-
     pub(crate) fn is_writing(&self) -> bool {
         self.health.oldest_operation().is_some()
     }
@@ -124,27 +113,10 @@ impl Journal {
         lock(&self.last_write).take()
     }
 
-    /// Removes the entries from `first_gone` on; durable when this returns.
-    pub(crate) async fn truncate(&self, first_gone: u64) -> io::Result<()> {
-        self.change(Change::Truncate(first_gone)).await
-    }
-
-    /// Removes the entries up to `last` at some time. If a crash comes first, only entries that a snapshot covers
-    /// reappear.
-    pub(crate) fn purge(&self, last: LogId) -> io::Result<()> {
-        self.note(Change::Purge(last))
-    }
-
     /// Returns the space of purged entries to the file system at some time.
     pub(crate) fn shrink(&self) {
         // The send fails while the node stops.
         let _ = self.queue.send(Job::Shrink);
-    }
-
-    /// Stores the last committed entry with the next transaction. An outdated value is safe; it only makes a restart
-    /// slower.
-    pub(crate) fn save_committed(&self, last: LogId) -> io::Result<()> {
-        self.note(Change::Committed(last))
     }
 
     /// Writes all waiting changes and closes the database. Later changes are refused.
@@ -167,14 +139,16 @@ impl Journal {
         }
     }
 
-    async fn change(&self, change: Change) -> io::Result<()> {
+    /// Makes a change; it is durable when this returns.
+    pub(super) async fn change(&self, change: Change) -> io::Result<()> {
         self.health.check()?;
         let (answer, answered) = oneshot::channel();
         self.queue.send(Job::Change(change, Some(answer))).map_err(|_| closed())?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    fn note(&self, change: Change) -> io::Result<()> {
+    /// Makes a change at some time; a crash may come first.
+    pub(super) fn note(&self, change: Change) -> io::Result<()> {
         self.health.check()?;
         self.queue.send(Job::Change(change, None)).map_err(|_| closed())
     }
@@ -213,14 +187,11 @@ impl Writer {
     async fn run_task(mut self, mut queue: UnboundedReceiver<Job>) {
         let mut jobs = Vec::new();
         while let Some(first) = queue.recv().await {
-            jobs.push(first);
             let clock = Clock::start();
             if let Pace::Virtual(latency) = self.owner.disk.pace() {
                 self.health.simulate(self.owner.disk.as_ref(), latency).await;
             }
-            if let Some(first) = jobs.pop() {
-                drain(&mut queue, first, &mut jobs);
-            }
+            drain(&mut queue, first, &mut jobs);
             if !self.perform(&mut jobs, &clock) {
                 break;
             }

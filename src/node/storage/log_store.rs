@@ -1,5 +1,6 @@
 //! The Raft log: in memory for reading and, with a data directory, on disk before anything is confirmed.
 
+use super::engine::Change;
 use super::raft_types::{EncodedBatch, Entry, LogId, TypeConfig, Vote, batch_of, position};
 use crate::platform::background::let_go;
 use crate::platform::lock;
@@ -301,10 +302,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let is_given = self.vote().is_some_and(|given| given.leader_id() == vote.leader_id());
         match &self.journal {
             // A new leader and its voters need not wait for their disks a second time.
-            Some(journal) if is_given && vote.is_committed() => journal.save_elected(*vote)?,
+            Some(journal) if is_given && vote.is_committed() => {
+                journal.note(Change::Elected(*vote))?;
+            }
             Some(journal) => {
                 lock(&self.inner).is_saving_vote = true;
-                journal.save_vote(*vote).await?;
+                journal.change(Change::Vote(*vote)).await?;
             }
             None => {}
         }
@@ -316,7 +319,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         lock(&self.inner).committed = committed;
         match (&self.journal, committed) {
-            (Some(journal), Some(committed)) => journal.save_committed(committed),
+            (Some(journal), Some(committed)) => journal.note(Change::Committed(committed)),
             _ => Ok(()),
         }
     }
@@ -361,7 +364,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             inner.forget(&gone);
         }
         match &self.journal {
-            Some(journal) => journal.truncate(first_gone).await,
+            Some(journal) => journal.change(Change::Truncate(first_gone)).await,
             None => Ok(()),
         }
     }
@@ -377,7 +380,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             gone
         };
         let_go(gone);
-        self.journal.as_ref().map_or(Ok(()), |journal| journal.purge(last))
+        self.journal.as_ref().map_or(Ok(()), |journal| journal.note(Change::Purge(last)))
     }
 }
 
