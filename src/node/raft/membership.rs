@@ -1,6 +1,6 @@
 //! Founds the Raft group, adds and removes voters, and transfers leadership. The core decides which changes are safe.
 
-use super::{Consensus, Voter, stopped, voters_of};
+use super::{Consensus, Voter, stopped};
 use crate::net::raft_transport::Target;
 use crate::storage::raft_types::TypeConfig;
 use hustings_core::election::RaftRole;
@@ -49,7 +49,10 @@ impl Consensus {
                 mine.address, self.address
             ));
         }
-        match self.raft.initialize(voters_of(&members)).await {
+        let voter =
+            |(id, Member { address, name, .. }): (NodeId, Member)| (id.0, Voter { address, name });
+        let voters: BTreeMap<u64, Voter> = members.into_iter().map(voter).collect();
+        match self.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(stopped(error)),
         }

@@ -64,7 +64,6 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::vote::RaftLeaderId;
 use openraft::{ServerState, SnapshotPolicy};
 use state_machine::{Progress, StateMachine};
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
@@ -462,15 +461,4 @@ fn settings(config: &Config, clock: &Clock) -> Result<openraft::Config> {
 
 fn stopped(error: impl std::fmt::Display) -> Error {
     Error::Consensus { problem: error.to_string() }
-}
-
-/// Converts members to openraft's nodes.
-fn voters_of(
-    members: &BTreeMap<NodeId, hustings_core::state::command::Member>,
-) -> BTreeMap<u64, Voter> {
-    let voter = |member: &hustings_core::state::command::Member| Voter {
-        address: member.address.clone(),
-        name: member.name.clone(),
-    };
-    members.iter().map(|(id, member)| (id.0, voter(member))).collect()
 }

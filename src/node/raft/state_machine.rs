@@ -95,17 +95,11 @@ impl Progress {
     }
 }
 
-#[derive(Debug, Default)]
-struct Covered {
-    last: Option<LogId>,
-    membership: StoredMembership,
-}
-
 /// openraft's access to the state; clones share it.
 #[derive(Clone)]
 pub struct StateMachine {
     state: Replica,
-    covered: Arc<Mutex<Covered>>,
+    covered: Arc<Mutex<SnapshotMeta>>,
     interner: Arc<Mutex<Interner>>,
     snapshots: Snapshots,
     progress: Arc<Progress>,
@@ -155,10 +149,7 @@ impl StateMachine {
         *lock(&self.progress.outline) = std::mem::take(&mut state.outline).ending_at(last);
         let replaced = std::mem::replace(&mut *self.state.lock(), state);
         let_go(replaced);
-        let mut covered = lock(&self.covered);
-        covered.last = meta.last_log_id;
-        covered.membership = meta.last_membership.clone();
-        drop(covered);
+        *lock(&self.covered) = meta.clone();
         self.progress.advance(last);
     }
 
@@ -190,11 +181,11 @@ impl StateMachine {
                 }
             }
             EntryPayload::Membership(membership) => {
-                lock(&self.covered).membership = StoredMembership::new(Some(id), membership);
+                lock(&self.covered).last_membership = StoredMembership::new(Some(id), membership);
                 Vec::new()
             }
         };
-        lock(&self.covered).last = Some(id);
+        lock(&self.covered).last_log_id = Some(id);
         // The send fails while the node stops; the entry is applied anyway.
         let _ = self.applied.send((id.index(), changes));
         self.progress.advance(position(Some(&id)));
@@ -240,7 +231,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let covered = lock(&self.covered);
-        Ok((covered.last, covered.membership.clone()))
+        Ok((covered.last_log_id, covered.last_membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
@@ -277,9 +268,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut state = aside(|| self.state.lock().clone());
         state.outline = lock(&self.progress.outline).clone();
         self.progress.restart_growth(&state);
-        let covered = lock(&self.covered);
-        let meta =
-            SnapshotMeta { last_log_id: covered.last, last_membership: covered.membership.clone() };
+        let meta = lock(&self.covered).clone();
         SnapshotBuilder { machine: self.clone(), meta, state }
     }
 
