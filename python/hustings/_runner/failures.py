@@ -1,4 +1,4 @@
-"""Describes the exception of an attempt or of a step, so that it can be stored."""
+"""Finds the causes of an attempt's or a step's exception, and describes it for storage."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import importlib
 import os
 import sys
 import traceback
+from collections.abc import Container
 from types import (
     TracebackType,
 )
@@ -67,6 +68,24 @@ def describe(exc: BaseException, *, is_final: bool = False, is_child: bool = Fal
         exc.in_ms if isinstance(exc, Retry) else None,
         is_final,
     )
+
+
+def chain(error: BaseException | None, ends: Container[int] = ()) -> dict[int, BaseException]:
+    """Return an exception and all that are chained to it or grouped in it, by their ``id``.
+
+    Those with an ``id`` in ``ends`` are not followed further.
+    """
+    found: dict[int, BaseException] = {}
+    ahead = [error]
+    while ahead:
+        error = ahead.pop()
+        if isinstance(error, BaseException) and id(error) not in found:
+            found[id(error)] = error
+            if id(error) not in ends:
+                grouped = getattr(error, "exceptions", ())
+                ahead += [error.__cause__, error.__context__]
+                ahead += grouped if isinstance(grouped, tuple) else ()
+    return found
 
 
 def _users_part(tb: TracebackType | None) -> TracebackType | None:

@@ -15,8 +15,7 @@ from ..._inspect.digests.stable import Digester
 from ...errors import HustingsError
 from .. import children, execution
 from ..answers import Answer
-from ..failures import describe
-from .failures import chain
+from ..failures import chain, describe
 from .storage import Storage, decode_value
 
 if TYPE_CHECKING:

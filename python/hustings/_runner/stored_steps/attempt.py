@@ -17,9 +17,8 @@ from ..._serialization.typed import Expected
 from ...errors import RemoteTaskError, StepError, TaskTimeoutError, WaitTimeoutError
 from .. import answers, branches, execution
 from ..answers import Answer
-from ..failures import describe
+from ..failures import chain, describe
 from ..journal.attempt import Journal
-from ..journal.failures import chain
 from . import nesting
 from .calls import Call
 from .failures import Failures

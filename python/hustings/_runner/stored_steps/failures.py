@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..journal.failures import chain
+from ..failures import chain
 from .matching import Place
 from .storage import encode_exception
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from ..journal.failures import chain
+from ..failures import chain
 from .log import Change
 from .places import Branch, Place
 
