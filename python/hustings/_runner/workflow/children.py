@@ -38,9 +38,10 @@ from .run import Run, describe_misfit
 
 def submit(run: Run, place: Place, send: Callable[[], Future[Any]], *, has_id: bool) -> Future[Any]:
     """Record and submit a child, or find it again. Raise what it was refused for."""
-    if run.open(place, place.record("child")):
+    if place.key not in run.log.entries:
+        run.require_end_of_replay(f"calls {place.call.text}")
         run.require_same_key(place)
-        run.ask(Change(run.open(place, place.record("child"))))
+        run.ask(Change([place.record("cancelled" if run.cancels(place) else "child")]))
     entry = run.log.entries[place.key]
     if entry.child:
         return run.log.client.future(entry.child)
@@ -251,7 +252,7 @@ class Child(Future[Any]):
         if self._seen_at is None:
             if timeout is None:
                 self.check_key()
-            _require(_first([self], timeout), run, text)
+            _require_first([self], timeout)
         if super().cancelled() or (error := super().exception()) is None:
             return
         self._require_fit()
@@ -283,10 +284,10 @@ def _first(children: list[Child], timeout: Duration | None) -> Child | None:
     return first
 
 
-def _require(child: Child | None, run: Run, text: str) -> Child:
-    if child is None:
-        error = WaitTimeoutError(f"{text} has not ended within the timeout")
-        run.failures.note(b"", error)
+def _require_first(children: list[Child], timeout: Duration | None) -> Child:
+    if (child := _first(children, timeout)) is None:
+        error = WaitTimeoutError(f"{children[0].place.call.text} has not ended within the timeout")
+        children[0].run.failures.note(b"", error)
         raise error
     return child
 
@@ -317,7 +318,7 @@ class Completions:
             next(iter(self._open)).check_key()
         if not (children := [self._ended[0][1]] if self._ended else list(self._open)):
             return None
-        first = _require(_first(children, timeout), children[0].run, children[0].place.call.text)
+        first = _require_first(children, timeout)
         if self._ended:
             heapq.heappop(self._ended)
         self._open.pop(first, None)

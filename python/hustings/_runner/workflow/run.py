@@ -179,13 +179,6 @@ class Run:
                 self.stop(StepError(describe_other_key(replaced[1], f"calls {place.call.text}")))
             place.call = place.call._replace(replaces=replaced[0])
 
-    def open(self, place: Place, record: Record) -> list[Record]:
-        """Return the entry to write for a call, if the journal lacks it."""
-        if place.key in self.log.entries:
-            return []
-        self.require_end_of_replay(f"calls {place.call.text}")
-        return [place.record("cancelled") if self.cancels(place) else record]
-
     def value_of(self, place: Place) -> Any:
         """Return the stored value of a call. Stop if this code cannot read it."""
         if self.fakes is not None and place.key in self.fakes.results:
