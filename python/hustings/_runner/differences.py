@@ -41,10 +41,6 @@ _same = ""
 """The last bundle whose files this process has."""
 
 
-def _node() -> str:
-    return here.host.node
-
-
 def other_versions(packages: Packages) -> list[str]:
     """Return a warning for each package that this process has imported in another version."""
     global _compared
@@ -54,8 +50,8 @@ def other_versions(packages: Packages) -> list[str]:
         for module, (name, version) in packages.items():
             if (own := package_of(module)) is not None and own.version != version:
                 found[name] = (
-                    f"node {_node()} has {own.name} {own.version}, the script has {version}; "
-                    f"install {name}=={version} there if results must be the same"
+                    f"node {here.host.node} has {own.name} {own.version}, the script has "
+                    f"{version}; install {name}=={version} there if results must be the same"
                 )
         last = _compared = packages, count, list(found.values())
     return last[2]
@@ -69,8 +65,8 @@ def other_sources(name: str, content: Any) -> list[str]:
 
         stale = ", ".join(stale_modules(Bundle(memoryview(content))))
         text = (
-            f"tasks with run_in='thread' use the code of node {_node()}, which has another version "
-            f"of {stale} than the script; install it there, or use run_in='process'"
+            f"tasks with run_in='thread' use the code of node {here.host.node}, which has another "
+            f"version of {stale} than the script; install it there, or use run_in='process'"
         )
         _stale.clear()
         _stale[name] = len(sys.modules), [text] if stale else []
@@ -85,10 +81,10 @@ def require_same_files(name: str, content: Any) -> None:
 
         bundle = Bundle(memoryview(content))
         if bundle.manifest.folder is not None:
-            require_processes(f"files= for node {_node()}", "give the data as arguments")
+            require_processes(f"files= for node {here.host.node}", "give the data as arguments")
         if other := ", ".join(x for x in bundle.manifest.modules if not _has_source(x, bundle)):
             remedy = "restart its script with the files that the task was submitted with"
-            require_processes(f"shipping {other} to node {_node()}", remedy)
+            require_processes(f"shipping {other} to node {here.host.node}", remedy)
         _same = name
 
 
@@ -144,6 +140,7 @@ def with_warnings(value: Any, attempt: Attempt, edited: edits.Versions) -> Any:
 
 def explain(error: BaseException, packages: Packages, shipped: Finder | None) -> None:
     """Add to an exception what the node lacks or has in another version, and the remedy."""
+    node = here.host.node
     if isinstance(error, ModuleNotFoundError) and error.name and " on node " not in str(error):
         if (known := packages.get(error.name)) is not None:
             name, wanted = known[0], "==".join(known)
@@ -157,16 +154,16 @@ def explain(error: BaseException, packages: Packages, shipped: Finder | None) ->
                 "file of your own, import it in the script and leave ship_code on, or name it in "
                 "files="
             )
-        error.msg = f"{error} on node {_node()}: {remedy}"
+        error.msg = f"{error} on node {node}: {remedy}"
         error.args = (error.msg,)
     elif isinstance(error, FileNotFoundError) and isinstance(error.filename, str):
         is_absolute = os.path.isabs(error.filename)
         path = shipped.relative_path(error.filename) if shipped and is_absolute else None
         if path is not None:
-            error.strerror = f"{error.strerror} on node {_node()}; tasks have this file as {path!r}"
+            error.strerror = f"{error.strerror} on node {node}; tasks have this file as {path!r}"
             error.args = error.errno, error.strerror
         else:
-            _note(error, f"on node {_node()}; data files of the script travel only by files=")
+            _note(error, f"on node {node}; data files of the script travel only by files=")
     elif isinstance(error, NotImplementedError):
         explain_foreign_path(error)
     for text in other_versions(packages):

@@ -125,7 +125,7 @@ class Call(running.Process):
             self._timer = self._runner.loop.call_later(left, self._check_timeout)
         elif not self._is_interrupted:
             self.is_timed_out = True
-            self._interrupt()
+            self.interrupt()
 
     def note_blocking(self, seconds: float, *, may_raise: bool) -> None:
         """It has blocked the loop, which counts only against its own timeout."""
@@ -135,19 +135,16 @@ class Call(running.Process):
         is_late = self._end <= self._runner.watch.running_time()
         if may_raise and is_late and not self._is_interrupted:
             self.is_timed_out = True
-            self._interrupt()
+            self.interrupt()
             raise alarm.over(self.attempt.timeout_s)
 
     def cancel(self) -> None:
         """It is not wanted any more."""
         self._is_cancelled = self.attempt.knows_cancel = True
-        self._interrupt()
+        self.interrupt()
 
-    def refuse_wait(self) -> None:
-        """It may not wait for other tasks."""
-        self._interrupt()
-
-    def _interrupt(self) -> None:
+    def interrupt(self) -> None:
+        """End it: it has timed out, is cancelled, or may not wait for other tasks."""
         if not self._is_interrupted:
             self._is_interrupted = self.ends_threads = True
             self._runner.ending.setdefault(self, self._runner.watch.running_time())

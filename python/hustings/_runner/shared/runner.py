@@ -99,7 +99,7 @@ class Runner:
 def interrupt(seq: int, may_not_wait: bool) -> None:
     """End a call because its node says so."""
     if (call := _runner.calls.get(seq)) is not None:
-        call.refuse_wait() if may_not_wait else call.cancel()
+        call.interrupt() if may_not_wait else call.cancel()
 
 
 def others_run() -> bool:

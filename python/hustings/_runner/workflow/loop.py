@@ -142,8 +142,7 @@ class Loop:
             except asyncio.CancelledError as error:  # by the node
                 if self._run.is_timed_out() and self._attempts:
                     await _cancel(list(self._attempts.values()))
-                    self._run.ask(Change(suspends=True))
-                    self._run.stop()
+                    self._run.move()
                 self._run.check()
                 self._run.stop(error)
             except Exception as error:
