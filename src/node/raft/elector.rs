@@ -88,7 +88,7 @@ impl Consensus {
                     return;
                 },
                 () = self.progress.new_term.notified() => {}
-                () = self.news.notified() => self.elector().on_news(),
+                () = self.network.news.notified() => self.elector().on_news(),
                 () = tokio::time::sleep_until(self.clock.instant(due)) => {}
             }
         }
@@ -121,7 +121,7 @@ impl Consensus {
             ElectionEffect::TransferLeader { to } => {
                 self.release_leadership().await;
                 // openraft is silent during a transfer, so that the voters notice if it fails.
-                self.heartbeats.end_repetitions(self.raft_view().term);
+                self.network.heartbeats.end_repetitions(self.raft_view().term);
                 self.raft.trigger().transfer_leader(to.0).await
             }
             ElectionEffect::PlanHandover => {
@@ -172,7 +172,7 @@ impl Consensus {
         let (begun, ttl) = (self.clock.now(), self.elector().poll_ttl());
         let mut asked = FuturesUnordered::new();
         for target in self.others().into_iter().filter(|t| Some(t.node) != spared) {
-            let answer = self.peers.poll(&target, question.clone(), ttl);
+            let answer = self.network.peers.poll(&target, question.clone(), ttl);
             asked.push(async move { (target.node, answer.await) });
         }
         let mut answers = Vec::new();
@@ -205,7 +205,7 @@ impl Consensus {
             let heartbeat = Heartbeat { term, table, told, synthetic, wants_trials };
             let (begun, sent) = (self.clock.now(), self.clock.lease_time());
             let ttl = self.elector().limit(Limit::TABLE, target.node);
-            let answer = self.peers.heartbeat(&target, heartbeat, ttl);
+            let answer = self.network.peers.heartbeat(&target, heartbeat, ttl);
             let this = self.clone();
             let asking = spawn(async move {
                 let answer = answer.await;
@@ -252,7 +252,7 @@ impl Consensus {
     async fn hold_tether(&self, target: &Target) {
         let mut wait = RETIE.0;
         loop {
-            let ended = self.peers.tether(target).await;
+            let ended = self.network.peers.tether(target).await;
             if matches!(ended, Err(PeerError::Refused { .. })) {
                 lock(&self.in_flight.refusing).insert(target.clone());
                 self.in_flight.refused.notify_one();
@@ -299,7 +299,7 @@ impl Consensus {
         }
         let ttl = self.elector().limit(Limit::KNOCK, target.node);
         for _ in 0..DIALS {
-            if self.peers.dial(target, ttl).await == Dialled::Refused {
+            if self.network.peers.dial(target, ttl).await == Dialled::Refused {
                 let now = self.clock.now();
                 self.elector().on_connection_evidence(now, target.node);
                 self.wake.notify_one();

@@ -78,12 +78,12 @@ fn advance(id: &mut Option<pb::LogId>, to: Option<LogId>, term: Term) {
 }
 
 impl HeartbeatSender {
-    pub(super) fn new(network: Network, target: Target) -> Arc<Self> {
+    pub(super) fn new(network: Arc<Network>, target: Target) -> Arc<Self> {
         let stream = Beats::new(network.clock.stretch(Limit::ANSWER.of(Duration::ZERO)));
         let (age, pause) = Default::default();
         let state =
             Mutex::new(SenderState { stream, original: None, is_awaited: false, age, pause });
-        let sender = Arc::new(HeartbeatSender { network: Arc::new(network), target, state });
+        let sender = Arc::new(HeartbeatSender { network, target, state });
         let mut senders = lock(&sender.network.heartbeats.senders);
         senders.retain(|_, other| other.strong_count() > 0);
         senders.insert(sender.target.node, Arc::downgrade(&sender));
@@ -178,7 +178,7 @@ impl Consensus {
     /// Waits while this node must be silent. Followers take any request of their leader for a sign of life, so frequent
     /// reads would keep a leader without a quorum in place.
     pub(super) async fn wait_while_silent(&self) {
-        while self.heartbeats.is_silent.load(SeqCst) {
+        while self.network.heartbeats.is_silent.load(SeqCst) {
             self.clock.sleep(self.config.election.heartbeat).await;
         }
     }
@@ -190,7 +190,7 @@ impl Consensus {
         loop {
             if server.value().state != ServerState::Leader {
                 (led_since, unrenewed) = (None, RENEWAL);
-                self.heartbeats.is_silent.store(false, SeqCst);
+                self.network.heartbeats.is_silent.store(false, SeqCst);
                 if !server.wait().await {
                     return;
                 }
@@ -203,9 +203,9 @@ impl Consensus {
             let lease = self.elector().lease();
             let has_quorum = now.since(acked) < lease || alone();
             let has_ended =
-                server.value().vote.leader_id().term <= self.heartbeats.ended.load(SeqCst);
+                server.value().vote.leader_id().term <= self.network.heartbeats.ended.load(SeqCst);
             let speaks = has_quorum || self.config.election.plain || may_speak(now, acked, lease);
-            self.heartbeats.is_silent.store(!speaks, SeqCst);
+            self.network.heartbeats.is_silent.store(!speaks, SeqCst);
             if speaks && self.repeat_heartbeats(unrenewed >= RENEWAL || has_ended || !has_quorum) {
                 unrenewed = Duration::ZERO;
                 // An error means that openraft has stopped; then the loop ends with its metrics.
@@ -222,7 +222,7 @@ impl Consensus {
     /// Returns true if openraft must make new heartbeats: because that `is_due`, or a member has none to repeat.
     fn repeat_heartbeats(&self, is_due: bool) -> bool {
         let senders: Vec<_> =
-            lock(&self.heartbeats.senders).values().filter_map(Weak::upgrade).collect();
+            lock(&self.network.heartbeats.senders).values().filter_map(Weak::upgrade).collect();
         let is_renewed =
             is_due || senders.iter().any(|sender| lock(&sender.state).original.is_none());
         let metrics = self.raft.data_metrics();
@@ -240,7 +240,7 @@ impl Consensus {
     /// Has openraft ask at once when a repetition was refused, so that it learns of the later term. Never returns.
     async fn pass_refusals(&self) {
         loop {
-            self.heartbeats.refused.notified().await;
+            self.network.heartbeats.refused.notified().await;
             let _ = self.raft.trigger().heartbeat().await;
         }
     }

@@ -161,8 +161,9 @@ async fn a_leader_whose_openraft_hangs_is_replaced() {
     let leader = voters.get(old);
     // Without an original, nothing would be repeated.
     let lacks_one = |sender: Arc<HeartbeatSender>| lock(&sender.state).original.is_none();
+    let senders = &leader.network.heartbeats.senders;
     let sent = async {
-        while lock(&leader.heartbeats.senders).values().filter_map(Weak::upgrade).any(lacks_one) {
+        while lock(senders).values().filter_map(Weak::upgrade).any(lacks_one) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

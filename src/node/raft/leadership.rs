@@ -130,7 +130,7 @@ impl Consensus {
                 continue;
             };
             if actions.ask_voters {
-                self.news.notify_one();
+                self.network.news.notify_one();
             }
             if let Some(claim) = actions.propose {
                 self.keep(spawn(self.clone().claim(term, claim)));

@@ -251,7 +251,7 @@ impl Consensus {
             let answered = metrics.value().heartbeat.as_ref().and_then(|all| *all.get(&node.0)?);
             let is_heard = answered.is_some_and(|at| at.elapsed() < self.clock.stretch(silence));
             let held = metrics.value().replication.as_ref().and_then(|all| *all.get(&node.0)?);
-            let running = self.snapshots_sent.running_since(node);
+            let running = self.network.snapshots_sent.running_since(node);
             let is_sending = running.is_some() && running == snapshot;
             // For a silent voter, only the first attempt counts.
             if is_heard || snapshot.is_none() {

@@ -43,11 +43,8 @@ use crate::storage::leader_id::LeaderId;
 use crate::storage::raft_types::{EncodedBatch, TypeConfig};
 use elector::InFlight;
 use futures::future::BoxFuture;
-use heartbeats::Heartbeats;
 use hustings_core::config::Config;
 use hustings_core::election::Elector;
-use hustings_core::election::addresses::Addresses;
-use hustings_core::election::answers::Answers;
 use hustings_core::election::formulas::{Formula, Formulas};
 use hustings_core::election::ranking::RankEntry;
 use hustings_core::error::{Error, Result};
@@ -57,8 +54,7 @@ use hustings_core::messages::Change;
 use hustings_core::record::Record;
 use hustings_core::round_trips::{LONGEST_EXCHANGE, Limit};
 use hustings_core::state::command::Batch;
-use matched::Matched;
-use network::{Network, SnapshotsSent};
+use network::Network;
 use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftServerMetrics;
 use openraft::vote::RaftLeaderId;
@@ -111,7 +107,8 @@ pub struct Consensus {
     address: String,
     config: Arc<Config>,
     clock: Clock,
-    peers: Arc<dyn RaftTransport>,
+    /// Shared with openraft's links.
+    network: Arc<Network>,
     records: Arc<dyn Fn(Record) + Send + Sync>,
     raft: Raft,
     /// Role, vote and voters, for reading.
@@ -125,22 +122,16 @@ pub struct Consensus {
     views: watch::Sender<View>,
     /// Of the configuration that was asked for last.
     voter_set: Mutex<VoterSet>,
-    addresses: Arc<Mutex<Addresses>>,
     wake: Notify,
-    news: Arc<Notify>,
     /// Wakes the probes of voters that count as silent.
     overdue: Notify,
-    snapshots_sent: Arc<SnapshotsSent>,
     in_flight: InFlight,
-    matched: Arc<Matched>,
-    answers: Arc<Mutex<Answers>>,
     inconsistency: SetOnce<Inconsistency>,
     /// The disk hangs or is full, so the score is 0.
     is_unfit: AtomicBool,
     is_hung: AtomicBool,
     /// The task loop does not answer, so the score is 0.
     is_stuck: AtomicBool,
-    heartbeats: Arc<Heartbeats>,
     times: Times,
     leadership: leadership::Shared,
     changing: tokio::sync::Mutex<()>,
@@ -198,28 +189,23 @@ impl Consensus {
         let settings = settings(&options.config, &options.clock)?;
         let machine = StateMachine::new(options.applied, options.stores.snapshots.clone())?;
         let (state, progress) = (machine.state(), machine.progress());
-        let news = Arc::new(Notify::new());
         let elector = Elector::new(options.me, &options.config, random_u64());
         let elector = Arc::new(Mutex::new(elector));
-        let (matched, heartbeats) = (Arc::<Matched>::default(), Arc::<Heartbeats>::default());
-        let addresses = Arc::<Mutex<Addresses>>::default();
-        let answers = Arc::<Mutex<Answers>>::default();
-        let snapshots_sent = Arc::<SnapshotsSent>::default();
-        let network = Network {
-            snapshots_sent: snapshots_sent.clone(),
-            answers: answers.clone(),
-            addresses: addresses.clone(),
-            peers: options.peers.clone(),
+        let network = Arc::new(Network {
+            peers: options.peers,
             clock: options.clock.clone(),
+            addresses: Mutex::default(),
             elector: elector.clone(),
-            news: news.clone(),
+            news: Notify::new(),
             log: options.stores.log.clone(),
             progress: progress.clone(),
-            matched: matched.clone(),
-            heartbeats: heartbeats.clone(),
-        };
+            matched: Default::default(),
+            answers: Mutex::default(),
+            heartbeats: Default::default(),
+            snapshots_sent: Default::default(),
+        });
         let log = options.stores.log.clone();
-        let raft = Raft::new(options.me.0, Arc::new(settings), network, log, machine)
+        let raft = Raft::new(options.me.0, Arc::new(settings), network.clone(), log, machine)
             .await
             .map_err(stopped)?;
         // openraft's metrics are empty until its loop runs. Once the loop answers, they show the content of the stores.
@@ -230,7 +216,7 @@ impl Consensus {
             address: options.address,
             config: options.config,
             clock: options.clock,
-            peers: options.peers,
+            network,
             records: options.records,
             server: raft.server_metrics(),
             raft,
@@ -242,19 +228,13 @@ impl Consensus {
             awake: AtomicBool::new(false),
             views,
             voter_set: Mutex::default(),
-            addresses,
             wake: Notify::new(),
-            news,
             overdue: Notify::new(),
-            snapshots_sent,
             in_flight: InFlight::default(),
-            matched,
-            answers,
             inconsistency: SetOnce::default(),
             is_unfit: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
-            heartbeats,
             times: Times::default(),
             leadership: leadership::Shared::new(options.me),
             changing: tokio::sync::Mutex::new(()),
@@ -323,7 +303,7 @@ impl Consensus {
         let is_unfit = self.is_unfit.load(SeqCst) || self.is_stuck.load(SeqCst);
         let news = self.elector().set_score(if is_unfit { 0.0 } else { score });
         if news {
-            self.news.notify_one();
+            self.network.news.notify_one();
         }
         *lock(&self.load) = load;
     }

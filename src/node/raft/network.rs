@@ -61,28 +61,27 @@ impl SnapshotsSent {
     }
 }
 
-/// Creates a [`Link`] for each member.
-#[derive(Clone)]
+/// Creates a [`Link`] for each member, and holds what the links share.
 pub(crate) struct Network {
     /// Connections to the other members.
     pub peers: Arc<dyn RaftTransport>,
     pub clock: Clock,
-    pub addresses: Arc<Mutex<Addresses>>,
+    pub addresses: Mutex<Addresses>,
     /// Knows the round trips to the other voters.
     pub elector: Arc<Mutex<Elector>>,
     /// Notified when a voter has a new score to report.
-    pub news: Arc<Notify>,
+    pub news: Notify,
     pub log: LogStore,
     pub progress: Arc<Progress>,
     /// How far the other voters' logs match this one.
-    pub(crate) matched: Arc<Matched>,
-    pub(crate) answers: Arc<Mutex<Answers>>,
-    pub(crate) heartbeats: Arc<Heartbeats>,
-    pub(crate) snapshots_sent: Arc<SnapshotsSent>,
+    pub(crate) matched: Matched,
+    pub(crate) answers: Mutex<Answers>,
+    pub(crate) heartbeats: Heartbeats,
+    pub(crate) snapshots_sent: SnapshotsSent,
 }
 
 impl Network {
-    fn link(&self, target: u64, node: &Voter, lane: Lane) -> Link {
+    fn link(self: &Arc<Self>, target: u64, node: &Voter, lane: Lane) -> Link {
         let Voter { name, address } = node.clone();
         let target = Target { node: NodeId(target), name, address };
         let heartbeats =
@@ -97,7 +96,7 @@ impl Network {
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &Voter) -> Link {
@@ -111,7 +110,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// The connection to one member.
 pub struct Link {
-    network: Network,
+    network: Arc<Network>,
     target: Target,
     /// `None`: the link carries entries.
     heartbeats: Option<Arc<HeartbeatSender>>,
@@ -142,7 +141,7 @@ impl Link {
 
 /// Records the answers to one stream of appends.
 struct AppendStream {
-    network: Network,
+    network: Arc<Network>,
     target: NodeId,
     term: Term,
     /// When the requests without an answer were sent. Each gets one answer, in order.
@@ -206,7 +205,7 @@ impl NetStreamAppend<TypeConfig> for Link {
         Box::pin(async move {
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-            let Network { log, matched, .. } = &self.network;
+            let Network { log, matched, .. } = &*self.network;
             if let Some(last) = matched.answer(self.target.node, &first, log) {
                 return Ok(stream::once(future::ready(Ok(Ok(Some(last))))).boxed());
             }
@@ -237,11 +236,10 @@ impl NetStreamAppend<TypeConfig> for Link {
                 }
                 None => self.open(requests).await?,
             };
-            let news = self.network.news.clone();
             let results = answers.map(move |answer| {
                 let mut answer = answer.map_err(unreachable)?;
                 if answer.has_news {
-                    news.notify_one();
+                    stream.network.news.notify_one();
                 }
                 if let Some(vote) = answer.higher_vote.as_mut().filter(|vote| !vote.granted) {
                     *vote = without_vote(vote.term).to_proto();
@@ -259,7 +257,7 @@ impl NetVote<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Reply<VoteResponse<TypeConfig>> {
-        let (target, Network { peers, clock, elector, .. }) = (self.locate(), &self.network);
+        let (target, Network { peers, clock, elector, .. }) = (self.locate(), &*self.network);
         let begun = clock.now();
         // A late vote still counts, unless a later election has begun.
         let answer = peers.request_vote(&target, request.to_proto(), LONGEST_EXCHANGE).await;

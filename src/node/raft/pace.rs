@@ -78,7 +78,7 @@ impl Consensus {
     /// Returns whether the time of the answers is steady; `None` without an answer.
     fn probe(&self, target: &Target) -> impl Future<Output = Option<bool>> + use<> {
         let (elector, clock, node) = (self.elector.clone(), self.clock.clone(), target.node);
-        let (begun, answer) = (clock.now(), self.peers.probe(target));
+        let (begun, answer) = (clock.now(), self.network.peers.probe(target));
         async move {
             let Ok(reported) = answer.await else {
                 lock(&elector).on_unanswered(node);

@@ -16,8 +16,8 @@ impl Consensus {
             let leads = self.raft_view().role == RaftRole::Leader;
             let followers = if leads { self.others() } else { Vec::new() };
             let receiving = followers.iter().filter(|it| {
-                self.peers.has_entries_moved(it, since)
-                    || self.snapshots_sent.running_since(it.node).is_some()
+                self.network.peers.has_entries_moved(it, since)
+                    || self.network.snapshots_sent.running_since(it.node).is_some()
             });
             let receiving = BTreeSet::from_iter(receiving.map(|it| it.node));
             let (now, is_writing) = (self.clock.now(), self.stores.log.is_writing());
@@ -35,7 +35,7 @@ impl Consensus {
     fn start_test(self: &Arc<Self>, node: NodeId, test: LinkTest) {
         let Some(target) = self.others().into_iter().find(|it| it.node == node) else { return };
         let ttl = self.elector().test_ttl(node);
-        let (this, answered) = (self.clone(), self.peers.test_link(&target, test, ttl));
+        let (this, answered) = (self.clone(), self.network.peers.test_link(&target, test, ttl));
         self.keep(spawn(async move {
             let is_answered = answered.await;
             this.elector().on_tested(node, test, is_answered);

@@ -159,7 +159,7 @@ impl Consensus {
 
     /// The present address of a member of the group. The log may still have an earlier one.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
-        lock(&self.addresses).of(node).map(str::to_owned)
+        lock(&self.network.addresses).of(node).map(str::to_owned)
     }
 
     /// The address of a voter as the log has it.
@@ -171,7 +171,7 @@ impl Consensus {
     pub fn hear_address(&self, node: NodeId, address: &str) {
         // The log's news comes first, or it would replace this later.
         self.voter_set();
-        lock(&self.addresses).hear(node, address);
+        lock(&self.network.addresses).hear(node, address);
     }
 
     fn voter_set(&self) -> VoterSet {
@@ -179,7 +179,7 @@ impl Consensus {
         let mut known = lock(&self.voter_set);
         if !Arc::ptr_eq(&known.configuration, &configuration) {
             let group = configuration.nodes().map(|(id, voter)| (NodeId(*id), &*voter.address));
-            lock(&self.addresses).follow_log(group);
+            lock(&self.network.addresses).follow_log(group);
             *known = VoterSet::new(configuration);
         }
         known.clone()
@@ -204,7 +204,7 @@ impl Consensus {
         let most = self.quorum_limit(Limit::CONFIRMATION);
         let read = async {
             self.wait_while_silent().await;
-            self.matched.close(self.raft_view().term);
+            self.network.matched.close(self.raft_view().term);
             // openraft would keep the read for the whole of its lease.
             let kept = self.clock.stretch(most * 2);
             let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(kept);
@@ -287,6 +287,6 @@ impl Consensus {
 
     fn quorum_time(&self, now: MonotonicTime, sets: &[Vec<NodeId>]) -> Option<MonotonicTime> {
         let term = self.server.value().vote.leader_id().term;
-        lock(&self.answers).quorum_time((self.me, now), term, sets)
+        lock(&self.network.answers).quorum_time((self.me, now), term, sets)
     }
 }
