@@ -121,8 +121,7 @@ fn starts_tracker(argument: &str) -> bool {
 pub fn ticks(ago: Duration) -> u64 {
     #[cfg(target_os = "linux")]
     if is_linux() {
-        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        let then = Duration::try_from(now).unwrap_or_default().saturating_sub(ago);
+        let then = super::boot_time::now().saturating_sub(ago);
         return (then.as_secs_f64() * rustix::param::clock_ticks_per_second() as f64) as u64;
     }
     // Under Linux, sysinfo adds two times that are both rounded down.
