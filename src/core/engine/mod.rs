@@ -153,21 +153,11 @@ pub struct Engine {
 impl Engine {
     /// `seed` decides the random choices of the scheduler.
     pub fn new(me: &Member, options: &EngineOptions, seed: u64) -> Self {
-        let EngineOptions { config, intervals, takes_code, stage, slice, time_zones, policies } =
-            options;
         Engine {
-            scheduler: Scheduler::new(
-                me.id,
-                config.clone(),
-                *takes_code,
-                intervals.load_records,
-                *slice,
-                seed,
-            )
-            .with_callbacks(*time_zones, policies.clone()),
-            worker: Worker::new(me.clone(), config.steal.cooldown, *stage),
-            intervals: *intervals,
-            worker_lease: config.limits.worker_lease,
+            scheduler: Scheduler::new(me.id, options.clone(), seed),
+            worker: Worker::new(me.clone(), options.config.steal.cooldown, options.stage),
+            intervals: options.intervals,
+            worker_lease: options.config.limits.worker_lease,
             me: (me.id, me.incarnation),
             ..Engine::default()
         }

@@ -35,7 +35,7 @@ mod takeover;
 mod timers;
 
 use crate::MonotonicTime;
-use crate::config::Config;
+use crate::engine::EngineOptions;
 use crate::ids::{LogIndex, NodeId, SessionId, TaskId, Term};
 use crate::messages::{Change, FromClient, Refusal, ToClient, ToLeader};
 use crate::outbox::Outbox;
@@ -46,16 +46,14 @@ use crate::state::active::ActiveTask;
 use crate::state::command::Command;
 use crate::state::notes::Note;
 use assign::{Durations, HeldParents, Kind, Pools, Reach, Reservations};
-use custom::CustomPolicies;
 use explain::Diagnoses;
-use extensions::{Extensions, TimeZones};
-use nodes::{FailingNodes, Leases, LoadRecords, Refusals, Voters, WorkerOutbox, Workers};
+use extensions::Extensions;
+use nodes::{FailingNodes, Leases, Refusals, Voters, WorkerOutbox, Workers};
 use proposals::Proposals;
 use queue::{Cancellations, ClientFunctions, Deadlines, Followers, PendingTasks, Scan, TimeLimits};
 use rules::FittedLimits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 use steal::{IdleWorkers, PendingSteals, WorkRequest};
 
 pub use log_clock::LogClock;
@@ -64,17 +62,14 @@ pub use log_clock::LogClock;
 #[derive(Debug, Default)]
 pub struct Scheduler {
     me: NodeId,
-    config: Arc<Config>,
+    options: EngineOptions,
     term: Term,
     leading: bool,
     /// The lease has lapsed. The scheduler follows the log, but has no sessions.
     has_lapsed: bool,
-    /// See [`EngineOptions::slice`](crate::engine::EngineOptions::slice).
-    slice: usize,
     /// Changes up to this entry are included already.
     rebuilt_at: LogIndex,
     rng: SeededRng,
-    custom: CustomPolicies,
     /// For each kind, the requirements of its last task on a registry.
     codes: BTreeMap<Kind, Arc<Code>>,
     log_clock: LogClock,
@@ -98,7 +93,7 @@ pub struct Scheduler {
     refusals: Refusals,
     /// For tasks on nodes that will stop, the last moment at which they may start there.
     last_starts: Deadlines,
-    load_records: LoadRecords,
+    next_load_record: MonotonicTime,
 
     // assign/
     reach: Reach,
@@ -142,38 +137,23 @@ pub(crate) struct View<'a> {
 
 impl Scheduler {
     /// Idle until `LeadershipGained`.
-    pub(crate) fn new(
-        me: NodeId,
-        config: Arc<Config>,
-        takes_code: bool,
-        load_records: Duration,
-        slice: usize,
-        seed: u64,
-    ) -> Self {
+    pub(crate) fn new(me: NodeId, options: EngineOptions, seed: u64) -> Self {
+        let mut extensions = Extensions::default();
+        extensions.schedules.time_zones = options.time_zones;
         Scheduler {
             me,
-            slice,
             rng: SeededRng::seeded(seed),
-            limits: FittedLimits::new(&config, None),
-            reach: Reach::new(&config),
-            load_records: LoadRecords::new(load_records, MonotonicTime(0)),
-            deadlines: TimeLimits::new(slice),
-            functions: ClientFunctions::new(takes_code),
-            config,
+            limits: FittedLimits::new(&options.config, None),
+            reach: Reach::new(&options.config),
+            extensions,
+            options,
             ..Scheduler::default()
         }
     }
 
-    /// Adds the functions that the driver supplies.
-    pub(crate) fn with_callbacks(mut self, time_zones: TimeZones, custom: CustomPolicies) -> Self {
-        self.extensions.schedules.time_zones = time_zones;
-        Scheduler { custom, ..self }
-    }
-
     /// True if [`Scheduler::see_wall`] must be called.
     pub(crate) fn wants_wall(&self, now: MonotonicTime) -> bool {
-        self.leading
-            && (self.extensions.schedules.wants_wall(now) || self.load_records.next() <= now)
+        self.leading && (self.extensions.schedules.wants_wall(now) || self.next_load_record <= now)
     }
 
     /// Notes a reading of the wall clock, in milliseconds since 1970.

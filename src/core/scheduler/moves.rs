@@ -51,7 +51,7 @@ impl Scheduler {
 
     /// Queues the tasks whose delay is over.
     pub(super) fn enqueue_due(&mut self, step: &Step) {
-        for _ in 0..self.slice {
+        for _ in 0..self.options.slice {
             let Some(task) = self.pending.pop_due(step.now) else { break };
             if let Some(live) = step.task(task) {
                 self.enqueue(live, Turn::Last);

@@ -4,7 +4,7 @@
 //! assigned to a node which does not hold it is sent again. A leader whose lease lapses within its term keeps all
 //! parts.
 
-use super::nodes::{LoadRecords, Voters, WorkerOutbox, WorkerState};
+use super::nodes::{Voters, WorkerOutbox, WorkerState};
 use super::rules::FittedLimits;
 use super::{Scheduler, Step};
 use crate::ids::{NodeId, Term};
@@ -29,10 +29,10 @@ impl Scheduler {
         }
         let (now, state) = (step.now, step.state);
         self.log_clock.begin(now, state, wall_ms, followed);
-        let voters = Voters::new(voters, now.after(self.config.limits.worker_lease), state);
+        let voters = Voters::new(voters, now.after(self.options.config.limits.worker_lease), state);
         *self =
             Scheduler { term, voters, leading: true, rebuilt_at: state.applied(), ..self.afresh() };
-        self.load_records = LoadRecords::new(self.load_records.interval, now);
+        self.next_load_record = now;
         self.extensions.schedules.take_over(state);
         state.paused().iter().for_each(|function| self.pending.pause(function));
         for member in state.members().values() {
@@ -56,7 +56,7 @@ impl Scheduler {
         if let Some(recovery) = state.open_recovery() {
             self.give_up_former_members(step, recovery);
         }
-        self.limits = FittedLimits::new(&self.config, state.rules().copied());
+        self.limits = FittedLimits::new(&self.options.config, state.rules().copied());
         self.adopt_limits(step, None);
     }
 
@@ -89,10 +89,7 @@ impl Scheduler {
 
     /// A leader without any knowledge of tasks or nodes.
     fn afresh(&self) -> Self {
-        let (takes_code, interval) = (self.functions.takes_code, self.load_records.interval);
-        let fresh =
-            Scheduler::new(self.me, self.config.clone(), takes_code, interval, self.slice, 0);
+        let fresh = Scheduler::new(self.me, self.options.clone(), 0);
         Scheduler { rng: self.rng.clone(), log_clock: self.log_clock, ..fresh }
-            .with_callbacks(self.extensions.schedules.time_zones, self.custom.clone())
     }
 }

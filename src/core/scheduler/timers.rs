@@ -34,7 +34,7 @@ const NO_TIME: Option<MonotonicTime> = None;
 timers! { |s, step|
     /// The next slice of the unfinished tasks, after an election or a pause.
     Scan: due s.scan.is_running().then_some(AT_ONCE) => s.scan_slice(step);
-    Followers: due NO_TIME => s.followers.forget_closed(s.slice);
+    Followers: due NO_TIME => s.followers.forget_closed(s.options.slice);
     /// A delay or a backoff ends, or a limit allows another start.
     Delay: due s.pending.next() => s.enqueue_due(step);
     /// A node on which a function failed may try again.
@@ -47,11 +47,11 @@ timers! { |s, step|
     Lease: due s.leases.next() => s.check_leases(step);
     Handover: due NO_TIME => s.stay_for_silent_nodes(step);
     /// The `queue_timeout` or the `deadline` of a task.
-    Deadline: due s.deadlines.next() => s.check_deadlines(step);
+    Deadline: due s.deadlines.next(s.options.slice) => s.check_deadlines(step);
     /// A node has too little time left for a task that waits there.
     LastStart: due s.last_starts.next() => s.check_last_starts(step);
     Schedule: due s.extensions.schedules.next() => s.check_schedules(step);
-    LoadRecord: due Some(s.load_records.next()) => s.load_records.check(step, s.term, &s.workers);
+    LoadRecord: due Some(s.next_load_record) => s.record_loads(step);
     Limits: due NO_TIME => s.refit_limits(step);
     /// A node does not answer whether a task has started.
     Cancellation: due s.cancellations.next() => s.check_cancellations(step);

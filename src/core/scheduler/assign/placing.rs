@@ -85,7 +85,7 @@ impl Scheduler {
         {
             let order = (self.policy().order, &self.durations);
             let Some((head, mut cost)) = self.pending.head(step.now, order) else { break };
-            if handled == self.slice {
+            if handled == self.options.slice {
                 self.has_more_to_place = true;
                 break;
             }
@@ -180,7 +180,7 @@ impl Scheduler {
         // 3. Apply the policy.
         let policy = if self.keeps_order(spec) { Policy::WINDOW } else { self.policy() };
         let mut rng = self.rng.clone();
-        let chosen = match (&self.custom.placement, preference) {
+        let chosen = match (&self.options.policies.placement, preference) {
             (Some(custom), Preference::None) => self.ask_custom(&**custom, spec, &candidates),
             (None, Preference::None) if self.stays_with_leader(step, &candidates) => Some(self.me),
             (_, preference) => preference.choose(policy, &candidates, &mut rng),
@@ -193,7 +193,7 @@ impl Scheduler {
     /// A short task that is alone in the cluster would spend more time on its way to another node than running.
     fn stays_with_leader(&self, step: &Step, from: &Candidates<'_>) -> bool {
         step.state.live().is_empty()
-            && matches!(self.config.placement, Placement::Auto)
+            && matches!(self.options.config.placement, Placement::Auto)
             && self.durations.known_us(from.cost.kind).is_some_and(|us| us < SHORT_US)
             && from.idle().any(|it| it.member.id == self.me && it.wait_us(&self.durations) == 0)
     }
@@ -248,10 +248,10 @@ impl Scheduler {
     }
 
     pub(crate) fn policy(&self) -> Policy {
-        match self.custom.placement {
+        match self.options.policies.placement {
             // It differs from `random` only in its choice.
             Some(_) => Policy::RANDOM,
-            None => Policy::of(self.config.placement, self.pools.has_unreached()),
+            None => Policy::of(self.options.config.placement, self.pools.has_unreached()),
         }
     }
 
@@ -267,7 +267,7 @@ impl Scheduler {
             *code = Arc::new(Code::of(spec));
         }
         let mut cost = TaskCost::of(spec, kind, code.clone());
-        if !self.config.fair_shares {
+        if !self.options.config.fair_shares {
             cost.account.client = 0;
         }
         cost
@@ -288,7 +288,7 @@ impl Scheduler {
     pub(crate) fn update_pools(&mut self, now: MonotonicTime) {
         self.workers
             .take_charges(|account, charge| self.pending.accounts.charge(now, account, charge));
-        let cap = self.config.limits.node_queue;
+        let cap = self.options.config.limits.node_queue;
         self.pools.follow(&mut self.workers, &self.durations, &self.reach, cap);
     }
 

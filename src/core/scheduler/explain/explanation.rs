@@ -392,7 +392,7 @@ impl Question<'_> {
                 ("infeasible", unknown(self.leader, &live.spec))
             }
             (_, 0, 0) if nodes.failing > 0 => {
-                let nodes = nodes.why_none(self.leader.config.out_of_reach);
+                let nodes = nodes.why_none(self.leader.options.config.out_of_reach);
                 ("no_node", format!("{nodes}; {}", self.failures(live)))
             }
             (Some(needs), ..) if nodes.is_infeasible() => {
@@ -400,7 +400,7 @@ impl Question<'_> {
             }
             (_, 0, 0) => {
                 let kind = if nodes.out_of_reach > 0 { "out_of_reach" } else { "no_node" };
-                (kind, nodes.why_none(self.leader.config.out_of_reach))
+                (kind, nodes.why_none(self.leader.options.config.out_of_reach))
             }
             (_, full, 0) => {
                 let knowing = if nodes.without > 0 { " that have its function" } else { "" };

@@ -16,7 +16,6 @@ mod starts;
 mod successors;
 mod values;
 
-pub(super) use calendar::TimeZones;
 pub(super) use limited::{Limited, Lot};
 pub(super) use shared_machine::fit_to_nodes;
 pub(super) use shares::node_for_share;
@@ -83,7 +82,7 @@ impl Hooks for Scheduler {
             Preference::AnyIdle
         } else if let Some(share) = from.cost.share {
             Preference::Only(node_for_share(from, share, self.pending.has_passed()))
-        } else if spec.has_large_arguments() && self.config.placement != Placement::Random {
+        } else if spec.has_large_arguments() && self.options.config.placement != Placement::Random {
             self.prefer_local_values(state, spec)
         } else {
             Preference::None

@@ -92,7 +92,7 @@ impl Scheduler {
         functions: &[Arc<Function>],
         task: &TaskSpec,
     ) -> Result<(Vec<Command>, FunctionHash), String> {
-        let brought = self.functions.brought(state, functions);
+        let brought = self.brought(state, functions);
         let hash = self.bind(state, &brought, &task.function);
         let hash = hash.ok_or_else(|| match self.unknown_function(now, state, &task.function) {
             Refusal::UnknownFunction { name, hint } => {

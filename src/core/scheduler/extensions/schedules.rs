@@ -369,7 +369,8 @@ impl Scheduler {
 
     pub(crate) fn has_room_for_runs(&self, state: &ClusterState) -> bool {
         let (tasks, bytes) = self.proposals.unfinished(state);
-        tasks < self.config.limits.queued_tasks && bytes < self.config.limits.queued_bytes
+        tasks < self.options.config.limits.queued_tasks
+            && bytes < self.options.config.limits.queued_bytes
     }
 
     pub(crate) fn check_schedules(&mut self, step: &mut Step) {

@@ -79,7 +79,7 @@ enum Verdict {
 impl Scheduler {
     /// Plans a check for the time when a new or running attempt should have ended.
     pub(crate) fn watch_attempt(&mut self, step: &Step, task: TaskId) {
-        if self.config.speculate
+        if self.options.config.speculate
             && let Some(live) = step.task(task)
             && live.spec.idempotent
             && live.copy.is_none()
@@ -158,7 +158,7 @@ impl Scheduler {
 
     fn is_silent(&self, now: MonotonicTime, worker: &WorkerState) -> bool {
         let limit = match worker.holds.is_empty() {
-            true => SILENT.max(self.config.limits.worker_lease / IDLE_STATUSES_PER_LEASE),
+            true => SILENT.max(self.options.config.limits.worker_lease / IDLE_STATUSES_PER_LEASE),
             false => SILENT,
         };
         worker.member.id != self.me && now.since(worker.heard) > limit
@@ -166,7 +166,7 @@ impl Scheduler {
 
     /// A share of all slots, but at least one.
     fn copies_allowed(&self) -> usize {
-        let share = self.pools.slots() as f64 * self.config.limits.copies_ratio;
+        let share = self.pools.slots() as f64 * self.options.config.limits.copies_ratio;
         (share as usize).max(1)
     }
 

@@ -50,7 +50,7 @@ impl Leases {
 impl Scheduler {
     pub(crate) fn check_leases(&mut self, step: &mut Step) {
         self.excuse_own_pause(step.now);
-        let lease = Limit::SESSION.at_least(self.config.limits.worker_lease);
+        let lease = Limit::SESSION.at_least(self.options.config.limits.worker_lease);
         while let Some(node) = self.leases.pop(step.now) {
             let Some(worker) = self.workers.get(&node).filter(|worker| !worker.lost) else {
                 continue;
@@ -66,14 +66,14 @@ impl Scheduler {
 
     /// The wait for a silent node begins anew with each leader, so frequent handovers would keep its tasks for ever.
     pub(crate) fn stay_for_silent_nodes(&mut self, step: &mut Step) {
-        let (before, half) = (self.leases.awaited, self.config.limits.worker_lease / 2);
+        let (before, half) = (self.leases.awaited, self.options.config.limits.worker_lease / 2);
         let is_awaited = |worker: &&WorkerState| {
             let is_quiet = !worker.open || step.now.since(worker.heard) > half;
             is_quiet && !worker.lost && worker.holds.iter().next().is_some()
         };
         let still = before.and_then(|node| self.workers.get(&node)).filter(is_awaited);
         // All nodes are looked at only now and then.
-        if still.is_none() && (before.is_some() || self.load_records.next() <= step.now) {
+        if still.is_none() && (before.is_some() || self.next_load_record <= step.now) {
             self.leases.awaited = self.workers.values().find(is_awaited).map(|it| it.member.id);
             if self.leases.awaited.is_some() != before.is_some() {
                 step.out.push(Effect::KeepLeading { term: self.term, is_kept: before.is_none() });
@@ -89,8 +89,8 @@ impl Scheduler {
 
     /// A leader whose timer fires late did not run meanwhile, and so could hear nobody.
     fn excuse_own_pause(&mut self, now: MonotonicTime) {
-        let pause = now.since(self.load_records.next());
-        if pause > self.config.limits.worker_lease / PAUSE_SHARE {
+        let pause = now.since(self.next_load_record);
+        if pause > self.options.config.limits.worker_lease / PAUSE_SHARE {
             for node in self.workers.keys().collect::<Vec<_>>() {
                 if let Some(worker) = self.workers.get_mut(&node) {
                     worker.heard = worker.heard.after(pause).min(now);
@@ -103,7 +103,7 @@ impl Scheduler {
     /// when the node fell silent, but not beyond its timeout. The others are queued again, and with the last one the
     /// node is given up.
     fn on_silence(&mut self, step: &mut Step, node: NodeId) {
-        let (limits, now_ms) = (&self.config.limits, self.log_clock.log_ms(step.now));
+        let (limits, now_ms) = (&self.options.config.limits, self.log_clock.log_ms(step.now));
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let silence = step.now.since(worker.heard);
         // A new leader does not know what runs on a node that it has never heard.

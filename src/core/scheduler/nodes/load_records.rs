@@ -1,38 +1,21 @@
 //! Records the load of each node at intervals.
 
-use super::workers::Workers;
-use crate::MonotonicTime;
-use crate::ids::Term;
 use crate::record::{Record, RecordKind};
-use crate::scheduler::Step;
-use std::time::Duration;
+use crate::scheduler::{Scheduler, Step};
 
 /// With more nodes than this, the interval grows, so that the number of records stays the same.
 const LOAD_RECORDED: usize = 64;
 
-#[derive(Debug, Default)]
-pub(crate) struct LoadRecords {
-    pub(crate) interval: Duration,
-    next: MonotonicTime,
-}
-
-impl LoadRecords {
-    pub(crate) fn new(interval: Duration, next: MonotonicTime) -> Self {
-        LoadRecords { interval, next }
-    }
-
-    pub(crate) fn next(&self) -> MonotonicTime {
-        self.next
-    }
-
-    pub(crate) fn check(&mut self, step: &mut Step, term: Term, workers: &Workers) {
-        if step.now < self.next {
+impl Scheduler {
+    pub(crate) fn record_loads(&mut self, step: &mut Step) {
+        if step.now < self.next_load_record {
             return;
         }
-        self.next = step.now.after(self.interval * (workers.len() / LOAD_RECORDED).max(1) as u32);
-        for worker in workers.values().filter(|worker| worker.status.load.is_measured()) {
+        let intervals = (self.workers.len() / LOAD_RECORDED).max(1) as u32;
+        self.next_load_record = step.now.after(self.options.intervals.load_records * intervals);
+        for worker in self.workers.values().filter(|worker| worker.status.load.is_measured()) {
             let record = Record::new(RecordKind::Loaded)
-                .term(term)
+                .term(self.term)
                 .subject(worker.member.id)
                 .score(worker.status.score)
                 .value(worker.assigned_count() as f64)

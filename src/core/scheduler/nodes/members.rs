@@ -45,7 +45,7 @@ impl Scheduler {
             let (name, address) = (newcomer.name.clone(), rival.member.address.clone());
             return Some(Error::NodeNameInUse { name, address });
         }
-        let max = self.config.limits.members;
+        let max = self.options.config.limits.members;
         let full = self.workers.len() as u64 >= max && !self.workers.contains_key(&newcomer.id);
         full.then(|| Error::InvalidPeers {
             problem: format!("the cluster has {max} members, its limit (limits.members)"),
@@ -177,7 +177,7 @@ impl Scheduler {
             None => self.reach.on_moved(),
         }
         if node != self.me {
-            let due = worker.heard.after(self.config.limits.worker_lease);
+            let due = worker.heard.after(self.options.config.limits.worker_lease);
             self.leases.watch(node, due);
         }
         self.workers.insert(worker);
@@ -188,6 +188,7 @@ impl Scheduler {
 mod tests {
     use super::*;
     use crate::config::Config;
+    use crate::engine::EngineOptions;
     use crate::scheduler::nodes::workers::WorkerState;
     use std::sync::Arc;
 
@@ -199,8 +200,7 @@ mod tests {
     fn check(newcomer: &Member, lost: bool, max: f64, expected: Option<&str>) {
         let mut config = Config::default();
         config.set("limits.members", max).unwrap();
-        let mut leader =
-            Scheduler::new(NodeId(1), Arc::new(config), true, Default::default(), 1, 0);
+        let mut leader = Scheduler::new(NodeId(1), EngineOptions::new(Arc::new(config)), 0);
         let mut worker = WorkerState::new(member(1, "a", "h:1"), MonotonicTime(0));
         (worker.lost, worker.open) = (lost, !lost);
         leader.workers.insert(worker);

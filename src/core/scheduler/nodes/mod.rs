@@ -19,7 +19,6 @@ pub(super) use failing_nodes::{Ban, FailingNodes};
 pub(super) use forecast::{Expected, Forecast, InUse};
 pub(super) use holdings::Held;
 pub(super) use leases::Leases;
-pub(super) use load_records::LoadRecords;
 pub(super) use task_cost::{Footprint, TaskCost};
 pub(super) use time_left::{check_timeout, needed_until};
 pub(super) use versions::Refusals;

@@ -47,18 +47,13 @@ impl Deadlines {
 #[derive(Debug, Default)]
 pub(crate) struct TimeLimits {
     checks: Deadlines,
-    /// Tasks whose end is proposed. They are at most `slice`, so that other commands do not wait behind a million.
+    /// Tasks whose end is proposed. They are at most a slice, so that other commands do not wait behind a million.
     proposed: usize,
-    slice: usize,
 }
 
 impl TimeLimits {
-    pub(crate) fn new(slice: usize) -> Self {
-        TimeLimits { checks: Deadlines::default(), proposed: 0, slice }
-    }
-
-    pub(crate) fn next(&self) -> Option<MonotonicTime> {
-        self.checks.next().filter(|_| self.proposed < self.slice)
+    pub(crate) fn next(&self, slice: usize) -> Option<MonotonicTime> {
+        self.checks.next().filter(|_| self.proposed < slice)
     }
 
     pub(crate) fn on_committed(&mut self, commands: &[Command]) {
@@ -82,10 +77,10 @@ impl TimeLimits {
 
 impl Scheduler {
     pub(crate) fn check_deadlines(&mut self, step: &mut Step) {
-        let Scheduler { deadlines, log_clock, pending, workers, to_workers, .. } = self;
+        let Scheduler { deadlines, log_clock, pending, workers, to_workers, options, .. } = self;
         let (now, state) = (step.now, step.state);
         let mut commands = Vec::new();
-        for _ in deadlines.proposed..deadlines.slice {
+        for _ in deadlines.proposed..options.slice {
             let Some(task) = deadlines.checks.pop(now) else { break };
             let Some(live) = state.live().get(&task) else { continue };
             let over = |by: Option<u64>| by.is_some_and(|by| by <= log_clock.log_ms(now));

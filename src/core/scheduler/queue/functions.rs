@@ -20,8 +20,6 @@ const FORGOTTEN: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientFunctions {
-    /// Whether clients may send functions.
-    pub(crate) takes_code: bool,
     /// Functions that are proposed but not committed.
     registering: BTreeSet<FunctionHash>,
     /// Since when no task has used a function.
@@ -32,21 +30,6 @@ pub(crate) struct ClientFunctions {
 }
 
 impl ClientFunctions {
-    pub(crate) fn new(takes_code: bool) -> Self {
-        ClientFunctions { takes_code, ..ClientFunctions::default() }
-    }
-
-    /// New functions that the client sent with its tasks. Empty if this cluster does not accept functions from clients.
-    pub(crate) fn brought(
-        &self,
-        state: &ClusterState,
-        functions: &[Arc<Function>],
-    ) -> BTreeMap<FunctionHash, Arc<Function>> {
-        let is_new = |function: &&Arc<Function>| !self.holds(state, function.hash);
-        let fresh = functions.iter().filter(|_| self.takes_code).filter(is_new);
-        fresh.map(|function| (function.hash, function.clone())).collect()
-    }
-
     /// True if the log contains the function, or soon will.
     pub(crate) fn holds(&self, state: &ClusterState, hash: FunctionHash) -> bool {
         let stays = state.functions().contains_key(&hash) && !self.forgetting.contains(&hash);
@@ -109,8 +92,19 @@ impl ClientFunctions {
 }
 
 impl Scheduler {
+    /// New functions that the client sent with its tasks. Empty if this cluster does not accept functions from clients.
+    pub(crate) fn brought(
+        &self,
+        state: &ClusterState,
+        functions: &[Arc<Function>],
+    ) -> BTreeMap<FunctionHash, Arc<Function>> {
+        let is_new = |function: &&Arc<Function>| !self.functions.holds(state, function.hash);
+        let fresh = functions.iter().filter(|_| self.options.takes_code).filter(is_new);
+        fresh.map(|function| (function.hash, function.clone())).collect()
+    }
+
     pub(crate) fn forget_functions(&mut self, step: &mut Step) {
         let needs_room = self.extensions.values.take_was_full();
-        self.functions.check(step, self.config.limits.functions as usize, needs_room);
+        self.functions.check(step, self.options.config.limits.functions as usize, needs_room);
     }
 }

@@ -63,7 +63,7 @@ impl Scheduler {
         functions: &[Arc<Function>],
         tasks: Vec<Arc<TaskSpec>>,
     ) {
-        let brought = self.functions.brought(step.state, functions);
+        let brought = self.brought(step.state, functions);
         let bytes = brought.values().map(|function| function.source.size() as u64).sum();
         let (mut wanted, mut commands) = (BTreeSet::new(), Vec::new());
         for spec in tasks {
@@ -199,9 +199,9 @@ impl Scheduler {
             let own = || brought.values().find(|f| f.name == *name).map(|f| f.hash);
             match registered {
                 true => Some(by_name),
-                false => own().or(meaning).filter(|_| self.functions.takes_code),
+                false => own().or(meaning).filter(|_| self.options.takes_code),
             }
-        } else if self.functions.takes_code {
+        } else if self.options.takes_code {
             (self.functions.holds(state, *hash) || brought.contains_key(hash)).then_some(*hash)
         } else {
             // A client need not send a function that a node has registered with the same hash.
@@ -222,7 +222,7 @@ impl Scheduler {
             return Refusal::Gathering;
         }
         let registered = state.meaning(name) == Some(FunctionHash(0));
-        let hint = match registered && *hash != FunctionHash(0) && !self.functions.takes_code {
+        let hint = match registered && *hash != FunctionHash(0) && !self.options.takes_code {
             true => "; nodes registered another one under that name, and run no code that clients \
                      send (--allow-pickle)"
                 .to_owned(),

@@ -39,7 +39,7 @@ impl Scheduler {
     pub(crate) fn scan_slice(&mut self, step: &Step) {
         let Some(first) = self.scan.next else { return };
         let mut rest = step.state.in_start_order(first);
-        let slice: Vec<StartOrder> = rest.by_ref().take(self.slice).collect();
+        let slice: Vec<StartOrder> = rest.by_ref().take(self.options.slice).collect();
         self.scan.next = rest.next();
         for live in slice.iter().filter_map(|order| step.state.live().get(&order.task())) {
             if live.holder.is_none() && live.number <= self.scan.accepted {

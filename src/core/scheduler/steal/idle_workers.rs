@@ -156,7 +156,7 @@ impl IdleWorkers {
 impl Scheduler {
     /// Remembers a request for work, unless thieves must wait between two requests.
     pub(super) fn note_request(&mut self, now: MonotonicTime, request: WorkRequest) {
-        if self.config.steal.cooldown.is_zero()
+        if self.options.config.steal.cooldown.is_zero()
             && let Some(worker) = self.workers.get(&request.thief)
         {
             let cell = self.reach.cell(worker.member.position);
@@ -189,7 +189,7 @@ impl Scheduler {
             };
             for request in self.idle_workers.next_around(step.now, &cells, may) {
                 let thief = request.thief;
-                let found = match self.custom.steal {
+                let found = match self.options.policies.steal {
                     Some(_) => self.plan_steal(step, request),
                     None => self.steal_context(step).offer(victim, request),
                 };

@@ -129,7 +129,7 @@ impl Scheduler {
             reservations: &self.reservations,
             failing_nodes: &self.failing_nodes,
             refusals: &self.refusals,
-            policy: &self.config.steal,
+            policy: &self.options.config.steal,
             cost_us: self.steals.cost_us.unwrap_or(FIRST_COST_US) as u64,
         }
     }
@@ -139,7 +139,7 @@ impl Scheduler {
         step: &Step,
         request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
-        if let Some(custom) = &self.custom.steal {
+        if let Some(custom) = &self.options.policies.steal {
             let refusals = self.idle_workers.refusals(request.thief);
             let found = self.steal_context(step).plan_custom(&**custom, refusals, request);
             if found.as_ref().is_err_and(|why| why.may_pass()) {
