@@ -96,15 +96,13 @@ impl Life {
         lock(&self.runtime).as_ref().map(|runtime| runtime.handle().clone())
     }
 
-    /// Stops like a crash and kills the runners. With `wait`, returns only once the threads have ended, or after it.
-    fn halt(&self, wait: Option<Duration>) {
+    /// Stops like a crash and kills the runners. Waits at most `wait` until the threads have ended.
+    fn halt(&self, wait: Duration) {
         self.parts.node.consensus.iter().for_each(|consensus| consensus.end_leadership());
         self.parts.pool.abort();
         let runtime = lock(&self.runtime).take();
-        match (runtime, wait) {
-            (Some(runtime), Some(wait)) => runtime.shutdown_timeout(wait),
-            (Some(runtime), None) => runtime.shutdown_background(),
-            (None, _) => {}
+        if let Some(runtime) = runtime {
+            runtime.shutdown_timeout(wait);
         }
         if let Some(storage) = &self.parts.node.view.storage {
             storage.halt();
@@ -227,7 +225,7 @@ impl Node {
             return Err(Error::InvalidPeers { problem: problem.to_owned() });
         }
         self.parts().node.view.set_voting(votes);
-        self.spawn(self.parts().joiner.clone().enter(entry.clone()))?;
+        spawn_on(&self.handle()?, self.parts().joiner.clone().enter(entry.clone()));
         // Last, since a restart may begin from here on.
         *lock(&self.entry) = Some(entry);
         Ok(())
@@ -317,8 +315,8 @@ impl Node {
         let _ = parts.node.lifecycle.stopping.set(());
 
         let drained = match self.handle() {
-            Some(handle) => stop_on(&handle, parts.clone(), grace).await.unwrap_or(false),
-            None => true,
+            Ok(handle) => stop_on(&handle, parts.clone(), grace).await.unwrap_or(false),
+            Err(_) => true,
         };
         self.parts().node.history.push(Record::new(RecordKind::NodeStopped));
         if let Some(consensus) = &parts.node.consensus {
@@ -349,7 +347,7 @@ impl Node {
             let _transition = lock(&self.transition);
             self.life()
         };
-        life.halt(None);
+        life.halt(Duration::ZERO);
         life.parts.node.values.clear();
         // A frozen node must not send anything when it is aborted, so it resumes only after its runtime is shut down.
         self.resume();
@@ -387,7 +385,7 @@ impl Node {
     /// has no effect.
     pub fn freeze(&self) -> Result<()> {
         let _transition = lock(&self.transition);
-        let handle = self.handle().ok_or_else(|| self.stopped())?;
+        let handle = self.handle()?;
         let mut still = lock(&self.still);
         if still.is_none() {
             let begun = Freeze::begin(&handle, handle.metrics().num_workers());
@@ -417,8 +415,7 @@ impl Node {
     /// Hands leadership and queued tasks over and finishes running tasks. The node stays up but idle.
     pub async fn drain(&self, timeout: Duration) -> Result<bool> {
         let shutdown = self.settled().await.shutdown.clone();
-        let Some(handle) = self.handle() else { return Err(self.stopped()) };
-        let drained = drain_on(&handle, shutdown, timeout);
+        let drained = drain_on(&self.handle()?, shutdown, timeout);
         drained.await.map_err(|_| self.stopped())
     }
 
@@ -531,14 +528,8 @@ impl Node {
         Error::Stopped { what: format!("node {}", self.parts().node.me.name) }
     }
 
-    fn handle(&self) -> Option<Handle> {
-        self.life().handle()
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<()> {
-        let handle = self.handle().ok_or_else(|| self.stopped())?;
-        spawn_on(&handle, task);
-        Ok(())
+    fn handle(&self) -> Result<Handle> {
+        self.life().handle().ok_or_else(|| self.stopped())
     }
 }
 

@@ -63,7 +63,7 @@ impl Node {
     fn replace_parts(self: &Arc<Self>, end: End) -> Result<()> {
         let old = self.life();
         let parts = &*old.parts;
-        old.halt(Some(HALT));
+        old.halt(HALT);
         let entry = lock(&self.entry).clone();
         let mut inherited = Inherited::of(parts);
         let reason = match end {
