@@ -13,7 +13,7 @@ use crate::driver::own_worker::{OwnLeader, OwnWorker};
 use crate::driver::{DriverHandle, Host, Observer, TaskLoop, TaskLoopOptions};
 use crate::external::ExternalStore;
 use crate::listeners::Listeners;
-use crate::load::{LoadSource, OwnScore};
+use crate::load::LoadSource;
 use crate::log::history::History;
 use crate::membership::admission::AdmissionCalls;
 use crate::membership::envelope::EnvelopeCheck;
@@ -283,16 +283,16 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
         pool,
     };
     let authority = listeners.authority.clone();
-    let services = services(&parts, &admission, authority.clone());
+    let services = services(&parts, authority.clone());
     let files = watch_conditions(&parts, &services, &listeners);
     let metrics = Metrics::new(node.clone(), tally, spans);
     listeners.serve(&services, Scrape { node: node.clone(), metrics, files });
     spawn(server::serve_tunnels(services.clone(), tunnels, node.tls.clone()));
     if let Some(tls) = node.tls.clone() {
-        spawn(Renewal { node, tls, authority, admission: admission.clone() }.run());
+        spawn(Renewal { node, tls, authority, admission }.run());
     }
     socket.serve(&me.name, services, parts.pool.clone());
-    spawn_upkeep(&parts, admission, options.load, options.own_score);
+    spawn_upkeep(&parts, options.load);
     let started = Record::new(RecordKind::NodeStarted);
     parts.node.history.push(match &parts.served.page {
         Some(address) => started.name(address).detail(format!("page at {address}")),
@@ -301,12 +301,8 @@ pub(crate) async fn start(mut options: NodeOptions, inherited: Option<Inherited>
     Ok(parts)
 }
 
-fn services(
-    parts: &Parts,
-    admission: &Arc<AdmissionCalls>,
-    authority: Option<Arc<Authority>>,
-) -> Services {
-    let Parts { node, status, .. } = parts;
+fn services(parts: &Parts, authority: Option<Arc<Authority>>) -> Services {
+    let Parts { node, status, joiner, .. } = parts;
     let client = Client {
         node: node.clone(),
         runners: Arc::downgrade(&parts.pool),
@@ -319,11 +315,11 @@ fn services(
     };
     let (identities, refusals) = (Default::default(), status.refusals.clone());
     let envelopes = Arc::new(EnvelopeCheck { view: node.view.clone(), identities, refusals });
-    let inlet = parts.joiner.listening.inlet.clone();
+    let inlet = joiner.listening.inlet.clone();
     let relay = Relay { node: node.clone(), envelopes: envelopes.clone(), inlet };
     let seats = Arc::new(Seats {
         node: node.clone(),
-        admission: admission.clone(),
+        admission: joiner.admission.clone(),
         began_empty: parts.stores.last_log().is_none(),
         reported: Default::default(),
     });
@@ -336,7 +332,7 @@ fn services(
         leaving: Arc::default(),
         envelopes,
         authority,
-        admission: admission.clone(),
+        admission: joiner.admission.clone(),
     };
     let blobs = Blobs { node: node.clone(), room: Default::default() };
     Services { client: Arc::new(client), peer: Arc::new(peer), relay: Arc::new(relay), blobs }
@@ -366,13 +362,8 @@ fn watch_conditions(parts: &Parts, services: &Services, listeners: &Listeners) -
     files
 }
 
-fn spawn_upkeep(
-    parts: &Parts,
-    admission: Arc<AdmissionCalls>,
-    load: Option<LoadSource>,
-    own_score: Option<Arc<OwnScore>>,
-) {
-    let Parts { node, pool, .. } = parts;
+fn spawn_upkeep(parts: &Parts, load: Option<LoadSource>) {
+    let Parts { node, pool, joiner, options, .. } = parts;
     let Handles { config, clock, view, driver, leader, history, .. } = &**node;
     spawn(leader.clone().follow(driver.clone()));
     if let Some(consensus) = view.consensus.clone() {
@@ -396,7 +387,7 @@ fn spawn_upkeep(
         spawn(watch.run());
     }
     let source = load.unwrap_or_else(|| LoadSource::measured(Duration::ZERO, false));
-    spawn(score(admission, source, own_score, pool.clone()));
+    spawn(score(joiner.admission.clone(), source, options.own_score.clone(), pool.clone()));
     if view.me.slots > 0 {
         spawn(warm_up(node.clone(), pool.clone()));
     }
