@@ -3,7 +3,7 @@
 use crate::registry::OwnFunctions;
 use crate::runner::executor::TaskExecutor;
 use hustings_core::MonotonicTime;
-use hustings_core::ids::{FencingToken, FunctionHash, TaskId};
+use hustings_core::ids::FunctionHash;
 use hustings_core::messages::{Assignment, Ended};
 use hustings_core::state::command::{Codec, Failure, Function, Report};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,26 +77,10 @@ impl Attempts {
         }
     }
 
-    pub(super) fn kill(&mut self, task: TaskId, token: FencingToken) {
+    /// The executor, after it has received the collected attempts.
+    pub(super) fn executor(&mut self) -> &dyn TaskExecutor {
         self.start();
-        self.executor.kill(task, token);
-    }
-
-    /// Returns false if the attempt has begun.
-    pub(super) fn take_back(&mut self, task: TaskId, token: FencingToken) -> bool {
-        self.start();
-        self.executor.take_back(task, token)
-    }
-
-    pub(super) fn hold_parents(&mut self, below: u8) {
-        self.start();
-        self.executor.hold_parents(below);
-    }
-
-    /// Kills all attempts, so that the leader runs them elsewhere.
-    pub(super) fn hand_back(&mut self) {
-        self.start();
-        self.executor.hand_back();
+        &*self.executor
     }
 
     /// Logs that a function cannot be loaded on this node, but not for every task.

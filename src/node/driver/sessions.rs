@@ -137,12 +137,8 @@ impl Sessions {
     /// Closes a stream. Returns true if the client has none left.
     pub(crate) fn close(&mut self, id: SessionId, stream: u64) -> bool {
         let Some(session) = self.open.get_mut(&id) else { return true };
-        if session.submits_on(stream) {
-            session.submit = None;
-        }
-        if session.outcomes.as_ref().is_some_and(|(s, _)| *s == stream) {
-            session.outcomes = None;
-        }
+        session.submit.take_if(|(open, _)| *open == stream);
+        session.outcomes.take_if(|(open, _)| *open == stream);
         let last = session.submit.is_none() && session.outcomes.is_none();
         if last {
             session.abandon(id, &mut self.abandoned);

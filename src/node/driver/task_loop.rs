@@ -311,7 +311,7 @@ impl TaskLoop {
                     self.leader.set_connected(false);
                 }
             }
-            Input::HandBack => self.attempts.hand_back(),
+            Input::HandBack => self.attempts.executor().hand_back(),
             Input::Value(request) => self.on_value_request(request),
             Input::Request(request) => self.answer(request),
         }
@@ -385,13 +385,13 @@ impl TaskLoop {
                     self.driver.handle(Event::AttemptEnded(*ended));
                 }
             }
-            Effect::KillRunner { task, token } => self.attempts.kill(task, token),
+            Effect::KillRunner { task, token } => self.attempts.executor().kill(task, token),
             Effect::KeepLeading { term, is_kept } => {
                 self.host.commit.iter().for_each(|commit| commit.keep_leading(term, is_kept));
             }
-            Effect::HoldParents { below } => self.attempts.hold_parents(below),
+            Effect::HoldParents { below } => self.attempts.executor().hold_parents(below),
             Effect::TakeBack { task, token } => {
-                let has_begun = !self.attempts.take_back(task, token);
+                let has_begun = !self.attempts.executor().take_back(task, token);
                 let taken = Event::TakenBack { task, token, has_begun };
                 self.engine.handle(self.host.clock.now(), taken, &self.host);
             }
@@ -415,13 +415,12 @@ impl TaskLoop {
     }
 
     fn on_upstream(&mut self, upstream: Upstream) {
-        let (term, worker) = (upstream.term, self.engine.worker());
+        let (term, worker) = (upstream.leader.term, self.engine.worker());
         if !worker.obeys(term) {
             return upstream.refuse_stale(worker.term());
         }
-        self.host.values.see_leader(upstream.leader, &upstream.address);
-        let address = upstream.address.clone();
-        self.leader.saw_leader(LeaderHint { term, node: upstream.leader, address });
+        self.host.values.see_leader(upstream.leader.node, &upstream.leader.address);
+        self.leader.saw_leader(upstream.leader.clone());
         // The new leader sends again the functions that its assignments need.
         self.attempts.forget_functions(&worker.functions());
         (self.upstream, self.heard_leader) = (Some(upstream), self.host.clock.now());

@@ -2,6 +2,7 @@
 
 use super::handle::{DriverHandle, Input};
 use super::intake;
+use crate::net::succession::LeaderHint;
 use crate::net::wire;
 use crate::net::worker_transport::{LeaderTransport, WorkAsked};
 use crate::platform::spawn;
@@ -99,11 +100,7 @@ pub fn follow(
 pub struct Upstream {
     /// The number of the stream.
     pub stream: u64,
-    /// The leader's term.
-    pub term: Term,
-    pub leader: NodeId,
-    /// The leader's address.
-    pub address: String,
+    pub leader: LeaderHint,
     pub me: NodeId,
     pub cluster_id: bytes::Bytes,
     outbox: mpsc::UnboundedSender<Result<pb::AssignTaskResponse, Status>>,
@@ -126,11 +123,10 @@ impl Upstream {
         back: Arc<dyn LeaderTransport>,
     ) -> Self {
         let envelope = hello.envelope.clone().unwrap_or_default();
+        let (node, address) = (NodeId(envelope.from_node), hello.leader_address.clone());
         Upstream {
             stream,
-            term: hello.term,
-            leader: NodeId(envelope.from_node),
-            address: hello.leader_address.clone(),
+            leader: LeaderHint { term: hello.term, node, address },
             me: NodeId(envelope.to_node),
             cluster_id: envelope.cluster_id,
             outbox,
@@ -145,7 +141,7 @@ impl Upstream {
 
     /// Refuses a leader of an older term.
     pub(crate) fn refuse_stale(&self, term: Term) {
-        let text = format!("term {} is over, this node follows term {term}", self.term);
+        let text = format!("term {} is over, this node follows term {term}", self.leader.term);
         let _ = self.outbox.send(Err(Status::aborted(text)));
     }
 
@@ -170,7 +166,7 @@ impl Upstream {
             ToLeader::AskForWork { free_slots, cpu_available } => {
                 self.back.ask_for_work(WorkAsked {
                     thief: self.me,
-                    leader: self.leader,
+                    leader: self.leader.node,
                     cluster_id: self.cluster_id.clone(),
                     free_slots,
                     cpu_available,
@@ -218,6 +214,6 @@ impl Upstream {
 
     fn write(&self, response: pb::AssignTaskResponse) {
         // The reader notices a closed stream and tells the task loop.
-        let _ = self.outbox.send(Ok(pb::AssignTaskResponse { term: self.term, ..response }));
+        let _ = self.outbox.send(Ok(pb::AssignTaskResponse { term: self.leader.term, ..response }));
     }
 }

@@ -199,9 +199,8 @@ async fn closed(instructions: &mut Queue) {
 async fn serve(link: &Link, patience: &mut Duration, instructions: &mut Queue) -> End {
     let Link { speaker, transport, member, .. } = link;
     let (outbox, requests) = mpsc::unbounded_channel();
-    if outbox.send(hello(speaker, member)).is_err() {
-        return End::Broken;
-    }
+    // The receiver is still here, so the send cannot fail.
+    let _ = outbox.send(hello(speaker, member));
     let requests = tokio_stream::wrappers::UnboundedReceiverStream::new(requests);
     let within = speaker.clock.stretch(*patience);
     let mut answers = match tokio::time::timeout(within, transport.open(member, requests)).await {
@@ -255,7 +254,7 @@ async fn serve(link: &Link, patience: &mut Duration, instructions: &mut Queue) -
             first.settled = wire::task_ids_out(&std::mem::take(&mut settled));
             settled_due = None;
         }
-        for request in requests.into_iter().flat_map(|request| split(request, link)) {
+        for request in requests.into_iter().flat_map(|request| split(request, speaker)) {
             if outbox.send(request).is_err() {
                 return End::Broken;
             }
@@ -264,8 +263,7 @@ async fn serve(link: &Link, patience: &mut Duration, instructions: &mut Queue) -
 }
 
 /// Splits a message that is too long, as that of a task with many inputs may be.
-fn split(request: pb::AssignTaskRequest, link: &Link) -> Vec<pb::AssignTaskRequest> {
-    let Link { speaker, .. } = link;
+fn split(request: pb::AssignTaskRequest, speaker: &Speaker) -> Vec<pb::AssignTaskRequest> {
     let is_long = !request.assignments.is_empty() && request.encoded_len() > speaker.message_bytes;
     if !is_long {
         return vec![request];

@@ -48,9 +48,8 @@ pub(crate) fn worker(task_loop: &TaskLoop) -> WorkerView {
 
 fn heard_leader(task_loop: &TaskLoop) -> Option<LeaderHint> {
     let upstream = task_loop.upstream.as_ref()?;
-    let (term, node, address) = (upstream.term, upstream.leader, upstream.address.clone());
     let is_recent = task_loop.host.clock.now().since(task_loop.heard_leader) <= LEAD_BELIEVED;
-    is_recent.then_some(LeaderHint { term, node, address })
+    is_recent.then(|| upstream.leader.clone())
 }
 
 /// The part of a node's status that the task loop knows.
