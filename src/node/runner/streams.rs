@@ -169,64 +169,6 @@ impl Streams {
             Some(stream) => stream.look(pull),
         }
     }
-
-    /// A runner waits for its reader; the last Taken frame that it received had this `next`. The first call opens the
-    /// stream.
-    fn wait_for_reader(
-        &self,
-        (task, token, codec): (TaskId, FencingToken, Codec),
-        seq: u64,
-        next: u64,
-        runner: &Arc<Runner>,
-    ) {
-        let mut open = lock(&self.open);
-        if let Some(stream) = open.get_mut(&token) {
-            // Otherwise a newer Taken frame is already on its way to the runner.
-            stream.waiting = stream.reader.is_none() || stream.first == next;
-            return;
-        }
-        let stream = Stream {
-            task,
-            seq,
-            codec,
-            runner: Arc::clone(runner),
-            waiting: true,
-            reader: None,
-            first: 0,
-            items: VecDeque::new(),
-            bytes: 0,
-            news: Arc::default(),
-        };
-        open.insert(token, stream);
-        drop(open);
-        self.opened.notify_waiters();
-    }
-
-    fn add(&self, token: FencingToken, index: u64, body: &[u8]) -> Result<(), String> {
-        let mut open = lock(&self.open);
-        let Some(stream) = open.get_mut(&token).filter(|stream| stream.reader.is_some()) else {
-            return Err("it yielded before it had a reader".to_owned());
-        };
-        let due = stream.first + stream.items.len() as u64;
-        if index != due {
-            return Err(format!("it yielded item {index} where {due} was due"));
-        }
-        let full = stream.items.len() >= self.limits.items
-            || stream.bytes + body.len() > self.limits.bytes;
-        if full {
-            return Err(format!("it yielded more than is held of a stream ({:?})", self.limits));
-        }
-        stream.bytes += body.len();
-        stream.items.push_back(Bytes::copy_from_slice(body));
-        stream.news.notify_one();
-        Ok(())
-    }
-
-    fn close(&self, token: FencingToken) {
-        if let Some(stream) = lock(&self.open).remove(&token) {
-            stream.news.notify_one();
-        }
-    }
 }
 
 impl Stream {
@@ -296,33 +238,71 @@ impl<'a> Outflow<'a> {
         Outflow { streams, runner, open: None }
     }
 
-    /// The run waits for its reader; `attempt` identifies the run's task.
+    /// The run waits for its reader; the last Taken frame that it received had this `next`. `attempt` identifies the
+    /// run's task. The first call opens the stream.
     pub(super) fn wait(
         &mut self,
         seq: u64,
         next: u64,
         attempt: Option<(TaskId, FencingToken, Codec)>,
     ) -> Result<(), String> {
-        let Some(attempt) = attempt else {
+        let Some((task, token, codec)) = attempt else {
             return Err("it waits for the reader of what it does not run".to_owned());
         };
-        self.open = Some((seq, attempt.1));
-        self.streams.wait_for_reader(attempt, seq, next, self.runner);
+        self.open = Some((seq, token));
+        let mut open = lock(&self.streams.open);
+        if let Some(stream) = open.get_mut(&token) {
+            // Otherwise a newer Taken frame is already on its way to the runner.
+            stream.waiting = stream.reader.is_none() || stream.first == next;
+            return Ok(());
+        }
+        let stream = Stream {
+            task,
+            seq,
+            codec,
+            runner: Arc::clone(self.runner),
+            waiting: true,
+            reader: None,
+            first: 0,
+            items: VecDeque::new(),
+            bytes: 0,
+            news: Arc::default(),
+        };
+        open.insert(token, stream);
+        drop(open);
+        self.streams.opened.notify_waiters();
         Ok(())
     }
 
     /// The run yielded an item.
     pub(super) fn add(&self, seq: u64, index: u64, body: &[u8]) -> Result<(), String> {
-        match self.open {
-            Some((open, token)) if open == seq => self.streams.add(token, index, body),
-            _ => Err("it yielded before it had a reader".to_owned()),
+        let (mut open, limits) = (lock(&self.streams.open), &self.streams.limits);
+        let stream = match self.open {
+            Some((run, token)) if run == seq => open.get_mut(&token),
+            _ => None,
+        };
+        let Some(stream) = stream.filter(|stream| stream.reader.is_some()) else {
+            return Err("it yielded before it had a reader".to_owned());
+        };
+        let due = stream.first + stream.items.len() as u64;
+        if index != due {
+            return Err(format!("it yielded item {index} where {due} was due"));
         }
+        if stream.items.len() >= limits.items || stream.bytes + body.len() > limits.bytes {
+            return Err(format!("it yielded more than is held of a stream ({limits:?})"));
+        }
+        stream.bytes += body.len();
+        stream.items.push_back(Bytes::copy_from_slice(body));
+        stream.news.notify_one();
+        Ok(())
     }
 
     /// The run has ended.
     pub(super) fn close(&mut self) {
-        if let Some((_, token)) = self.open.take() {
-            self.streams.close(token);
+        if let Some((_, token)) = self.open.take()
+            && let Some(stream) = lock(&self.streams.open).remove(&token)
+        {
+            stream.news.notify_one();
         }
     }
 }
