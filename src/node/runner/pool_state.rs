@@ -14,7 +14,7 @@ mod threads;
 mod views;
 
 use super::backoff::Backoff;
-use super::frame::{self, PROTOCOL};
+use super::frame::PROTOCOL;
 use super::gpus::Gpus;
 use super::output::{AtWork, last_line};
 use super::slot::{Busy, Host, Job, KillReason, Slot};
@@ -461,7 +461,7 @@ impl PoolState {
         self.gpus.take(&job.gpus);
         let send = match host {
             Host::Thread(seat) => Act::Hand(seat, Work { seq, job: job.clone() }),
-            Host::Process(runner) => match slot.encode(&job, seq, frame::TO_RUNNER_LIMIT) {
+            Host::Process(runner) => match slot.begin(&job, seq) {
                 Ok(frames) => Act::Send(runner, frames),
                 Err(error) => {
                     self.idle.push(id);
@@ -471,10 +471,6 @@ impl PoolState {
             },
         };
         let in_thread = job.in_thread;
-        if slot.begun == 0 && !in_thread {
-            slot.bundle.clone_from(&job.assignment.spec.bundle);
-        }
-        slot.begun += 1;
         if !job.gpus.names.is_empty() {
             slot.gpus.clone_from(&job.gpus.names);
         }

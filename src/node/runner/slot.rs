@@ -3,7 +3,7 @@
 
 use super::Act;
 use super::batch::NodeEnd;
-use super::frame::{self, Frame, Kept, Load, Run};
+use super::frame::{self, Frame, Kept, Load, Run, TO_RUNNER_LIMIT};
 use super::gpus::{self, Given};
 use super::output::AtWork;
 use super::output::Tail;
@@ -101,7 +101,7 @@ pub(super) struct Slot {
     pub(super) doom: Option<KillReason>,
     /// True after its first attempt has ended, which shows that it started properly.
     pub(super) served: bool,
-    /// Number of attempts that it has begun.
+    /// Number of attempts that its process has begun.
     pub(super) begun: u64,
     /// It must be replaced after its present attempt.
     pub(super) is_old: bool,
@@ -235,13 +235,8 @@ impl Slot {
         self.begun == 0 || own == job.assignment.spec.bundle_blob()
     }
 
-    /// Encodes one attempt: its function, if the runner does not have it, and the run.
-    pub(super) fn encode(
-        &mut self,
-        job: &Job,
-        seq: u64,
-        limit: usize,
-    ) -> Result<Vec<u8>, frame::FrameError> {
+    /// Counts an attempt as begun, and encodes it: its function, if the runner does not have it, and the run.
+    pub(super) fn begin(&mut self, job: &Job, seq: u64) -> Result<Vec<u8>, frame::FrameError> {
         let hash = job.function.hash;
         let spec = &job.assignment.spec;
         let sent = if spec.blob.is_none() { spec.payload.len() } else { 0 };
@@ -250,15 +245,19 @@ impl Slot {
         if !is_known {
             let load =
                 Load { hash, name: &job.function.name, source: (&job.function.source).into() };
-            frame::encode(&Frame::Load(load), limit, &mut out)?;
+            frame::encode(&Frame::Load(load), TO_RUNNER_LIMIT, &mut out)?;
         }
-        job.encode(seq, limit, &mut LastTask::default(), &mut out)?;
+        job.encode(seq, TO_RUNNER_LIMIT, &mut LastTask::default(), &mut out)?;
         if !is_known {
             if self.kept.add(job.function.source.size()) {
                 self.loaded.clear();
             }
             self.loaded.insert(hash);
         }
+        if self.begun == 0 {
+            self.bundle.clone_from(&spec.bundle);
+        }
+        self.begun += 1;
         Ok(out)
     }
 }

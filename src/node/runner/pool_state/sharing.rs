@@ -173,14 +173,10 @@ impl PoolState {
     fn begin_call(&mut self, now: MonotonicTime, id: RunnerId, share: Share, job: Job) {
         let seq = self.number();
         let Some(slot) = self.runners.get_mut(&id) else { return };
-        match slot.encode(&job, seq, frame::TO_RUNNER_LIMIT) {
+        match slot.begin(&job, seq) {
             Ok(frames) => queue(slot, &frames, &mut self.acts),
             Err(error) => return self.acts.push(job.end_unbegun(job.too_large(&error))),
         }
-        if slot.begun == 0 {
-            slot.bundle.clone_from(&job.assignment.spec.bundle);
-        }
-        slot.begun += 1;
         self.idle.retain(|other| *other != id);
         if job.most_memory(self.renewal.memory) > 0 {
             self.weigh_soon(now);
