@@ -392,7 +392,8 @@ impl Inner {
     }
 
     fn interrupt(&self, seat: Arc<ThreadSlot>, seq: u64, why: Interrupt) {
-        seat.mark(seq, why);
+        // It is marked whether it has begun or not.
+        seat.control().unwanted = Some((seq, why));
         let Some(threads) = self.options.threads.clone() else { return };
         let interrupt = move || threads.interrupt(&seat, seq, why);
         // If this thread cannot start, the attempt is abandoned one second later.

@@ -52,10 +52,8 @@ pub(super) trait AttemptTracker {
     fn before_output(&self) {}
     /// The present attempt, if there is one.
     fn at_work(&self) -> Option<AtWork>;
-    /// Stores the attempt's progress.
-    fn progressed(&self, progress: Progress);
-    /// Stores the progress of a call in a shared runner.
-    fn call_progressed(&self, _seq: u64, _progress: Progress) {}
+    /// Stores the attempt's progress, or that of the call `seq` in a shared runner.
+    fn progressed(&self, seq: Option<u64>, progress: Progress);
     /// Stores a line of such a call, and returns its attempt.
     fn call_printed(&self, _seq: u64, _line: &str) -> Option<AtWork> {
         None
@@ -221,10 +219,7 @@ impl<'a, W: AttemptTracker> RunnerOutput<'a, W> {
             None => (None, stream, text),
         };
         if let Some(progress) = (stream == 1).then(|| progress(text)).flatten() {
-            return match seq {
-                Some(seq) => self.tracker.call_progressed(seq, progress),
-                None => self.tracker.progressed(progress),
-            };
+            return self.tracker.progressed(seq, progress);
         }
         match (stream == 1).then(|| record(text)).flatten() {
             Some((level, logger, text)) => {

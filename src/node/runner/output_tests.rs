@@ -12,7 +12,8 @@ impl AttemptTracker for Nobody {
         None
     }
 
-    fn progressed(&self, progress: Progress) {
+    fn progressed(&self, seq: Option<u64>, progress: Progress) {
+        assert_eq!(seq, None);
         assert_eq!(progress, Progress { done: 3.0, total: 4.5, note: "half".into() });
     }
 }

@@ -189,12 +189,11 @@ impl AttemptTracker for Ear {
         self.inner.lock().at_work(self.id)
     }
 
-    fn progressed(&self, progress: Progress) {
-        self.inner.lock().on_progress(self.id, progress);
-    }
-
-    fn call_progressed(&self, seq: u64, progress: Progress) {
-        self.inner.lock().on_call_progress(self.id, seq, progress);
+    fn progressed(&self, seq: Option<u64>, progress: Progress) {
+        match seq {
+            Some(seq) => self.inner.lock().on_call_progress(self.id, seq, progress),
+            None => self.inner.lock().on_progress(self.id, progress),
+        }
     }
 
     fn call_printed(&self, seq: u64, line: &str) -> Option<AtWork> {

@@ -192,11 +192,6 @@ impl ThreadSlot {
         lock(&self.control)
     }
 
-    /// Marks `seq` as unwanted, whether it has begun or not.
-    pub(super) fn mark(&self, seq: u64, why: Interrupt) {
-        lock(&self.control).unwanted = Some((seq, why));
-    }
-
     pub(super) fn hand(&self, work: Work) {
         let mut mailbox = lock(&self.mailbox);
         mailbox.next = Some(work);
