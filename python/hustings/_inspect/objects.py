@@ -19,6 +19,7 @@ from types import (
 from typing import Any, TypeVar
 
 from .code import cell_value
+from .kinds import package_of
 from .modules import is_installed
 from .signatures import signature_of
 
@@ -74,7 +75,7 @@ def without_cache(kind: Any, state: Any) -> Any:
 
 @functools.lru_cache(maxsize=1_024)
 def _caches_of(kind: Any) -> set[str]:
-    packages = {str(base.__module__).partition(".")[0] for base in kind.__mro__}
+    packages = set(map(package_of, kind.__mro__))
     return {name for package, name in _CACHES.items() if package in packages}
 
 
@@ -131,10 +132,7 @@ def is_named_like_client(kind: Any) -> bool:
 
 def is_own_class(kind: Any) -> bool:
     """Return True for a class of the user's program."""
-    return not signs_of(kind)[2] and kind.__module__.partition(".")[0] not in (
-        "hustings",
-        "builtins",
-    )
+    return not signs_of(kind)[2] and package_of(kind) not in ("hustings", "builtins")
 
 
 @functools.lru_cache(maxsize=1_024)

@@ -254,7 +254,7 @@ def _check_json(value: Any, path: str, depth: int) -> None:
             _check_json(item, f"{path}[{key!r}]", depth + 1)
         return
     raise NotSerializableError(
-        f"{path} ({kind.__module__}.{kind.__qualname__}) would not survive JSON; {_JSON_REMEDY}"
+        f"{path} ({_class_of(value)}) would not survive JSON; {_JSON_REMEDY}"
     )
 
 
@@ -376,7 +376,6 @@ _OUR_OWN: dict[str, type[HustingsError]] = {
 
 _REFUSALS: dict[str, type[HustingsError]] = {
     "invalid": ConfigError,
-    "queue_full": QueueFullError,
     "id_conflict": TaskIdConflictError,
     "invalid_id": InvalidTaskIdError,
     "unknown_function": TaskNotRegisteredError,

@@ -259,8 +259,7 @@ def _is_data(value: Any) -> bool:
 def known_class(type_name: str) -> type[Exception] | None:
     """Looks up an exception class among the modules that are imported already."""
     module, _, name = type_name.rpartition(".")
-    found: Any = builtins if module == "builtins" else sys.modules.get(module)
-    found = getattr(found, name, None)
+    found = getattr(sys.modules.get(module), name, None)
     return found if isinstance(found, type) and issubclass(found, Exception) else None
 
 

@@ -192,11 +192,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
     def _reduce_sentinel(self, obj: object) -> Any:
         """Pickles a global such as ``MISSING = object()`` by name, so that ``is`` works."""
         found = sentinel_name(obj)
-        if found is None:
+        if found is None or self._is_registered(found[0]):
             return NotImplemented
         module, name = found
-        if self._is_registered(module):
-            return NotImplemented
         if module != "__main__":
             return unpickling.global_value, (module, name)
         self.needs[name] = None
@@ -259,14 +257,15 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc,unused-ignore]
         kind = self._globals.get(id(fn.__globals__))
         if kind is None:
             kind = self._globals[id(fn.__globals__)] = self._kind_of(fn.__globals__)
+        if isinstance(kind, _Globals) and str(kind.name).partition(".")[0] in ON_EVERY_NODE:
+            return kind, {}
+        in_text = globals_in_texts(fn.__code__, fn.__globals__)
         if isinstance(kind, _Globals) and kind.name is None:
             # Also those that are missing: the script may define them later.
             self.needs.update(dict.fromkeys(used))
-            self.needs.update(dict.fromkeys(IN_TEXT + x for x in _named_in_text(fn)))
+            self.needs.update(dict.fromkeys(IN_TEXT + x for x in in_text))
             return kind, {}
-        if isinstance(kind, _Globals) and str(kind.name).partition(".")[0] in ON_EVERY_NODE:
-            return kind, {}
-        used += tuple(x for x in _named_in_text(fn) if type(fn.__globals__.get(x, fn)) in _PLAIN)
+        used += tuple(x for x in in_text if type(fn.__globals__.get(x, fn)) in _PLAIN)
         values = {name: fn.__globals__[name] for name in used if name in fn.__globals__}
         if isinstance(kind, _Globals):
             return self._of_installed(fn, kind, values)
@@ -318,10 +317,6 @@ def _comes_with_import(name: str, value: Any) -> bool:
     if not is_code or value.__module__ == "__main__" or is_sent_by_value(value.__module__):
         return False
     return value.__name__ == name and named(value) is value
-
-
-def _named_in_text(fn: FunctionType) -> list[str]:
-    return globals_in_texts(fn.__code__, fn.__globals__)
 
 
 def _own_attributes(member: enum.Enum) -> dict[str, Any]:

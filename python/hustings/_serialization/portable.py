@@ -288,11 +288,10 @@ class MainModule:
         from .capture.changes import same_object
 
         first = b"" if self.is_imported else None
-        known = {name: self._definitions.get(name, first) for name in classes}
         return {
             name: cls
             for name, cls in classes.items()
-            if same_object(known[name], function.definitions[name])
+            if same_object(self._definitions.get(name, first), function.definitions[name])
         }
 
 

@@ -273,11 +273,7 @@ def _of_globals(snapshot: FunctionSnapshot) -> bytes:
         try:
             snapshot.cache_digest = keyed("a global", held, Code.WHOLE)
         except NotSerializableError:
-            _name_culprit(held)
+            for name, value in held:  # to name the culprit
+                keyed(f"the global {name!r}", value, Code.SENT)
             raise
     return snapshot.cache_digest
-
-
-def _name_culprit(held: Iterable[tuple[str, Any]]) -> None:
-    for name, value in held:
-        keyed(f"the global {name!r}", value, Code.SENT)

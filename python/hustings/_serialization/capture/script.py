@@ -177,7 +177,7 @@ class FunctionSnapshot:
         self._too_large: set[str] = set()
         self._first: set[str] = set()
         """Large globals. Pickled first, they have the same bytes whatever the others are."""
-        self._used: tuple[str, ...] = ()
+        self._used: dict[str, Any] = {}
         """Globals that the function is known to use."""
         self._unsent: dict[str, tuple[Any, ...]] = {}
         """Globals that runners keep as they have them; see ``lazy.first_value``."""
@@ -213,7 +213,7 @@ class FunctionSnapshot:
         first, is_optional = sorted(self._first), False
         try:
             self._pickle([*first, *roots], first)
-            self._used = tuple(self._taken)
+            self._used = {name: self.watch.values[name] for name in self._taken}
             # Classes of objects among the globals.
             self._pickle(list(self._pickler.classes), first)
             # An object that cannot be pickled may call functions of the script.
@@ -350,8 +350,7 @@ class FunctionSnapshot:
     @functools.cached_property
     def used(self) -> Mapping[str, bytes]:
         """Digests of the globals that the function is known to use, for the id of a call."""
-        held = {name: self.watch.values[name] for name in self._used}
-        found = (digest.of_global(name, x) for name, x in held.items() if x is not ABSENT)
+        found = (digest.of_global(name, x) for name, x in self._used.items() if x is not ABSENT)
         return {name: value for part in found for name, value in part.items()}
 
     @functools.cached_property
@@ -363,8 +362,7 @@ class FunctionSnapshot:
     @functools.cached_property
     def used_by_value(self) -> Mapping[str, bytes]:
         """Digests that replace some of ``used``, so that the layout of arrays does not count."""
-        held = {name: self.watch.values[name] for name in self._used}
-        found = {name: digest_by_value(x) for name, x in held.items() if not changes.is_code(x)}
+        found = {k: digest_by_value(x) for k, x in self._used.items() if not changes.is_code(x)}
         return {name: x for name, x in found.items() if x is not None}
 
     @functools.cached_property
@@ -372,7 +370,7 @@ class FunctionSnapshot:
         """Like ``used``, with stable digests of the data."""
         from ..._inspect.digests.stable import Digester
 
-        held = {name: self.watch.values[name] for name in self._used if name in self.used}
+        held = {name: x for name, x in self._used.items() if name in self.used}
         data = {name: Digester().of(x) for name, x in held.items() if not changes.is_code(x)}
         return {**self.used, **data}
 

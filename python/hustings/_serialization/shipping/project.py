@@ -29,8 +29,7 @@ class Project:
     def __init__(self) -> None:
         self.version = 0
         """Grows with each change."""
-        self._paths: dict[str, str] = {}
-        self._sources: dict[str, bytes] = {}
+        self._files: dict[str, tuple[str, bytes]] = {}
         self._named: dict[str, list[str]] = {}
         """The names in the import statements of each module."""
         self._seen: dict[str, ModuleSpec | None] = {}
@@ -44,21 +43,20 @@ class Project:
 
     def contents(self) -> dict[str, bytes]:
         """Return what changes with each module, also for those that cannot be shipped."""
-        return self._binaries | {name: self._sources[name] for name in self._paths}
+        return self._binaries | {name: source for name, (_, source) in self._files.items()}
 
     def reached_from(self, roots: Iterable[str]) -> list[bytes]:
         """Return the sources of these modules and of all that their import statements name."""
         found, waiting = set(), list(roots)
         while waiting:
-            if (name := waiting.pop()) in self._paths and name not in found:
+            if (name := waiting.pop()) in self._files and name not in found:
                 found.add(name)
                 waiting += self._named.get(name, ())
-        return [self._sources[name] for name in sorted(found)]
+        return [self._files[name][1] for name in sorted(found)]
 
     def modules(self) -> dict[str, tuple[str, bytes]]:
         """Return the path and the source of each module, by its name."""
-        names = (name for name in self._paths if name.partition(".")[0] not in self._compiled)
-        return {name: (self._paths[name], self._sources[name]) for name in names}
+        return {k: x for k, x in self._files.items() if k.partition(".")[0] not in self._compiled}
 
     def add_imported(self) -> None:
         """Add the modules that were imported since the last call."""
@@ -67,8 +65,8 @@ class Project:
             if spec is not None and spec is not self._seen.get(name) and spec.name == name:
                 self._seen[name] = spec
                 if not self._add(spec, is_imported=True):
-                    self.version += self._paths.pop(name, None) is not None
-                elif name in self._paths and is_edited(spec):
+                    self.version += self._files.pop(name, None) is not None
+                elif name in self._files and is_edited(spec):
                     self.edited.append(name)
 
     def add_named_in(self, code: CodeType, package: str | None) -> None:
@@ -86,13 +84,13 @@ class Project:
 
     def read_again(self, names: Iterable[str]) -> None:
         """Take over the edits of these modules."""
-        for name in [name for name in names if name in self._paths]:
-            self._read(name, self._paths[name])
+        for name in [name for name in names if name in self._files]:
+            self._read(name, self._files[name][0])
 
     def _add(self, spec: ModuleSpec, *, is_imported: bool) -> bool:
         """Return False if nothing below this module can belong to the project."""
         name, top = spec.name, spec.name.partition(".")[0]
-        if name in self._paths and not is_imported:
+        if name in self._files and not is_imported:
             return True
         if not spec.has_location or spec.origin is None:
             return bool(spec.submodule_search_locations)  # a namespace package
@@ -113,8 +111,8 @@ class Project:
             source = Path(path).read_bytes()
         except OSError:
             return False
-        if (self._paths.get(name), self._sources.get(name)) != (path, source):
-            self._paths[name], self._sources[name] = path, source
+        if self._files.get(name) != (path, source):
+            self._files[name] = path, source
             self.version += 1
             with suppress(SyntaxError, ValueError, OSError, ImportError):
                 self._named[name] = _named_by(name, path, source)
@@ -168,15 +166,13 @@ def _find(name: str, parent: ModuleSpec | None) -> ModuleSpec | None:
             return importlib.util.find_spec(name)
         folders = list(parent.submodule_search_locations or ())
         # By its last name, because a namespace package would look for its parent in `sys.modules`.
-        spec = PathFinder.find_spec(name.rpartition(".")[2], folders)
+        spec = PathFinder.find_spec(last := name.rpartition(".")[2], folders)
     except (ImportError, ValueError):
         return None
     if spec is not None:
         spec.name = name
         if not spec.has_location:
-            spec.submodule_search_locations = [
-                os.path.join(x, *name.split(".")[-1:]) for x in folders
-            ]
+            spec.submodule_search_locations = [os.path.join(x, last) for x in folders]
     return spec
 
 

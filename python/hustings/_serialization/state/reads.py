@@ -28,7 +28,7 @@ from ..._inspect.code import (
 )
 from ..._inspect.kinds import CACHED, CODE, is_ref
 from ..._inspect.modules import is_own
-from ..._inspect.names import is_task
+from ..._inspect.names import is_task, unwrap
 from ..._inspect.walk import Owner, Walk, members_of, place_of
 from .values import ABSENT, SIMPLE, attributes_of, is_generator, step_into
 
@@ -330,8 +330,7 @@ class Reads(Walk):
 
 def _defaults_among_globals(code: CodeType, names: dict[str, Any]) -> list[str]:
     """Return ``CONFIG`` for ``def f(config=CONFIG)``."""
-    fn = names.get(code.co_name)
-    fn = fn.__wrapped__ if fn is not None and is_task(fn) else fn
+    fn = unwrap(names.get(code.co_name))
     if type(fn) is not FunctionType or fn.__code__ is not code:
         return []
     defaults = [*(fn.__defaults__ or ()), *(fn.__kwdefaults__ or {}).values()]

@@ -57,12 +57,6 @@ def overridden_parts(reads: Reads, place: Path, stored: Collection[str]) -> Iter
         yield from (part for part in parts if look_up(part) is not ABSENT)
 
 
-def _literal_at(source: Source, place: Path) -> tuple[bool, Any]:
-    """Return whether the source tells the value that an import gives a place, and that value."""
-    value = source.literal(name_of(place[1]))
-    return value is not ABSENT, functools.reduce(step_into, place[2:], value)
-
-
 class Watched:
     """The value at one place."""
 
@@ -79,8 +73,10 @@ class Watched:
         """Calls without credit, by the lines of the script that made them."""
         spec = getattr(sys.modules.get(module), "__spec__", None)
         self._is_edited = spec is not None and is_edited(spec)
-        is_known, literal = _literal_at(source, place)
-        self._is_known = is_known and not self._is_edited
+        whole = source.literal(name_of(place[1]))
+        self._is_known = whole is not ABSENT and not self._is_edited
+        """The source tells the value that an import gives this place."""
+        literal = functools.reduce(step_into, place[2:], whole)
         first = self.refresh(0)
         self._imported = Summary(literal).digest if self._is_known else first
         self._varies: dict[bool, bool] = {}
