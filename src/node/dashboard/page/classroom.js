@@ -50,41 +50,32 @@ function succession(source) {
   const why = make("p", { class: "hst-hint" });
   const list = make("ul", { class: "hst-broken", "aria-label": "broken nodes" });
   const desk = buttons(source);
-  const element = make("section", { class: "hst-panel hst-class" }, next, why, list, ...desk.elements);
-  const places = new Map();
-  const ill = new Map();
+  const element = make("section", { class: "hst-panel hst-class" }, next, why, list, desk.element);
 
-  const place = (name) => {
+  const places = keyed(({ name }) => name, ({ name }) => {
     const score = make("small");
     const item = make("li", { ...coloured(name) }, make("i", { class: "hst-dot" }), quote(name), score);
-    return { item, score };
-  };
-  const patient = (name) => {
+    return { element: item, update: (heir) => setText(score, heir.caught_up ? heir.score.toFixed(2) : "log behind") };
+  });
+  const patients = keyed(([name]) => name, ([name]) => {
     const word = make("span");
     const button = make("button", { type: "button", text: "Heal", onclick: () => desk.press("heal", name) });
     button.setAttribute("aria-label", `Heal ${name}`);
-    return { item: make("li", {}, make("b", {}, quote(name)), word, button), word, button };
-  };
-  const take = (known, name, build) => {
-    if (!known.has(name)) known.set(name, build(name));
-    return known.get(name);
-  };
-  const forget = (known, names) => {
-    for (const name of known.keys()) if (!names.has(name)) known.delete(name);
-  };
+    const item = make("li", {}, make("b", {}, quote(name)), word, button);
+    return { element: item, update([, how], model) {
+      setText(word, ` ${how}`);
+      item.dataset.how = how.replace(" ", "-");
+      button.hidden = !desk.can(model, name);
+    } };
+  });
 
   return {
-    elements: [element],
+    element,
     choose: desk.choose,
     update(model) {
       if (!model.status) return;
       const inLine = heirs(model);
-      arrange(line, inLine.map((heir) => {
-        const { item, score } = take(places, heir.name, place);
-        setText(score, heir.caught_up ? heir.score.toFixed(2) : "log behind");
-        return item;
-      }));
-      forget(places, new Set(inLine.map(({ name }) => name)));
+      arrange(line, places(inLine));
       nobody.hidden = inLine.length > 0;
       const { voters, voters_reachable: there } = model.status;
       const need = Math.floor(voters / 2) + 1;
@@ -95,14 +86,7 @@ function succession(source) {
       const broken = [...model.members.values()].sort(byName).map((member) => [member.name, ailment(model, member)])
         .filter(([, word]) => word);
       const held = list.contains(document.activeElement);
-      arrange(list, broken.map(([name, word]) => {
-        const { item, word: told, button } = take(ill, name, patient);
-        setText(told, ` ${word}`);
-        item.dataset.how = word.replace(" ", "-");
-        button.hidden = !desk.can(model, name);
-        return item;
-      }));
-      forget(ill, new Set(broken.map(([name]) => name)));
+      arrange(list, patients(broken, model));
       list.hidden = broken.length === 0;
       desk.update(model, broken);
       // Whoever healed a node by keyboard goes on from there, not from the top of the page.
@@ -155,7 +139,7 @@ function buttons(source) {
   }
 
   return {
-    elements: [element],
+    element,
     press,
     can: (model, name) => may(model) && name in model.controls.nodes,
     focus: () => (element.hidden ? null : all).focus(),
@@ -196,11 +180,13 @@ function ending(faults, reign, next) {
   if (own) return say`${who} was ${own.cause}`;
   const parted = deeds.findLast((mark) => mark.cause === "partitioned");
   const sides = parted?.groups ?? [];
-  const sideOf = (name) => sides.findIndex((side) => side.includes(name));
-  if (sideOf(reign.name) >= 0 && sideOf(reign.name) !== sideOf(next.name)) return say`${who} was cut off`;
+  const side = sideIn(sides, reign.name);
+  if (side >= 0 && side !== sideIn(sides, next.name)) return say`${who} was cut off`;
   if (lost.how === "stepped down") return say`${who} stepped down`;
   return refuses(lost.mark) ? say`${who} died` : say`${who} fell silent`;
 }
+
+const sideIn = (sides, name) => sides.findIndex((side) => side.includes(name));
 
 /** True for a side that is most of a large cluster: it needs no names and no colour. */
 const isMost = (side, sides) => side.length > MOST_NAMES && sides.every((other) => other.length <= side.length);
@@ -280,11 +266,8 @@ function terms() {
   const body = make("tbody");
   const hint = make("span", { class: "hst-hint" });
   const columns = ["term", "leader", "led", "how it began", "took"];
-  const element = make("section", { class: "hst-panel hst-terms" },
-    make("div", { class: "hst-title" }, make("h2", { text: "Every term" }), hint),
-    make("div", { class: "hst-scroll", tabindex: 0, role: "region", "aria-label": "every term, the latest first" },
-      make("table", {}, make("thead", {}, make("tr", {}, ...columns.map((text) => make("th", { scope: "col", text })))),
-        body)));
+  const element = panelOf("hst-terms", "Every term", [hint],
+    scrolling("every term, the latest first", make("table", {}, headsOf(columns), body)));
   const lines = new Map();
   let record = new Terms();
   let first = null;
@@ -322,7 +305,7 @@ function terms() {
   }
 
   return {
-    elements: [element],
+    element,
     update(model) {
       if (!model.status) return;
       if (first !== model.status.cluster_id) [record, first] = [new Terms(), model.status.cluster_id];

@@ -3,8 +3,8 @@
 const mebibytes = (bytes) => `${whole.format(bytes / 2 ** 20)} MiB`;
 const lasting = (seconds) => (seconds < 90 ? duration(Math.max(0, seconds)) : ago(seconds));
 
-function idButton(id, open) {
-  const button = make("button", { type: "button", class: "hst-id", title: id, text: `…${id.slice(-8)}`,
+function idButton(id, open, before = "") {
+  const button = make("button", { type: "button", class: "hst-id", title: id, text: `${before}…${id.slice(-8)}`,
     onclick: () => open(id, button) });
   return button;
 }

@@ -220,7 +220,7 @@ function troubles(source, summed) {
     show();
   }, 1000);
   return {
-    elements: [verdict, ...failures.elements],
+    elements: [verdict, failures.element],
     link(state) {
       seen.link = state;
     },
@@ -255,10 +255,9 @@ function failedTasks(source, find) {
     else find(text);
   } }, box);
   const { element: about, open } = taskView(source, () => connect);
-  const element = make("section", { class: "hst-panel hst-failures", hidden: true },
-    make("div", { class: "hst-title" }, make("h2", { text: "Failed tasks" }), form, hint),
-    make("div", { class: "hst-split" }, list, about));
-  const lines = new Map();
+  const element = panelOf("hst-failures", "Failed tasks", [form, hint], make("div", { class: "hst-split" }, list, about));
+  element.hidden = true;
+  const lines = keyed((group) => `${group.function}\n${group.alike}`, line);
   let waiting = 0;
   let connect = "";
 
@@ -275,9 +274,9 @@ function failedTasks(source, find) {
       body.hidden = !body.hidden;
       head.setAttribute("aria-expanded", String(!body.hidden));
     } }, make("span", {}, count, " ", what), error, when);
-    const row = make("li", {}, head, body);
-    const known = new Map();
-    return { row, update(group) {
+    const buttons = keyed((task) => task.task_id, ({ task_id, at, text_id }) => ({
+      element: make("li", {}, idButton(task_id, open, `${clock(at * 1000)} `), ...(text_id ? [" ", quote(text_id)] : [])) }));
+    return { element: make("li", {}, head, body), update(group) {
       setText(count, `${whole.format(group.count)} ×`);
       setText(what, group.function);
       setText(error, group.error);
@@ -289,22 +288,12 @@ function failedTasks(source, find) {
         over ? `; ${over} ran again` : ""}`);
       again.set(commandOf(group.command, connect));
       setText(why, group.advice ?? "");
-      const buttons = group.tasks.map((task) => {
-        if (!known.has(task.task_id)) {
-          const button = make("button", { type: "button", class: "hst-id", title: task.task_id,
-            text: `${clock(task.at * 1000)} …${task.task_id.slice(-8)}`, onclick: () => open(task.task_id, button) });
-          known.set(task.task_id, make("li", {}, button, ...(task.text_id ? [" ", quote(task.text_id)] : [])));
-        }
-        return known.get(task.task_id);
-      });
-      const listed = new Set(group.tasks.map((task) => task.task_id));
-      for (const id of known.keys()) if (!listed.has(id)) known.delete(id);
-      keepInOrder(tasks, buttons);
+      keepInOrder(tasks, buttons(group.tasks));
     } };
   }
 
   return {
-    elements: [element],
+    element,
     excuse(problem) {
       setText(hint, problem);
     },
@@ -315,14 +304,7 @@ function failedTasks(source, find) {
       const of = failed.looked_at < failed.total ? ` of the latest ${whole.format(failed.looked_at)}` : "";
       setText(hint, searched ? `${plural(failed.found, "task")}${of} found` : `${plural(failed.total, "task")}${
         of && `, shown: those${of}`}`);
-      const rows = failed.groups.map((group) => {
-        const key = `${group.function}\n${group.alike}`;
-        if (!lines.has(key)) lines.set(key, line());
-        lines.get(key).update(group);
-        return lines.get(key).row;
-      });
-      for (const [key, { row }] of lines) if (!rows.includes(row)) lines.delete(key);
-      keepInOrder(list, rows);
+      keepInOrder(list, lines(failed.groups));
     },
   };
 }

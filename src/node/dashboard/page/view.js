@@ -35,7 +35,6 @@ const AROUND_MAP = 320; // pixels of the first screen for the head, the sides of
 const MANY = new Set(["stolen", "copied", "retried", "reassigned", "task_failed", "late_completion"]);
 const ELECTION = new Set(["suspected", "false_suspicion", "polled", "poll_lost", "campaigned", "voted",
   "vote_refused", "became_leader", "stepped_down", "followed", "handover_started", "score_corrected"]);
-const TASK = MANY;
 const POLL = new Set(["polled", "poll_lost"]);
 const DOUBT = new Set(["suspected", "false_suspicion"]);
 const REPEATED_US = 6e7;
@@ -63,6 +62,12 @@ function fill(element, attributes, children) {
 
 const make = (tag, attributes = {}, ...children) => fill(document.createElement(tag), attributes, children);
 const draw = (tag, attributes = {}, ...children) => fill(document.createElementNS(SVG, tag), attributes, children);
+
+const panelOf = (className, title, beside, ...content) => make("section", { class: `hst-panel ${className}`.trim() },
+  make("div", { class: "hst-title" }, make("h2", { text: title }), ...beside), ...content);
+const scrolling = (label, content) => make("div", { class: "hst-scroll", tabindex: 0, role: "region", "aria-label": label },
+  content);
+const headsOf = (columns) => make("thead", {}, make("tr", {}, ...columns.map((text) => make("th", { scope: "col", text }))));
 
 const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
 
@@ -114,9 +119,22 @@ function setParts(element, parts) {
 function keepInOrder(parent, wanted) {
   for (const old of [...parent.children]) if (!wanted.includes(old)) old.remove();
   if (parent.contains(document.activeElement)) parent.append(...wanted.filter((one) => one.parentElement !== parent));
-  else wanted.forEach((one, index) => {
-    if (parent.children[index] !== one) parent.insertBefore(one, parent.children[index] ?? null);
-  });
+  else arrange(parent, wanted);
+}
+
+/** Returns a function that gives the elements of some items. A key keeps its `{ element, update }` while it is there. */
+function keyed(keyOf, build) {
+  const known = new Map();
+  return (items, model) => {
+    const keys = new Set(items.map(keyOf));
+    for (const key of known.keys()) if (!keys.has(key)) known.delete(key);
+    return items.map((item) => {
+      const key = keyOf(item);
+      if (!known.has(key)) known.set(key, build(item));
+      known.get(key).update?.(item, model);
+      return known.get(key).element;
+    });
+  };
 }
 
 function setText(element, text) {
@@ -233,9 +251,8 @@ export class Model {
     const apart = String(this.controls?.apart);
     if (message.controls) this.controls = message.controls;
     const rows = (message.rows ?? []).filter((row) => !UNLISTED.has(row.kind));
-    const fresh = [];
-    for (const row of rows) fresh.push(this.addRow(row));
-    fresh.sort((a, b) => a.at_us - b.at_us); // they come node by node
+    for (const row of rows) this.addRow(row);
+    rows.sort((a, b) => a.at_us - b.at_us); // they come node by node
     if (rows.some((row) => MARKS.has(row.kind)) || String(this.controls?.apart) !== apart) this.follow();
     const [names, voters] = [this.known.size, this.status?.voters];
     if (message.status) this.addStatus(message.status);
@@ -247,7 +264,7 @@ export class Model {
       if (this.known.size <= KEPT_NAMES) break;
       if (!this.members.has(id)) this.known.delete(id);
     }
-    return fresh;
+    return rows;
   }
 
   addStatus(status) {
@@ -268,7 +285,7 @@ export class Model {
         alive: member.alive && (known.alive || leaderless), draining: known.draining, queued: known.queued,
         running: known.running };
       this.members.set(member.id, { ...known, ...member, ...figures });
-      this.known.set(member.id, { name: member.name });
+      this.known.set(member.id, member.name);
     }
     if (this.status?.leader_node !== status.leader_node) this.led_us = this.now_us();
     this.status = status;
@@ -286,13 +303,13 @@ export class Model {
   addRow(row) {
     const late = row.at_us / 1000 - Date.now();
     this.skew_ms = this.skew_ms === null ? Math.max(0, late) : Math.max(this.skew_ms, late, 0);
-    if (!this.known.has(row.node)) this.known.set(row.node, { name: row.node_name });
+    if (!this.known.has(row.node)) this.known.set(row.node, row.node_name);
     const told = ["member_joined", "member_lost"].includes(row.kind) ? row.name : "";
-    if (told && !this.known.has(row.subject)) this.known.set(row.subject, { name: told });
+    if (told && !this.known.has(row.subject)) this.known.set(row.subject, told);
     if (MARKS.has(row.kind)) this.marks.push(row);
     if (row.kind === "campaigned") this.ranks.set(`${row.node} ${row.term}`, row.rank);
     if (this.ranks.size > KEPT_NAMES) this.ranks.delete(this.ranks.keys().next().value);
-    if ((POLL.has(row.kind) && this.pollAgain(row)) || (DOUBT.has(row.kind) && this.doubtAgain(row))) return row;
+    if ((POLL.has(row.kind) && this.pollAgain(row)) || (DOUBT.has(row.kind) && this.doubtAgain(row))) return;
     const alike = (known) => known.kind === row.kind && known.subject === row.subject && known.detail === row.detail
       && row.at_us - known.since_us < ALIKE_US;
     const known = MANY.has(row.kind) ? this.rows.slice(-LOOK_BACK).find(alike) : undefined;
@@ -302,7 +319,6 @@ export class Model {
     } else {
       this.rows.push({ ...row, count: row.count ?? 1, since_us: row.at_us });
     }
-    return row;
   }
 
   /** A voter without a majority polls again and again: that is one line, so that it does not bury who died. */
@@ -365,7 +381,7 @@ export class Model {
 
   /** The number of the side on which a node is, or -1. */
   sideOf(id) {
-    return this.sides.findIndex((side) => side.includes(this.name(id)));
+    return sideIn(this.sides, this.name(id));
   }
 
   /** Who believes that it leads, though another side may have a leader. */
@@ -427,9 +443,8 @@ export class Model {
     // The one before the reign may be in force still.
     for (const { at_us, sides } of partitions.slice(Math.max(0, firstSince(partitions, reign.at_us) - 1))) {
       if (until_us !== null && at_us >= until_us) break;
-      const sideOf = (name) => sides.findIndex((side) => side.includes(name));
-      const own = sideOf(this.name(reign.node));
-      for (const { id, name } of voters) step(at_us, id, "cut", own >= 0 && sideOf(name) >= 0 && sideOf(name) !== own);
+      const own = sideIn(sides, this.name(reign.node));
+      for (const { id, name } of voters) step(at_us, id, "cut", own >= 0 && ![-1, own].includes(sideIn(sides, name)));
     }
     const need = Math.floor((this.status?.voters ?? 0) / 2) + 1;
     const away = new Map([[reign.node, new Set()], ...voters.map(({ id }) => [id, new Set()])]);
@@ -508,7 +523,7 @@ export class Model {
   }
 
   name(id) {
-    return this.known.get(id)?.name ?? (id ? `${id.slice(0, 6)}…` : "nobody");
+    return this.known.get(id) ?? (id ? `${id.slice(0, 6)}…` : "nobody");
   }
 
   byName(name) {
@@ -582,17 +597,12 @@ function head() {
 // --- the ribbon: who led when ----------------------------------------------------------------------------------------
 
 function ribbon() {
-  const bars = draw("g");
-  const marks = draw("g");
   const picture = draw("svg", { class: "hst-ribbon", viewBox: "0 0 1000 28", preserveAspectRatio: "none",
-    role: "img", "aria-label": "who led in the last two minutes" }, bars, marks);
+    role: "img", "aria-label": "who led in the last two minutes" });
   const legend = make("div", { class: "hst-ribbon-legend" });
-  const title = make("h2", { text: "Who led" });
   const hint = make("span", { class: "hst-hint", text: "last 2 minutes; red: nobody; thin: believed that it led" });
-  const element = make("section", { class: "hst-panel hst-led" }, make("div", { class: "hst-title" }, title, hint),
-    picture, legend);
   return {
-    elements: [element],
+    element: panelOf("hst-led", "Who led", [hint], picture, legend),
     update(model) {
       const now = model.now_us();
       const begin = now - RIBBON_S * 1e6;
@@ -626,7 +636,7 @@ function ribbon() {
         last = until;
       }
       if (last !== null && last < now) parts.push(gap(x(last), 1000));
-      bars.replaceChildren(...parts, ...beliefs);
+      picture.replaceChildren(...parts, ...beliefs);
       const names = [...new Set(shown.map((reign) => reign.name))];
       const key = names.join("\n");
       if (legend.dataset.key !== key) {
@@ -785,8 +795,7 @@ function map() {
     make("li", {}, make("i", { class: "hst-k-steal" }), "steal"),
     make("li", {}, make("i", { class: "hst-k-vote" }), "vote"),
     make("li", {}, make("i", { class: "hst-k-hand" }), "handover"));
-  const element = make("section", { class: "hst-panel hst-mapped" },
-    make("div", { class: "hst-title" }, make("h2", { text: "Nodes" }), hint), picture, key);
+  const element = panelOf("hst-mapped", "Nodes", [hint], picture, key);
   const figures = new Map();
   const ways = new Map();
   let places = new Map();
@@ -867,7 +876,7 @@ function map() {
   }
 
   const panel = {
-    elements: [element],
+    element,
     update(model) {
       const members = [...model.members.values()].sort(byName);
       if (members.length === 0) return;
@@ -938,7 +947,7 @@ function numbers() {
     } };
   });
   const element = make("section", { class: "hst-numbers", "aria-label": "tasks" }, ...cells.map(({ cell }) => cell));
-  return { elements: [element], update: (model) => cells.forEach((cell) => cell.update(model)) };
+  return { element, update: (model) => cells.forEach((cell) => cell.update(model)) };
 }
 
 // --- the table of nodes ----------------------------------------------------------------------------------------------
@@ -947,10 +956,8 @@ function table() {
   const body = make("tbody");
   const columns = ["node", "role", "score", "CPU free", "memory free", "running", "queued", "address"];
   const element = make("section", { class: "hst-panel hst-nodes" },
-    make("div", { class: "hst-scroll", tabindex: 0, role: "region", "aria-label": "nodes" },
-      make("table", {}, make("thead", {}, make("tr", {}, ...columns.map((text) => make("th", { scope: "col", text })))),
-        body)));
-  const lines = new Map();
+    scrolling("nodes", make("table", {}, headsOf(columns), body)));
+  const lines = keyed(({ id }) => id, line);
 
   function line() {
     const dot = make("i", { class: "hst-dot" });
@@ -963,7 +970,8 @@ function table() {
     for (const cell of [cpu, memory, running, queued]) cell.className = "hst-right";
     address.className = "hst-soft";
     const row = make("tr", {}, name, role, score, cpu, memory, running, queued, address);
-    return { row, update(member, standing) {
+    return { element: row, update(member, model) {
+      const standing = model.standing(member);
       paint(dot, member.alive ? member.name : null);
       setText(label, member.name);
       setText(role, standing);
@@ -980,19 +988,8 @@ function table() {
   }
 
   return {
-    elements: [element],
-    update(model) {
-      const members = [...model.members.values()].sort(byName);
-      const rows = members.map((member) => {
-        if (!lines.has(member.id)) lines.set(member.id, line());
-        const known = lines.get(member.id);
-        known.update(member, model.standing(member));
-        return known.row;
-      });
-      for (const id of lines.keys()) if (!model.members.has(id)) lines.delete(id);
-      const same = rows.length === body.children.length && rows.every((row, index) => body.children[index] === row);
-      if (!same) body.replaceChildren(...rows);
-    },
+    element,
+    update: (model) => arrange(body, lines([...model.members.values()].sort(byName), model)),
   };
 }
 
@@ -1001,7 +998,7 @@ function table() {
 function happenings() {
   const list = make("ol", { class: "hst-events" });
   const kinds = [["all", () => true], ["elections", (row) => ELECTION.has(row.kind)],
-    ["tasks", (row) => TASK.has(row.kind)], ["members", (row) => !ELECTION.has(row.kind) && !TASK.has(row.kind)]];
+    ["tasks", (row) => MANY.has(row.kind)], ["members", (row) => !ELECTION.has(row.kind) && !MANY.has(row.kind)]];
   let chosen = "all";
   let latest = null;
   const buttons = kinds.map(([name]) => make("button", { type: "button", text: name, "aria-pressed": String(name === chosen),
@@ -1011,12 +1008,9 @@ function happenings() {
       list.dataset.key = "";
       if (latest) panel.update(latest);
     } }));
-  const element = make("section", { class: "hst-panel hst-happened" },
-    make("div", { class: "hst-title" }, make("h2", { text: "What happened" }),
-      make("div", { class: "hst-choice", role: "group", "aria-label": "which" }, ...buttons)),
-    make("div", { class: "hst-scroll", tabindex: 0, role: "region", "aria-label": "what happened" }, list));
+  const choice = make("div", { class: "hst-choice", role: "group", "aria-label": "which" }, ...buttons);
   const panel = {
-    elements: [element],
+    element: panelOf("hst-happened", "What happened", [choice], scrolling("what happened", list)),
     update(model) {
       latest = model;
       const wanted = kinds.find(([name]) => name === chosen)[1];
@@ -1046,12 +1040,11 @@ export function mount(root, source) {
   const [next, all] = [succession(source), terms()];
   const panels = [top, trouble, next, led, all, mapped, figures, nodes, happened, asked];
   root.classList.add("hst");
-  const election = make("div", { class: "hst-grid" }, ...next.elements,
-    make("div", { class: "hst-main" }, ...mapped.elements, ...figures.elements, ...led.elements, ...all.elements,
-      ...nodes.elements),
-    make("div", { class: "hst-side" }, ...happened.elements));
+  const election = make("div", { class: "hst-grid" }, next.element,
+    make("div", { class: "hst-main" }, mapped.element, figures.element, led.element, all.element, nodes.element),
+    make("div", { class: "hst-side" }, happened.element));
   const [verdict, failures] = trouble.elements;
-  root.replaceChildren(...top.elements, verdict, ...asked.elements, failures, election);
+  root.replaceChildren(...top.elements, verdict, asked.element, failures, election);
   const views = ["Election", "Work"].map((text) => make("button", { type: "button", text, onclick: () => choose(text) }));
   top.elements[0].firstChild.after(make("nav", { class: "hst-choice hst-views", "aria-label": "view" }, ...views));
   function choose(view) {
@@ -1061,7 +1054,7 @@ export function mount(root, source) {
     source.remember?.(view);
   }
   choose(source.view ?? "Election");
-  mapped.elements[0].addEventListener("click", (event) => next.choose(event.target.closest(".hst-node")?.dataset.name));
+  mapped.element.addEventListener("click", (event) => next.choose(event.target.closest(".hst-node")?.dataset.name));
   top.link("connecting");
   let due = false;
   const show = () => {
@@ -1136,6 +1129,12 @@ function ownersKey() {
   return given ?? sessionStorage.getItem("hustings-key");
 }
 
+async function fetchJson(address, options) {
+  const answer = await fetch(address, options);
+  if (!answer.ok) throw new Error((await answer.text()).trim());
+  return answer.json();
+}
+
 /** The node that served this page. If it dies, the page of another node goes on. */
 function pageSource() {
   const pages = new Pages();
@@ -1146,9 +1145,7 @@ function pageSource() {
     remember: (view) => history.replaceState(null, "", view === "Work" ? "#work" : location.pathname),
     act: key && (async (action, node) => {
       const headers = { "Content-Type": "application/json", "X-Hustings-Key": key };
-      const answer = await fetch("/act", { method: "POST", headers, body: JSON.stringify({ action, node }) });
-      if (!answer.ok) throw new Error((await answer.text()).trim());
-      return answer.json();
+      return fetchJson("/act", { method: "POST", headers, body: JSON.stringify({ action, node }) });
     }),
     start({ message, link }) {
       const events = new EventSource("/events");
@@ -1170,11 +1167,7 @@ function pageSource() {
       };
       return () => events.close();
     },
-    async ask(what, parameters) {
-      const answer = await fetch(`/${what}?${new URLSearchParams(parameters)}`);
-      if (!answer.ok) throw new Error((await answer.text()).trim());
-      return answer.json();
-    },
+    ask: (what, parameters) => fetchJson(`/${what}?${new URLSearchParams(parameters)}`),
   };
 }
 

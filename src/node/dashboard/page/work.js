@@ -17,20 +17,16 @@ const COUNTED = ["succeeded", "failed", "cancelled", "assigned", "suspended", "w
 
 /** A panel with a table. A cell changes only with its text, since the user may be about to click it. */
 function liveTable(title, className, columns, ...controls) {
-  const [body, hint, known] = [make("tbody"), make("span", { class: "hst-hint" }), new Map()];
-  const heads = make("thead", {}, make("tr", {}, ...columns.map((text) => make("th", { scope: "col", text }))));
-  const element = make("section", { class: `hst-panel ${className}` },
-    make("div", { class: "hst-title" }, make("h2", { text: title }), ...controls, hint),
-    make("div", { class: "hst-scroll", tabindex: 0, role: "region", "aria-label": title }, make("table", {}, heads, body)));
+  const [body, hint, heads] = [make("tbody"), make("span", { class: "hst-hint" }), headsOf(columns)];
+  const element = panelOf(className, title, [...controls, hint], scrolling(title, make("table", {}, heads, body)));
+  const lines = keyed(([key]) => key, () => {
+    const row = make("tr", {}, ...columns.map(() => make("td")));
+    const update = ([, ...cells]) => cells.forEach((cell, index) => setParts(row.children[index], [cell].flat()));
+    return { element: row, update };
+  });
   return { element, hint, set(rows) {
-    const shown = rows.map(([key, ...cells]) => {
-      if (!known.has(key)) known.set(key, make("tr", {}, ...cells.map(() => make("td"))));
-      cells.forEach((cell, index) => { setParts(known.get(key).children[index], [cell].flat()); });
-      return known.get(key);
-    });
-    for (const [key, row] of known) if (!shown.includes(row)) known.delete(key);
     heads.hidden = rows.length === 0;
-    keepInOrder(body, shown);
+    keepInOrder(body, lines(rows));
   } };
 }
 
@@ -164,8 +160,8 @@ function work(source) {
   const stream = make("div", { class: "hst-lanes hst-scroll", onpointerup({ target }) {
     if (target.dataset.task) open(target.dataset.task, target);
   } });
-  const timeline = make("section", { class: "hst-panel" }, make("div", { class: "hst-title" },
-    make("h2", { text: "Runners" }), make("span", { class: "hst-hint", text: "the last minute, and memory now" })), stream);
+  const timeline = panelOf("", "Runners", [make("span", { class: "hst-hint", text: "the last minute, and memory now" })],
+    stream);
   const element = make("div", { class: "hst-work", hidden: true }, make("div", { class: "hst-main" },
     running.element, waits.element, timeline, clients.element, functions.element, search.element), described);
   waits.element.hidden = true;
@@ -199,7 +195,7 @@ function work(source) {
 
   const timer = setInterval(refresh, WORK_EVERY_MS);
   return {
-    elements: [element],
+    element,
     show(is_shown) {
       element.hidden = !is_shown;
       refresh();
