@@ -20,7 +20,7 @@ pub(super) use forecast::{Expected, Forecast, InUse};
 pub(super) use holdings::Held;
 pub(super) use leases::Leases;
 pub(super) use task_cost::{Footprint, TaskCost};
-pub(super) use time_left::{check_timeout, needed_until};
+pub(super) use time_left::check_timeout;
 pub(super) use versions::Refusals;
 pub(super) use voters::Voters;
 pub(super) use worker_outbox::WorkerOutbox;

@@ -12,11 +12,6 @@ use crate::scheduler::{Scheduler, Step};
 use crate::state::command::TaskSpec;
 use std::time::Duration;
 
-/// Until when a node must last for an attempt that starts at `wall_ms`; 0 for a task without a timeout.
-pub(crate) fn needed_until(wall_ms: u64, spec: &TaskSpec) -> u64 {
-    if spec.timeout_ms == 0 { 0 } else { wall_ms.saturating_add(spec.timeout_ms) }
-}
-
 /// Refuses a task that no node will ever have enough time for.
 pub(crate) fn check_timeout(limits: &Limits, spec: &TaskSpec) -> Result<(), Refusal> {
     let limit_ms = limits.longest_timeout.as_millis() as u64;
@@ -27,9 +22,12 @@ pub(crate) fn check_timeout(limits: &Limits, spec: &TaskSpec) -> Result<(), Refu
 }
 
 impl Scheduler {
-    /// [`needed_until`] for an attempt that starts now.
+    /// Until when a node must last for an attempt that starts now; 0 for a task without a timeout.
     pub(crate) fn needed_until(&self, now: MonotonicTime, spec: &TaskSpec) -> u64 {
-        needed_until(self.log_clock.wall_ms(now), spec)
+        match spec.timeout_ms {
+            0 => 0,
+            timeout_ms => self.log_clock.wall_ms(now).saturating_add(timeout_ms),
+        }
     }
 
     /// Plans a check for the last moment at which the task may start on `node`. It may have to wait there.
@@ -46,18 +44,16 @@ impl Scheduler {
 
     /// Asks for the tasks back that have waited on their nodes until too little time is left.
     pub(crate) fn check_last_starts(&mut self, step: &Step) {
-        let Scheduler { last_starts, log_clock, workers, to_workers, .. } = self;
         let (now, state) = (step.now, step.state);
-        while let Some(task) = last_starts.pop(now) {
+        while let Some(task) = self.last_starts.pop(now) {
             let Some(live) = state.live().get(&task) else { continue };
-            let Some(worker) = live.holder.and_then(|holder| workers.get(&holder.node)) else {
+            let Some(worker) = live.holder.and_then(|holder| self.workers.get(&holder.node)) else {
                 continue;
             };
-            let has_time =
-                worker.member.lasts_until(needed_until(log_clock.wall_ms(now), &live.spec));
+            let has_time = worker.member.lasts_until(self.needed_until(now, &live.spec));
             if !has_time && !worker.status.running.contains(&task) {
-                to_workers.ask_back(workers, state, task);
-                last_starts.watch(task, now.after(LOOK_AGAIN));
+                self.to_workers.ask_back(&mut self.workers, state, task);
+                self.last_starts.watch(task, now.after(LOOK_AGAIN));
             }
         }
     }

@@ -191,7 +191,7 @@ impl Scheduler {
                 let thief = request.thief;
                 let found = match self.options.policies.steal {
                     Some(_) => self.plan_steal(step, request),
-                    None => self.steal_context(step).offer(victim, request),
+                    None => self.choose_steal_from(step, victim, request),
                 };
                 match found {
                     Ok(steal) => self.begin_steal(step.now, thief, steal),

@@ -2,7 +2,7 @@
 //! counts the results. A thief is *served* while a steal for it is in progress. The *cost* of a steal is the time from
 //! the revocation to the commit.
 
-use super::stealing::{Steal, StealContext, StealRefusal, WorkRequest};
+use super::stealing::{Steal, StealRefusal, WorkRequest};
 use crate::MonotonicTime;
 use crate::ids::{NodeId, TaskId};
 use crate::scheduler::nodes::WorkerState;
@@ -62,6 +62,11 @@ impl PendingSteals {
         *self.refused.entry(why).or_default() += 1;
     }
 
+    /// Expected time from the request to the assignment of a steal, in microseconds.
+    pub(super) fn expected_cost_us(&self) -> u64 {
+        self.cost_us.unwrap_or(FIRST_COST_US) as u64
+    }
+
     /// True if a steal for this thief is in progress.
     pub(super) fn is_served(&self, now: MonotonicTime, thief: NodeId) -> bool {
         self.served.get(&thief).is_some_and(|until| *until > now)
@@ -117,38 +122,20 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn steal_context<'a>(&'a self, step: &Step<'a>) -> StealContext<'a> {
-        StealContext {
-            now: step.now,
-            wall_ms: self.log_clock.wall_ms(step.now),
-            workers: &self.workers,
-            pools: &self.pools,
-            state: step.state,
-            durations: &self.durations,
-            reach: &self.reach,
-            reservations: &self.reservations,
-            failing_nodes: &self.failing_nodes,
-            refusals: &self.refusals,
-            policy: &self.options.config.steal,
-            cost_us: self.steals.cost_us.unwrap_or(FIRST_COST_US) as u64,
-        }
-    }
-
     pub(super) fn plan_steal(
         &mut self,
         step: &Step,
         request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
         if let Some(custom) = &self.options.policies.steal {
-            let refusals = self.idle_workers.refusals(request.thief);
-            let found = self.steal_context(step).plan_custom(&**custom, refusals, request);
+            let found = self.choose_custom_steal(step, &**custom, request);
             if found.as_ref().is_err_and(|why| why.may_pass()) {
                 self.idle_workers.count_refusal(request.thief);
             }
             return found;
         }
         let mut rng = self.rng.clone();
-        let found = self.steal_context(step).plan(request, &mut rng);
+        let found = self.choose_steal(step, request, &mut rng);
         self.rng = rng;
         found
     }

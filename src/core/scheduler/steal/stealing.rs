@@ -1,14 +1,12 @@
 //! Chooses the victim, and the tasks that a thief may steal from it. The *profit* of a steal is how much earlier the
 //! victim's last task would finish on the thief.
 
-use crate::MonotonicTime;
-use crate::config::StealPolicy;
 use crate::ids::{NodeId, TaskId};
 use crate::rng::SeededRng;
-use crate::scheduler::assign::{Durations, Pools, Reach, Reservations};
+use crate::scheduler::assign::Durations;
 use crate::scheduler::custom::{CustomSteal, WorkerView};
-use crate::scheduler::nodes::{FailingNodes, Held, Refusals, WorkerState, Workers, needed_until};
-use crate::state::ClusterState;
+use crate::scheduler::nodes::{Held, WorkerState};
+use crate::scheduler::{Scheduler, Step};
 use crate::state::needs::{Needs, Taken};
 use std::cmp::Reverse;
 use strum::VariantArray;
@@ -69,37 +67,20 @@ pub(crate) enum StealRefusal {
     ThiefGone,
 }
 
-/// The data for choosing a steal.
-pub(crate) struct StealContext<'a> {
-    pub now: MonotonicTime,
-    /// The leader's wall clock, in milliseconds since 1970.
-    pub(crate) wall_ms: u64,
-    pub workers: &'a Workers,
-    pub(crate) pools: &'a Pools,
-    pub state: &'a ClusterState,
-    pub durations: &'a Durations,
-    pub reach: &'a Reach,
-    pub(crate) reservations: &'a Reservations,
-    pub(crate) failing_nodes: &'a FailingNodes,
-    pub(crate) refusals: &'a Refusals,
-    pub(crate) policy: &'a StealPolicy,
-    /// Expected time from the request to the assignment of a steal, in microseconds.
-    pub(crate) cost_us: u64,
-}
-
-impl StealContext<'_> {
+impl Scheduler {
     /// Chooses a victim and tasks for a thief. The thief gets such a share of the waiting work that both nodes finish
     /// at the same time.
-    pub(crate) fn plan(
+    pub(super) fn choose_steal(
         &self,
+        step: &Step,
         request: WorkRequest,
         rng: &mut SeededRng,
     ) -> Result<Steal, StealRefusal> {
-        let (thief, free) = self.idle(request)?;
+        let (thief, free) = self.idle_thief(request)?;
         let mut why_not = None;
         // The victim with most work may have nothing that suits the thief.
         for victim in self.victims_of(thief, rng)? {
-            match self.select_tasks(victim, thief, free) {
+            match self.select_tasks(step, victim, thief, free) {
                 Ok(tasks) => return Ok(Steal { victim: victim.member.id, tasks }),
                 Err(why) => why_not = why_not.or(Some(why)),
             }
@@ -107,47 +88,49 @@ impl StealContext<'_> {
         Err(why_not.unwrap_or(StealRefusal::OutOfReach))
     }
 
-    /// Like [`StealContext::plan`], for a given victim.
-    pub(crate) fn offer(
+    /// Like [`Scheduler::choose_steal`], for a given victim.
+    pub(super) fn choose_steal_from(
         &self,
+        step: &Step,
         victim: NodeId,
         request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
-        let (thief, free) = self.idle(request)?;
+        let (thief, free) = self.idle_thief(request)?;
         let victim = self.workers.get(&victim).filter(|worker| worker.member.id != thief.member.id);
         let victim = victim.filter(|worker| worker.answers() && worker.queued() > 0);
         let victim = victim.ok_or(StealRefusal::NoVictim)?;
         if !self.reach.may_steal(&victim.member, &thief.member) {
             return Err(StealRefusal::OutOfReach);
         }
-        let tasks = self.select_tasks(victim, thief, free)?;
+        let tasks = self.select_tasks(step, victim, thief, free)?;
         Ok(Steal { victim: victim.member.id, tasks })
     }
 
-    /// Like [`StealContext::plan`], with the victim and the number of tasks that `custom` chooses.
-    pub(super) fn plan_custom(
+    /// Like [`Scheduler::choose_steal`], with the victim and the number of tasks that `custom` chooses.
+    pub(super) fn choose_custom_steal(
         &self,
+        step: &Step,
         custom: &dyn CustomSteal,
-        refusals: u32,
         request: WorkRequest,
     ) -> Result<Steal, StealRefusal> {
-        let (thief, _) = self.idle(request)?;
+        let (thief, _) = self.idle_thief(request)?;
         self.check_for_victims(thief)?;
         let is_near = |worker: &&WorkerState| {
             worker.member.id != thief.member.id
                 && worker.answers()
                 && self.reach.may_steal(&worker.member, &thief.member)
         };
-        let view = |worker| WorkerView::of(worker, self.durations);
+        let view = |worker| WorkerView::of(worker, &self.durations);
         let near = Vec::from_iter(self.workers.values().filter(is_near).map(view));
         if near.iter().all(|victim| victim.load.waiting == 0) {
             return Err(StealRefusal::OutOfReach);
         }
+        let refusals = self.idle_workers.refusals(request.thief);
         let (at, most) = custom.choose(&view(thief), &near, refusals).unwrap_or_default();
         let victim =
             near.get(at).filter(|_| most > 0).and_then(|it| self.workers.get(&it.member.id));
         let victim = victim.ok_or(StealRefusal::Declined)?;
-        let tasks = self.take_newest(victim, thief, most, |_, _| Ok(true))?;
+        let tasks = self.take_newest(step, victim, thief, most, |_, _| Ok(true))?;
         Ok(Steal { victim: victim.member.id, tasks })
     }
 
@@ -157,7 +140,7 @@ impl StealContext<'_> {
     }
 
     /// The thief and its number of free slots, if it may steal.
-    fn idle(&self, request: WorkRequest) -> Result<(&WorkerState, u64), StealRefusal> {
+    fn idle_thief(&self, request: WorkRequest) -> Result<(&WorkerState, u64), StealRefusal> {
         let WorkRequest { thief, free_slots, cpu_available } = request;
         let thief = self.workers.get(&thief).filter(|worker| worker.eligible());
         let thief = thief.ok_or(StealRefusal::NotEligible)?;
@@ -166,7 +149,7 @@ impl StealContext<'_> {
             return Err(StealRefusal::NotIdle);
         }
         // NaN counts as a busy CPU.
-        if cpu_available.is_nan() || cpu_available < self.policy.cpu_floor {
+        if cpu_available.is_nan() || cpu_available < self.options.config.steal.cpu_floor {
             return Err(StealRefusal::CpuFloor);
         }
         Ok((thief, free))
@@ -180,14 +163,14 @@ impl StealContext<'_> {
     ) -> Result<Vec<&WorkerState>, StealRefusal> {
         self.check_for_victims(thief)?;
         let cells = self.reach.cells_around(self.reach.cell(thief.member.position));
-        let looks =
-            if self.policy.random_victim || self.reach.is_by_name() { MANY_LOOKS } else { LOOKS };
+        let is_random = self.options.config.steal.random_victim;
+        let looks = if is_random || self.reach.is_by_name() { MANY_LOOKS } else { LOOKS };
         let near = self.pools.victims_around(&cells, looks).filter_map(|(work_us, node)| {
             let worker = self.workers.get(&node).filter(|_| node != thief.member.id)?;
             self.reach.may_steal(&worker.member, &thief.member).then_some((work_us, node, worker))
         });
         let mut near: Vec<(u64, NodeId, &WorkerState)> = near.collect();
-        if self.policy.random_victim {
+        if is_random {
             let drawn = near.get(rng.below(near.len())).map(|(_, _, worker)| *worker);
             return drawn.map(|worker| vec![worker]).ok_or(StealRefusal::OutOfReach);
         }
@@ -199,18 +182,19 @@ impl StealContext<'_> {
     /// least one.
     fn select_tasks(
         &self,
+        step: &Step,
         victim: &WorkerState,
         thief: &WorkerState,
         free: u64,
     ) -> Result<Vec<TaskId>, StealRefusal> {
         let its = victim.slots() as f64 * victim.speed.ratio();
         let mine = free as f64 * thief.speed.ratio();
-        let waiting_us = waiting_us(victim, self.durations);
+        let waiting_us = waiting_us(victim, &self.durations);
         let wanted_us = (waiting_us as f64 * mine / (mine + its)) as u64;
-        let mut given_us = 0;
-        self.take_newest(victim, thief, self.policy.batch as usize, |is_first, held| {
+        let (mut given_us, most) = (0, self.options.config.steal.batch as usize);
+        self.take_newest(step, victim, thief, most, |is_first, held| {
             let expected_us = self.durations.expected_us(held.cost.kind);
-            if is_first && !self.is_worth_it(victim, thief, expected_us) {
+            if is_first && !self.is_worth_it(step, victim, thief, expected_us) {
                 return Err(StealRefusal::NoProfit);
             }
             let is_wanted = is_first || given_us + expected_us / 2 <= wanted_us;
@@ -223,6 +207,7 @@ impl StealContext<'_> {
     /// the victim would start them last.
     fn take_newest(
         &self,
+        step: &Step,
         victim: &WorkerState,
         thief: &WorkerState,
         most: usize,
@@ -236,7 +221,7 @@ impl StealContext<'_> {
             if asked_back || victim.status.running.contains(&task) {
                 continue;
             }
-            if let Some(why) = self.why_not(task, held, thief, &taken) {
+            if let Some(why) = self.why_not_stolen(step, task, held, thief, &taken) {
                 why_not = why;
                 continue;
             }
@@ -252,15 +237,16 @@ impl StealContext<'_> {
     }
 
     /// Why the thief may not have this task; `None`: it may.
-    fn why_not(
+    fn why_not_stolen(
         &self,
+        step: &Step,
         task: TaskId,
         held: &Held,
         thief: &WorkerState,
         taken: &Taken,
     ) -> Option<StealRefusal> {
-        let Some(live) = self.state.live().get(&task) else { return Some(StealRefusal::NoVictim) };
-        if live.steals >= self.policy.per_task {
+        let Some(live) = step.task(task) else { return Some(StealRefusal::NoVictim) };
+        if live.steals >= self.options.config.steal.per_task {
             return Some(StealRefusal::StolenTooOften);
         }
         let member = &thief.member;
@@ -270,7 +256,7 @@ impl StealContext<'_> {
             && thief.runs(&held.cost.code)
             && (!lacks_code(member.id)
                 || live.holder.is_some_and(|victim| lacks_code(victim.node)))
-            && member.lasts_until(needed_until(self.wall_ms, &live.spec))
+            && member.lasts_until(self.needed_until(step.now, &live.spec))
             && !self.failing_nodes.cannot_load(&live.spec.function, member.id)
             && !self.failing_nodes.is_sick(&live.spec.function, member.id)
             && !self.refusals.has(task, thief)
@@ -280,14 +266,20 @@ impl StealContext<'_> {
     }
 
     /// True if the last task of the victim finishes earlier on the thief, by a multiple of the cost of a steal.
-    fn is_worth_it(&self, victim: &WorkerState, thief: &WorkerState, last_us: u64) -> bool {
-        if self.policy.profit <= 0.0 {
+    fn is_worth_it(
+        &self,
+        step: &Step,
+        victim: &WorkerState,
+        thief: &WorkerState,
+        last_us: u64,
+    ) -> bool {
+        if self.options.config.steal.profit <= 0.0 {
             return true;
         }
-        let backlog_us = victim.backlog_by(self.now, self.durations);
+        let backlog_us = victim.backlog_by(step.now, &self.durations);
         let there = backlog_us.max(victim.time_us(last_us)) as f64;
         let gain = there - thief.time_us(last_us) as f64;
-        gain >= self.policy.profit * self.cost_us as f64
+        gain >= self.options.config.steal.profit * self.steals.expected_cost_us() as f64
     }
 }
 

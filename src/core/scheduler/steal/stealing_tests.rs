@@ -4,18 +4,19 @@ use super::*;
 use crate::MonotonicTime;
 use crate::config::{Config, Distances};
 use crate::load::Position;
+use crate::outbox::Outbox;
+use crate::scheduler::assign::Reach;
 use crate::scheduler::assign::durations::tests::spec;
 use crate::scheduler::nodes::TaskCost;
+use crate::state::ClusterState;
 use crate::state::command::{AssignCause, Batch, Command, Member, TaskSpec};
 use std::sync::Arc;
 use std::time::Duration;
 
 struct Field {
     config: Config,
-    workers: Workers,
-    pools: Pools,
+    leader: Scheduler,
     state: ClusterState,
-    durations: Durations,
     next_task: u128,
 }
 
@@ -23,14 +24,7 @@ impl Field {
     fn new() -> Self {
         let mut config = Config::default();
         config.steal.reach = 2.0;
-        Field {
-            config,
-            workers: Workers::default(),
-            pools: Pools::default(),
-            state: ClusterState::default(),
-            durations: Durations::default(),
-            next_task: 0,
-        }
+        Field { config, leader: Scheduler::default(), state: ClusterState::default(), next_task: 0 }
     }
 
     /// Nodes 1, 2 and so on in a row at distance 1, each with this number of tasks of one second.
@@ -52,7 +46,7 @@ impl Field {
         self.commit(vec![Command::Admit(admitted)]);
         let mut worker = WorkerState::new(member, MonotonicTime(0));
         (worker.open, worker.hops) = (true, Some(1));
-        self.workers.insert(worker);
+        self.leader.workers.insert(worker);
     }
 
     fn give(&mut self, node: NodeId, count: usize, needs: Option<Needs>) {
@@ -61,11 +55,14 @@ impl Field {
             let needs = needs.clone().map(Arc::new);
             let id = TaskId(self.next_task);
             let spec = Arc::new(TaskSpec { id, needs: needs.clone(), ..spec("f", 0) });
-            let cost =
-                TaskCost { kind: self.durations.kind_of(&spec), needs, ..TaskCost::default() };
+            let cost = TaskCost {
+                kind: self.leader.durations.kind_of(&spec),
+                needs,
+                ..TaskCost::default()
+            };
             self.commit(vec![Command::Submit { spec, to: Some(node) }]);
             let token = self.state.live()[&id].token();
-            let worker = self.workers.get_mut(&node).unwrap();
+            let worker = self.leader.workers.get_mut(&node).unwrap();
             worker.holds.hold(MonotonicTime(0), id, token, cost);
         }
     }
@@ -75,33 +72,23 @@ impl Field {
     }
 
     fn change(&mut self, node: u64, change: impl FnOnce(&mut WorkerState)) {
-        self.workers.get_mut(&NodeId(node)).map(change).unwrap();
+        self.leader.workers.get_mut(&NodeId(node)).map(change).unwrap();
     }
 
     fn learn(&mut self, name: &str, took_us: u64) {
-        let kind = self.durations.kind_of(&spec(name, 0));
-        self.durations.learn(kind, Duration::from_micros(took_us));
+        let kind = self.leader.durations.kind_of(&spec(name, 0));
+        self.leader.durations.learn(kind, Duration::from_micros(took_us));
     }
 
     fn plan_with(&mut self, thief: u64, cpu: f64, seed: u64) -> Result<Steal, StealRefusal> {
-        let reach = Reach::new(&self.config);
-        self.pools.follow(&mut self.workers, &self.durations, &reach, 1_024);
-        let steal_context = StealContext {
-            now: MonotonicTime(0),
-            wall_ms: 0,
-            workers: &self.workers,
-            pools: &self.pools,
-            state: &self.state,
-            durations: &self.durations,
-            reservations: &Default::default(),
-            reach: &reach,
-            failing_nodes: &FailingNodes::default(),
-            refusals: &Default::default(),
-            policy: &self.config.steal,
-            cost_us: 5_000,
-        };
+        let leader = &mut self.leader;
+        leader.options.config = Arc::new(self.config.clone());
+        leader.reach = Reach::new(&self.config);
+        leader.pools.follow(&mut leader.workers, &leader.durations, &leader.reach, 1_024);
+        let mut out = Outbox::default();
+        let step = Step { now: MonotonicTime(0), state: &self.state, out: &mut out };
         let request = WorkRequest { thief: NodeId(thief), free_slots: 8, cpu_available: cpu };
-        steal_context.plan(request, &mut SeededRng::seeded(seed))
+        leader.choose_steal(&step, request, &mut SeededRng::seeded(seed))
     }
 
     fn plan(&mut self, thief: u64) -> Result<Steal, StealRefusal> {
@@ -185,12 +172,12 @@ fn running_tasks_and_those_asked_back_already_stay() {
 fn a_steal_must_spare_a_multiple_of_its_cost() {
     let mut field = Field::line(&[4, 0]);
     for (took_us, expected) in [(1_000, Err(StealRefusal::NoProfit)), (5_000, Ok((1, 2)))] {
-        field.durations = Durations::default();
+        field.leader.durations = Durations::default();
         field.learn("f", took_us);
         field.change(1, |_| {});
         field.check(2, expected);
     }
-    field.durations = Durations::default();
+    field.leader.durations = Durations::default();
     field.learn("f", 1_000);
     field.config.steal.profit = 0.0;
     field.change(1, |_| {});
