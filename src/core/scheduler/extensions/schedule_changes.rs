@@ -11,7 +11,7 @@ use crate::scheduler::nodes::check_timeout;
 use crate::scheduler::queue::without_unused_code;
 use crate::state::ClusterState;
 use crate::state::command::{Command, Function, FunctionRef, TaskSpec};
-use crate::state::schedules::{Fire, MAX_SCHEDULES, Schedule};
+use crate::state::schedules::{Fire, MAX_SCHEDULES, Pace, Schedule};
 use std::sync::Arc;
 
 impl Scheduler {
@@ -28,6 +28,8 @@ impl Scheduler {
                 format!("no schedule {name:?}{}", crate::config::did_you_mean(name, known))
             })
         };
+        let first_due =
+            |pace: &Pace| self.extensions.schedules.first_due(now, &self.log_clock, pace);
         match change {
             ScheduleChange::Put(schedule, functions) => {
                 schedule.check()?;
@@ -47,9 +49,7 @@ impl Scheduler {
                 if known.is_none() && state.schedules().len() >= MAX_SCHEDULES {
                     return Err(format!("there are {MAX_SCHEDULES} schedules; remove some first"));
                 }
-                let due_ms =
-                    self.extensions.schedules.first_due(now, &self.log_clock, &schedule.pace);
-                let due_ms = due_ms.ok_or("cron: that time never comes")?;
+                let due_ms = first_due(&schedule.pace).ok_or("cron: that time never comes")?;
                 let (mut commands, hash) = self.bring(now, state, &functions, &schedule.task)?;
                 let function = FunctionRef { hash, ..(*schedule.task.function).clone() };
                 let task =
@@ -65,12 +65,7 @@ impl Scheduler {
                 Ok(vec![Command::DropSchedule { name }])
             }
             ScheduleChange::Pause(name, paused) => {
-                let pace = &find(&name)?.schedule.pace;
-                let due_ms = self
-                    .extensions
-                    .schedules
-                    .first_due(now, &self.log_clock, pace)
-                    .unwrap_or(u64::MAX);
+                let due_ms = first_due(&find(&name)?.schedule.pace).unwrap_or(u64::MAX);
                 Ok(vec![Command::PauseSchedule { name, paused, due_ms }])
             }
             ScheduleChange::Run(name, task) => {

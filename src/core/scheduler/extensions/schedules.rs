@@ -330,11 +330,7 @@ impl Schedules {
         pace: &Pace,
     ) -> Option<u64> {
         let clock_ms = self.clock_of(now, log_clock, pace);
-        let plan = Plan::new(pace, self.time_zones).ok()?;
-        match plan {
-            Plan::Every(every) => Some(clock_ms + every),
-            Plan::Cron(..) => plan.next(clock_ms, clock_ms),
-        }
+        Plan::new(pace, self.time_zones).ok()?.next(clock_ms, clock_ms)
     }
 }
 
