@@ -13,14 +13,9 @@ const RETRY: &str = "retry ";
 /// `None` unless the task is suspended or paused. `log_ms` is the time of the log's clock.
 pub fn suspension(state: &ClusterState, live: &ActiveTask, log_ms: u64) -> Option<Explanation> {
     let journal = state.journal_of(&live.spec)?;
-    let explained =
-        |kind, text: String, facts| Some(Explanation::new(kind, text).with_facts(facts));
     if let Some(difference) = journal.difference() {
-        return explained(
-            "paused",
-            paused_sentence(difference),
-            vec![("difference", Fact::Text(difference.to_owned()))],
-        );
+        let facts = vec![("difference", Fact::Text(difference.to_owned()))];
+        return Some(Explanation::new("paused", paused_sentence(difference)).with_facts(facts));
     }
     let left = (live.ready_ms != NEVER_MS).then(|| seconds(live.ready_ms.saturating_sub(log_ms)));
     let mut facts: Vec<_> = left.map(|left| ("left_s", Fact::Number(left))).into_iter().collect();
@@ -28,33 +23,28 @@ pub fn suspension(state: &ClusterState, live: &ActiveTask, log_ms: u64) -> Optio
     if live.ready_ms <= log_ms || live.holder.is_some() {
         return None;
     }
-    if !live.is_suspended {
-        journal.workflow().filter(|_| live.spec.is_cleanup() && live.attempt == 0)?;
-        return explained(
-            "delayed",
-            format!("it waits until the running step has finished{until}"),
-            facts,
-        );
-    }
     let waits = || journal.open().filter(|open| matches!(open.state, EntryState::Waiting { .. }));
-    if let Some(first) = waits().next() {
+    let (kind, sentence) = if !live.is_suspended {
+        journal.workflow().filter(|_| live.spec.is_cleanup() && live.attempt == 0)?;
+        ("delayed", format!("it waits until the running step has finished{until}"))
+    } else if let Some(first) = waits().next() {
         facts.push(("signal", Fact::Text(first.name.clone())));
         let names = listed(waits().map(|wait| format!("{:?}", wait.name)));
-        return explained("waiting", format!("it waits for the signal {names}{until}"), facts);
-    }
-    let children = journal
-        .open()
-        .filter_map(|open| Some(format!("{} ({})", journal.child(open.key)?, open.name)));
-    let (children, left) = (listed(children), left.unwrap_or_default());
-    if !children.is_empty() {
-        return explained("waiting", format!("it waits for its child {children}{until}"), facts);
-    }
-    match journal.open().find(|open| open.name.starts_with(RETRY)) {
-        Some(step) => {
-            explained("delayed", format!("it waits another {left:.1} s for {}", step.name), facts)
+        ("waiting", format!("it waits for the signal {names}{until}"))
+    } else {
+        let children = journal
+            .open()
+            .filter_map(|open| Some(format!("{} ({})", journal.child(open.key)?, open.name)));
+        let (children, left) = (listed(children), left.unwrap_or_default());
+        if !children.is_empty() {
+            ("waiting", format!("it waits for its child {children}{until}"))
+        } else if let Some(step) = journal.open().find(|open| open.name.starts_with(RETRY)) {
+            ("delayed", format!("it waits another {left:.1} s for {}", step.name))
+        } else {
+            ("sleeping", format!("it sleeps for another {left:.1} s"))
         }
-        None => explained("sleeping", format!("it sleeps for another {left:.1} s"), facts),
-    }
+    };
+    Some(Explanation::new(kind, sentence).with_facts(facts))
 }
 
 pub(super) fn paused_sentence(difference: &str) -> String {
