@@ -143,8 +143,6 @@ pub struct Engine {
     was_admitted: bool,
     /// True once this node has seen the log at [`OLDEST_LEVEL`] or above, while it led.
     is_level_reached: bool,
-    /// The id and the incarnation of this node.
-    me: (NodeId, u64),
     /// The reasons to take no work: a drain, and a disk that hangs.
     is_drained: bool,
     is_disk_hung: bool,
@@ -158,7 +156,6 @@ impl Engine {
             worker: Worker::new(me.clone(), options.config.steal.cooldown, options.stage),
             intervals: options.intervals,
             worker_lease: options.config.limits.worker_lease,
-            me: (me.id, me.incarnation),
             ..Engine::default()
         }
     }
@@ -184,7 +181,7 @@ impl Engine {
                 }
             }
             Event::LeadershipGained { term } => {
-                self.was_admitted |= is_member(self.me, &env.state());
+                self.was_admitted |= is_member(&worker.me, &env.state());
                 let (wall_ms, followed) = (env.wall_ms(), self.has_followed && self.was_admitted);
                 let step = &mut Step { now, state: &env.state(), out };
                 scheduler.on_gained(step, term, self.voters.clone(), wall_ms, followed);
@@ -199,7 +196,7 @@ impl Engine {
                 let moved =
                     |c: &Change| matches!(c, Change::Admitted { .. } | Change::Removed { .. });
                 self.announcements.members_changed |= changes.iter().any(moved);
-                self.was_admitted = self.was_admitted || is_member(self.me, &env.state());
+                self.was_admitted = self.was_admitted || is_member(&worker.me, &env.state());
                 self.lead(now, env, |s, step| s.on_applied(step, index, changes));
             }
             Event::ProposalEnded { term, commands, is_committed } => {
@@ -490,8 +487,8 @@ impl Engine {
     }
 }
 
-fn is_member((node, incarnation): (NodeId, u64), state: &ClusterState) -> bool {
-    state.members().get(&node).is_some_and(|known| known.incarnation == incarnation)
+fn is_member(me: &Member, state: &ClusterState) -> bool {
+    state.members().get(&me.id).is_some_and(|known| known.incarnation == me.incarnation)
 }
 
 /// Leaves out an idle scheduler, which is long and always the same. The exhaustive search hashes this text.

@@ -35,7 +35,7 @@ pub struct Worker {
     holds_parents_below: u8,
     queue: Queue,
     /// Slots and resources of this node.
-    me: Member,
+    pub(crate) me: Member,
     /// Free CPU, for requests for work.
     pub(crate) cpu_available: f64,
     running: BTreeMap<(TaskId, FencingToken), Running>,

@@ -80,14 +80,9 @@ impl<'a> Candidates<'a> {
         Candidates { reservations, is_contended: several_wait || reservations.is_some(), ..self }
     }
 
-    /// Excludes these nodes.
-    pub(crate) fn but(self, avoided: &'a [NodeId]) -> Self {
-        Candidates { avoided, ..self }
-    }
-
-    /// Excludes nodes that stop before this time.
-    pub(super) fn lasting_until(self, until_ms: u64) -> Self {
-        Candidates { until_ms, ..self }
+    /// Excludes these nodes, and those that stop before this time.
+    pub(super) fn but(self, avoided: &'a [NodeId], until_ms: u64) -> Self {
+        Candidates { avoided, until_ms, ..self }
     }
 
     /// The first `looks` nodes of a pool that have enough time left.

@@ -234,7 +234,7 @@ impl Scheduler {
         cost: &'a TaskCost,
         avoided: &'a [NodeId],
     ) -> Candidates<'a> {
-        self.candidates(cost).but(avoided).lasting_until(self.needed_until(now, spec))
+        self.candidates(cost).but(avoided, self.needed_until(now, spec))
     }
 
     /// An idle node on which the function kept failing, and that may try again. The policy might never choose it.

@@ -78,10 +78,8 @@ impl Scheduler {
         }
         // Keep only functions that an accepted task uses.
         let kept = brought.into_iter().filter(|(hash, _)| wanted.contains(hash));
-        let mut all: Vec<Command> =
-            kept.map(|(_, function)| self.functions.register(function)).collect();
-        all.append(&mut commands);
-        step.out.propose(all);
+        step.out.propose(kept.map(|(_, function)| self.functions.register(function)));
+        step.out.propose(commands);
     }
 
     /// Checks a task against the limits and resolves its function.
