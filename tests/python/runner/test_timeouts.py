@@ -117,14 +117,13 @@ def catching_flow(**options):
 async def catching_flow_async(**options):
     with contextlib.suppress(OSError):
         return await flow_async(**options)
-    return await hs.get_context().step(end, "returns")
+    return hs.get_context().step(end, "returns")
 
 
 @pytest.mark.parametrize("fn", [catching_flow, catching_flow_async])
 def test_a_workflow_may_catch_the_timeout_of_a_step_but_not_its_own(cluster, fn):
-    workflows = cluster.options(workflow=True)
-    assert workflows.submit(fn, timeout=TIMEOUT_S).result(60) == "partial"
-    future = workflows.options(timeout=2 * TIMEOUT_S).submit(fn)
+    assert cluster.options(workflow=True).submit(fn, timeout=TIMEOUT_S).result(60) == "partial"
+    future = cluster.options(workflow=True, timeout=2 * TIMEOUT_S).submit(fn)
     assert type(future.exception(60)) is hs.TaskTimeoutError
 
 
