@@ -133,7 +133,8 @@ class HustingsBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[m
 
 def run_batch(batch: Any) -> Any:
     """What a runner calls: the batch travels as an argument, so the cluster learns one function."""
-    batch.items = parent.with_own_keys(batch.items)
+    calls = batch.items  # they hold the copies of memmaps until those are checked
+    batch.items = parent.with_own_keys(calls)
     results = batch()
     _memmaps.check_copies()
     return results
