@@ -295,9 +295,10 @@ with hs.Cluster.local(1, slots=1, data_dir="state") as cluster:
 @pytest.mark.slow
 def test_an_id_is_refused_after_an_edit_of_the_modules(tmp_path):
     (tmp_path / "gate").touch()
-    runs = [run_job(tmp_path, x, options="task_id=uuid.UUID(int=1)") for x in (1, 1, 22)]
-    assert [x.stdout for x in runs] == ["1\n", "1\n", ""]
-    assert "TaskIdConflictError" in runs[2].stderr
+    options = "task_id=uuid.UUID(int=1)"
+    assert [run_job(tmp_path, 1, options=options).stdout for _ in range(2)] == ["1\n", "1\n"]
+    with pytest.raises(AssertionError, match="TaskIdConflictError"):
+        run_job(tmp_path, 22, options=options)
 
 
 STAGES = """

@@ -55,7 +55,11 @@ WAYS = {
         {"health": 1, "page refused": 1, METRICS: 1},
     ),
     "hustings class": ("hustings class 3 --http {0}", {"health": 3, "page refused": 1}),
-    "hustings demo": ("hustings demo", {"health": 5}),
+    # It is stopped before it kills a node.
+    "hustings demo": (
+        "hustings demo 2>log & until grep -qs elected log; do sleep .01; done; kill -STOP $!; wait",
+        {"health": 5},
+    ),
 }
 """Each way to start nodes, and what another user gets from how many of its listeners. All others,
 such as the sockets of tasks, close the connection. SSH and Slurm start nodes with TLS."""
@@ -120,8 +124,6 @@ def test_no_listener_of_any_way_to_start_nodes_serves_another_user(name):
             tcp, unix = listeners(processes())
             if len(tcp) < sum(expected.values()) or not unix:
                 return None
-            if name == "hustings demo":  # it would kill a node, and then end
-                next(x for x in processes() if "demo" in x.cmdline()).send_signal(signal.SIGSTOP)
             asked = run_as(STRANGER, other_users.__file__, *tcp, *unix)
             assert asked.returncode == 0, asked.stderr
             found = collections.Counter(json.loads(asked.stdout))
